@@ -49,6 +49,26 @@ class UsageError(WorkerError):
     """The worker's settings are invalid. No message was processed."""
 
 
+class UnpicklableError(Exception):
+    """Stands for an error that could not leave a handler's process. `original_classes` has its `class_names`."""
+
+    original_classes: tuple[str, ...] = ()
+
+
+def class_names(kind: type) -> tuple[str, ...]:
+    """The full names of a class of errors and of its bases."""
+    if issubclass(kind, UnpicklableError):
+        return kind.original_classes
+    return tuple(f"{base.__module__}.{base.__qualname__}".removeprefix("builtins.") for base in kind.__mro__)
+
+
+def is_instance(error: BaseException, kinds: tuple[type, ...]) -> bool:
+    """`isinstance`, also for the original of an `UnpicklableError`."""
+    if isinstance(error, UnpicklableError):
+        return any(class_names(kind)[0] in error.original_classes for kind in kinds)
+    return isinstance(error, kinds)
+
+
 def first_of(error: BaseException) -> BaseException:
     """The first error in nested groups of exceptions."""
     return first_of(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error

@@ -9,7 +9,8 @@ from typing import Any
 
 import attrs
 
-from tautolog.worker.errors import UsageError
+from tautolog.worker.errors import Reject, Retry, UsageError
+from tautolog.worker.handling.outages import CircuitBreaker
 from tautolog.worker.handling.retries import RetryPolicy
 from tautolog.worker.handling.steps import Step
 from tautolog.worker.message import Message
@@ -24,7 +25,8 @@ class Subscription:
     """One topic and the handler of its messages. The fields are the arguments of `Worker.on`.
 
     `is_async` is True if the handler is an async function. A plain function runs in a thread, so that it may block.
-    `outer` and `inner` are the steps around each attempt, which `chain.py` adds. `local_types` is for `hints.py`.
+    `outer` and `inner` are the steps around each attempt, which `chain.py` adds, like the `breaker` for `wait_on`.
+    `local_types` is for `hints.py`.
     `targets` are the topics of its routes, which the worker creates.
     """
 
@@ -44,6 +46,7 @@ class Subscription:
     targets: tuple[str, ...] = ()
     outer: tuple[Step, ...] = ()
     inner: tuple[Step, ...] = ()
+    breaker: CircuitBreaker | None = None
     is_async: bool = attrs.field(init=False)
     awaits: bool = attrs.field(init=False)
     """Whether the function inside of all decorators is async. It decides which kind of connection the handler gets."""
@@ -78,6 +81,20 @@ class Subscription:
         timeout: object = self.timeout  # not every caller checks types
         if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
             raise UsageError(f"timeout= of topic {self.topic} is a number of seconds above 0, or a timedelta")
+
+
+def errors_to_wait_on(topic: str, given: object) -> tuple[type[Exception], ...]:
+    """Return the classes of `wait_on=`. Raises `UsageError`."""
+    kinds: tuple[Any, ...] = tuple(given) if isinstance(given, tuple | list) else (given,)
+    for kind in kinds:
+        if not (isinstance(kind, type) and issubclass(kind, Exception)):
+            raise UsageError(f"wait_on= of topic {topic} takes an exception class or a tuple of them, not {kind!r}")
+        if issubclass(kind, Reject | Retry | ExceptionGroup):
+            raise UsageError(
+                f"wait_on= of topic {topic} cannot take {kind.__name__}, which has its own meaning: "
+                "name the error of the dependency, such as ConnectionError"
+            )
+    return kinds
 
 
 def check_middleware(given: Any) -> None:

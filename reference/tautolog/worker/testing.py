@@ -87,7 +87,7 @@ class TestClient(_Results):
         sent: The records that the worker has sent, as messages: by `worker.send`, or by `transaction.send` in an attempt that succeeded.
         dead_letters: The dead letters. Each is a message with a `reason`, and with its number of attempts in `attempt`.
         errors: The exception of each failed attempt.
-        waiting: The delayed messages that are not due yet.
+        waiting: The messages that wait after an error of `wait_on`, and the delayed messages that are not due yet.
 
     """
 
@@ -137,7 +137,10 @@ class TestClient(_Results):
         self._open().run(self._client.send_batch(topic, values, key=key))
 
     def advance(self, time: float | timedelta) -> None:
-        """Advance the worker's clock by this many seconds, and process each delayed message as it becomes due."""
+        """Advance the worker's clock by this many seconds, and process each delayed message as it becomes due.
+
+        Then each message that waits after an error of `wait_on` gets one more attempt.
+        """
         self._open().run(self._client.advance(time))
 
     def _open(self) -> asyncio.Runner:

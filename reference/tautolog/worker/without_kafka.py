@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import uuid
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
@@ -58,14 +59,22 @@ class Letter(Message):
 
 
 class _Partition(Assigned):
-    """A partition whose retries do not wait."""
+    """A partition whose retries do not wait. A job that waits for a dependency stays in `jobs.blocked` until `advance`."""
 
     again: Callable[[Job], None]
 
     def run_later(self, job: Job, run: Callable[[Job], None]) -> None:  # noqa: ARG002  # `again` counts the attempts first
         for offset in (message.offset for message in job.messages if message.offset in self.pending):
-            self.pending[offset] = attrs.evolve(self.pending[offset], due=0.0)
-        self.again(job)
+            pending = self.pending[offset]
+            self.pending[offset] = attrs.evolve(pending, due=math.inf if pending.is_blocked and pending.due else 0.0)
+        if self.next_due(job) < math.inf:
+            self.again(job)
+
+    def retry_blocked(self) -> None:
+        """Give each job that waits for a dependency one more attempt."""
+        self.pending = {offset: attrs.evolve(pending, due=0.0) for offset, pending in self.pending.items()}
+        for job in self.jobs.blocked:
+            self.again(job)
 
 
 class _Kafka:
@@ -122,8 +131,12 @@ class WithoutKafka:
 
     @property
     def waiting(self) -> list[Message]:
-        """The delayed messages, in the order of their times."""
-        return [_message(Message, record, -1, timestamp) for _, record, timestamp in self._delayed]
+        """The messages that wait for a dependency, and then the delayed ones in the order of their times."""
+        jobs = [
+            job for partition in self._partitions.values() for job in partition.with_followers(partition.jobs.blocked)
+        ]
+        delayed = [_message(Message, record, -1, timestamp) for _, record, timestamp in self._delayed]
+        return [message for job in jobs for message in job.messages] + delayed
 
     def now_ms(self) -> int:
         """The clock of the worker."""
@@ -173,6 +186,12 @@ class WithoutKafka:
                 self._arrived.append(self._delayed.pop(0)[1:])
                 await self._settle()
             self._ahead_ms = target
+            if milliseconds and any(partition.jobs.blocked for partition in self._partitions.values()):
+                for partition in self._partitions.values():
+                    partition.retry_blocked()
+                await self._until_idle()
+                self._attempts.clear()
+                await self._settle()
 
     def _check_open(self) -> None:
         if self._serving is None or self._serving.done():
@@ -284,6 +303,8 @@ class WithoutKafka:
             log = Partition(uuid.uuid4().hex[:22], 0)  # the store may have the messages of earlier tests
             held = await store.lease([str(log)], owner, LEASE_SECONDS) if leased else {}
             resources.push_async_callback(store.release, held)
+            if subscription.breaker:  # probes would need real time
+                subscription.breaker.threshold = math.inf
             watched = attrs.evolve(subscription, outer=(self._watch, *subscription.outer))
             self._partitions[topic] = _Partition(TopicPartition(topic, 0), log, watched, 0, Known(), held)
             self._partitions[topic].again = self._again

@@ -33,7 +33,7 @@ from tautolog.worker.sending.own_stores import DEFAULT_STORE, running_here
 from tautolog.worker.sending.sending import GivenHeaders, Outgoing, Sent, record_of
 from tautolog.worker.settings import DEFAULTS
 from tautolog.worker.stopping import Stopping
-from tautolog.worker.subscription import Handler, Subscription, check_lifespan, check_middleware
+from tautolog.worker.subscription import Handler, Subscription, check_lifespan, check_middleware, errors_to_wait_on
 from tautolog.worker.values.hints import local_types
 
 log = logging.getLogger("tautolog.worker")
@@ -131,6 +131,7 @@ class Worker:
         longest_delay: float | timedelta = 60.0,
         delayed: bool = False,
         expires_after: float | timedelta | None = None,
+        wait_on: type[Exception] | tuple[type[Exception], ...] = (),
     ) -> Callable[[AnyHandler], AnyHandler]:
         """Register the decorated function, async or plain (synchronous), as the handler for `topic`.
 
@@ -156,6 +157,8 @@ class Worker:
             longest_delay: The maximum delay before a retry.
             delayed: A message with the header `tautolog.deliver_at` waits until that time, without blocking other messages.
             expires_after: A message older than this is dead-lettered without reaching the handler.
+            wait_on: The exception classes that mean that a dependency is down. They use up no retry, so the message waits until it
+                succeeds or expires. After 16 different messages have failed in a row, the worker tries only one per second.
 
         """
         if type(topic) is not str or not topic:
@@ -171,13 +174,14 @@ class Worker:
             raise UsageError(f"topic {topic}: expires_after is a number of seconds above 0, or a timedelta")
         if type(delayed) is not bool:
             raise UsageError(f"topic {topic}: delayed is True or False; each message has its own time in a header")
+        policy = RetryPolicy(retries, first, longest, errors_to_wait_on(topic, wait_on))
 
         def register(handler: AnyHandler) -> AnyHandler:
             self._check_free(topic)
             self.subscriptions[topic] = Subscription(
                 topic=topic,
                 handler=handler,
-                policy=RetryPolicy(retries, first, longest),
+                policy=policy,
                 dead_letter=dead_letter or f"{topic}.dead",
                 batch=batch,
                 id=id,

@@ -10,7 +10,14 @@ from itertools import groupby
 
 from aiokafka import TopicPartition
 
-from tautolog.worker.group.assigned_parts import ActiveJobs, Commit, CrashMarks, UncommittedRecords, UnsavedAttempts
+from tautolog.worker.group.assigned_parts import (
+    ActiveJobs,
+    Blocked,
+    Commit,
+    CrashMarks,
+    UncommittedRecords,
+    UnsavedAttempts,
+)
 from tautolog.worker.group.offsets import Offsets
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.keys import KeyOrder
@@ -122,12 +129,16 @@ class Assigned:
             self.unsaved.notes |= self.marks.withdraw()
 
     def run_later(self, job: Job, run: Callable[[Job], None]) -> None:
-        """Call `run` when the first message of the job is due that does not wait for another one with its key."""
+        """Call `run` when the job is due."""
+        self.jobs.run_at(self.next_due(job), job, run)
+
+    def next_due(self, job: Job) -> float:
+        """The time at which the first message of the job is due that does not wait for another one with its key."""
         first: dict[object, float] = {}
         for message in job.messages:
             due = self.pending.get(message.offset, FIRST_ATTEMPT).due
             first.setdefault(message.offset if message.key is None else message.key, due)
-        self.jobs.run_at(min(first.values()), job, run)
+        return min(first.values())
 
     def ends_cleanly(self) -> bool:
         """Whether the store should now learn that no handler of the partition runs, and that the next owner need not watch."""
@@ -139,10 +150,28 @@ class Assigned:
         return self.offsets.unfinished + max(0, end - self.offsets.next)
 
     def runnable_lag(self, end: int, in_flight: int) -> int:
-        """The part of `lag` that a free handler could take: no message that waits for a retry, or behind one."""
-        waiting = sum(len(one.messages) for job in self.jobs.waiting for one in (job, *self._keys.behind(job.key)))
+        """The part of `lag` that a free handler could take: no message that waits for a retry or a dependency, or behind one."""
+        if self.jobs.blocked and self._is_probing:
+            return 0
+        waiting = self.messages_from({*self.jobs.waiting, *self.blocked_jobs()})
         is_stuck = waiting == self.offsets.unfinished and not self.has_room(in_flight)
         return 0 if is_stuck or self.jobs.slow_writes else self.lag(end) - waiting
+
+    @property
+    def _is_probing(self) -> bool:
+        return self.subscription.breaker is not None and self.subscription.breaker.is_probing
+
+    def blocked_jobs(self) -> dict[Job, Blocked]:
+        """The jobs that wait for a dependency, oldest first. After an outage, those that were only held back wait for a free task."""
+        return {job: blocked for job, blocked in self.jobs.blocked.items() if blocked.failures or self._is_probing}
+
+    def with_followers(self, jobs: Collection[Job]) -> list[Job]:
+        """These jobs, and those that wait for them because of their key."""
+        return [job for first in jobs for job in (first, *self._keys.behind(first.key))]
+
+    def messages_from(self, jobs: Collection[Job]) -> int:
+        """The number of messages in `with_followers`."""
+        return sum(len(job.messages) for job in self.with_followers(jobs))
 
     def has_room(self, in_flight: int) -> bool:
         """Whether more messages may be fetched."""

@@ -96,6 +96,24 @@ class CrashMarks:
         return asyncio.get_running_loop().time() >= (self.watched_until or 0.0)
 
 
+@attrs.define
+class Blocked:
+    """A job that waits for a dependency. `handling/outages.py` owns it.
+
+    Attributes:
+        since: The time of day at which it began to wait.
+        reason: Its last error, or that of the job that made it wait.
+        failures: The number of its attempts that have failed in this wait.
+        is_admitted: Its next attempt is not held back.
+
+    """
+
+    since: float
+    reason: str
+    failures: int = 0
+    is_admitted: bool = False
+
+
 class ActiveJobs(Generic[AnyJob]):
     """The jobs that run, or wait for their next attempt. `handling/runners.py` owns it.
 
@@ -107,6 +125,7 @@ class ActiveJobs(Generic[AnyJob]):
         transactions: The transactions that running handlers have.
         slow_writes: The number of attempts whose records Kafka has not taken for long.
         held_back: The jobs that wait for the end of these attempts, or of the rebalance.
+        blocked: The jobs that wait for a dependency, also during their further attempts. The oldest comes first.
 
     """
 
@@ -118,6 +137,7 @@ class ActiveJobs(Generic[AnyJob]):
         self.transactions: dict[AnyJob, Revocable | None] = {}
         self.slow_writes = 0
         self.held_back: list[AnyJob] = []
+        self.blocked: dict[AnyJob, Blocked] = {}
         self._timers: dict[AnyJob, asyncio.TimerHandle] = {}
         self._stopped = False
 
@@ -163,6 +183,12 @@ class ActiveJobs(Generic[AnyJob]):
         if not self._stopped:
             loop = asyncio.get_running_loop()
             self._timers[job] = loop.call_later(max(0.0, due - loop.time()), start)
+
+    def run_now(self, job: AnyJob, run: Callable[[AnyJob], None]) -> None:
+        """End the wait of `run_at`, unless it has ended already."""
+        if timer := self._timers.pop(job, None):
+            timer.cancel()
+            run(job)
 
     def stop(self) -> None:
         """Forget the jobs that wait for their next attempt."""

@@ -584,6 +584,11 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         await self._reporter.report(
             lag=lag,
             runnable=runnable,
+            blocked={
+                str(source.partition): waits.blocked_messages(source.partition)
+                for source in sources.values()
+                if source.partition.subscription.breaker
+            },
             ends=ends,
             waiting=self._delays.waiting(),
             waits={name: wait.what for name, wait in found.items()},

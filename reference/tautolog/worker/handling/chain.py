@@ -15,6 +15,7 @@ from tautolog.worker.delay.delays import with_original_offsets
 from tautolog.worker.handling.attempt_threads import note_default_threads
 from tautolog.worker.handling.django_connections import async_step
 from tautolog.worker.handling.lifespan import living
+from tautolog.worker.handling.outages import CircuitBreaker
 from tautolog.worker.handling.pool import HandlerPool
 from tautolog.worker.handling.steps import Step
 from tautolog.worker.monitoring.spans import span_step
@@ -58,6 +59,10 @@ async def _compose(
         outer.append(pool.reserve)
         subscription = attrs.evolve(subscription, handler=pool.handle)
     first: list[Step] = [with_original_offsets] if subscription.delayed else []
+    if subscription.policy.wait_on:
+        breaker = CircuitBreaker(subscription.topic, subscription.policy)
+        subscription = attrs.evolve(subscription, breaker=breaker)
+        first.append(breaker.observe)
     if (subscription.awaits or options.middlewares) and (as_request := async_step()):
         first.append(as_request)
     return attrs.evolve(subscription, outer=tuple(filter(None, outer)), inner=(*first, *options.middlewares))

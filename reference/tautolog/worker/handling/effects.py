@@ -138,6 +138,8 @@ class Effects:
     async def count_unended(self, job: Job, error: BaseException) -> None:
         """Count an attempt as failed that may never end. Otherwise each next owner would begin with the same attempt."""
         partition, offsets = job.partition, job.runner.offsets
+        if partition.subscription.policy.waits_on(error):
+            return
         attempt, subscription = partition.pending.get(offsets[0], FIRST_ATTEMPT).attempt, partition.subscription
         partition.unsaved.attempts |= dict.fromkeys(offsets, attempt)
         if following := subscription.policy.next_attempt(attempt, error, len(offsets), 0.0):

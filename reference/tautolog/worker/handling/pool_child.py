@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from tautolog.common.processes import end_with_parent
 from tautolog.worker.django_setup import with_django
-from tautolog.worker.errors import Reject, Retry, meant
+from tautolog.worker.errors import Reject, Retry, UnpicklableError, class_names, meant
 from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.django_connections import call_and_tidy
 from tautolog.worker.message import CURRENT_ATTEMPT, Headers, Message, Outbox, Record
@@ -77,6 +77,7 @@ class Failure(NamedTuple):
     base: type[Exception]
     after: float | None
     trace: str
+    classes: tuple[str, ...]
 
     @classmethod
     def of(cls, error: BaseException) -> Failure:
@@ -85,12 +86,20 @@ class Failure(NamedTuple):
             pickled = pickle.dumps((error, error.args))
         except BaseException:  # noqa: BLE001  # pickle runs code of the user
             pickled = b""
-        base = next((kind for kind in (Reject, Retry) if isinstance(error, kind)), Exception)
+        base = next((kind for kind in (Reject, Retry) if isinstance(error, kind)), UnpicklableError)
         name, _, text = reason(error).partition(": ")
         trace = "".join(
             traceback.format_exception(type(error), error, error.__traceback__ and error.__traceback__.tb_next)
         )
-        return cls(pickled, name, text, base, error.after if isinstance(error, Retry) else None, trace)
+        return cls(
+            pickled,
+            name,
+            text,
+            base,
+            error.after if isinstance(error, Retry) else None,
+            trace,
+            class_names(type(error)),
+        )
 
     def error(self) -> BaseException:
         """The error itself, or one with the same name, text and meaning for the worker."""
@@ -99,7 +108,7 @@ class Failure(NamedTuple):
             error, arguments = pickle.loads(self.pickled)  # noqa: S301  # from our own child
             error.args = arguments  # a constructor that formats its text has now done so twice
         except BaseException:  # noqa: BLE001  # as above
-            error = type(self.name, (self.base,), {})(self.text)
+            error = type(self.name, (self.base,), {"original_classes": self.classes})(self.text)
             if isinstance(error, Retry):
                 error.after = self.after
         BaseException.__setattr__(error, "__cause__", ChildTraceback(f"\n{self.trace.rstrip()}"))

@@ -26,6 +26,7 @@ from tautolog.worker.handling.crashes import Crashes
 from tautolog.worker.handling.dead_letters import ID_HEADER, DeadLetters, is_for_another_group, one_line, reason
 from tautolog.worker.handling.effects import NotCommitted, PartlyCommitted, Revoked, restored
 from tautolog.worker.handling.ids import Ids, id_in_header, identify, key_of_copy
+from tautolog.worker.handling.outages import FloodAdvice
 from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending
 from tautolog.worker.handling.steps import NotNow, Unfit, through
 from tautolog.worker.handling.times import DELIVER_AT, EXPIRES_AT, Times, first_timestamp, now_ms
@@ -49,6 +50,8 @@ CLOCK_SECONDS = 0.002
 """A timer may end this much too early."""
 FIRST_DELAY, LONGEST_DELAY = 0.5, 30.0
 """The delay before a dead letter is written again grows from the first to the second."""
+HOLD_SECONDS = 60.0
+"""A job that is held back checks its expiry at least this often, because the clock may jump."""
 REPEATS, REPEAT_SECONDS = 8, 0.002
 """An attempt that the database has rolled back counts as failed only after this many repeats, because the message may be the cause."""
 
@@ -105,11 +108,15 @@ class Processor:
         self._history = history
         self._crashes = Crashes(store)
         self._times = Times(clock_ms)
+        self._flood_advice = FloodAdvice()
         self._plain = not guarantee.exactly_once and history is None
 
     async def process(self, job: Job) -> None:
         """Run the handler for the job's messages. Then schedule the next attempt of those that are left, or start the next job."""
         partition = job.partition
+        breaker = partition.subscription.breaker
+        if breaker and breaker.holds_back(job, self._longest_hold, self._run):
+            return
         try:
             left = await (self._attempt(job, job.messages) if job.together else self._one_by_one(job))
         except LeaseLost:
@@ -117,11 +124,20 @@ class Processor:
             return
         except Revoked:
             return
+        if breaker and not any(partition.pending.get(message.offset, FIRST_ATTEMPT).is_blocked for message in left):
+            partition.jobs.blocked.pop(job, None)
         if left:
             job.messages = left
             partition.run_later(job, self._run)
         elif next_job := partition.finish(job):
             self._run(next_job)
+
+    def _longest_hold(self, job: Job) -> float:
+        """How long a job may wait for its turn as a probe. A dead letter does not need the dependency."""
+        partition = job.partition
+        if partition.pending.get(job.messages[0].offset, FIRST_ATTEMPT).letter is not None:
+            return 0.0
+        return min(HOLD_SECONDS, self._times.seconds_left(partition.subscription, job.messages))
 
     async def _one_by_one(self, job: Job) -> list[Message]:
         """Run the messages of a split batch. A message waits as long as an earlier one with its key is left."""
@@ -204,12 +220,19 @@ class Processor:
     async def _fail(self, job: Job, messages: list[Message], attempt: int, error: BaseException) -> list[Message]:
         """Plan the next attempt of failed messages, and return them. If there is none, write the dead letter."""
         partition = job.partition
+        subscription = partition.subscription
+        if subscription.breaker and subscription.policy.waits_on(error):
+            delay = subscription.breaker.failed(job, reason(error), trace_of_handler(error))
+            due = asyncio.get_running_loop().time() + min(delay, self._times.seconds_left(subscription, messages))
+            partition.pending |= {message.offset: Pending(attempt, due, is_blocked=True) for message in messages}
+            return messages
         chance = random.random()  # noqa: S311  # jitter
         following = partition.subscription.policy.next_attempt(attempt, error, len(messages), chance)
         what, why, trace = names(messages), reason(error), trace_of_handler(error)
         if following is None:
             log.error("%s is a dead letter after attempt %d: %s", what, attempt, why, exc_info=trace)
             (message,) = messages
+            self._flood_advice.note(subscription.topic, error)
             letter = DeadLetter(partition.subscription.dead_letter, attempt, why)
             partition.pending[message.offset] = Pending(letter=letter)
             return await self._write_dead_letter(job, message)

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import attrs
 
-from tautolog.worker.errors import Reject, Retry
+from tautolog.worker.errors import Reject, Retry, all_of, is_instance
 from tautolog.worker.store.base import DeadLetter, Note, Running
 
 ENDED_PROCESS = (
@@ -40,6 +40,15 @@ class RetryPolicy:
     retries: int = 5
     first_delay: float = 1.0
     longest_delay: float = 60.0
+    wait_on: tuple[type[Exception], ...] = ()
+
+    def waits_on(self, error: BaseException) -> bool:
+        """Whether the error uses up no retry (`outages.py`). For the errors of a `TaskGroup`, this must be true of each."""
+        return all(is_instance(part, self.wait_on) and not isinstance(part, Reject | Retry) for part in all_of(error))
+
+    def backoff(self, failures: int, chance: float) -> float:
+        """The delay after this number of failed attempts."""
+        return min(self.longest_delay, self.first_delay * 2.0 ** min(failures - 1, 100)) * (1 + chance) / 2
 
     def next_attempt(self, attempt: int, error: BaseException, messages: int, chance: float) -> NextAttempt | None:
         """Return the delay after the failed attempt number `attempt`, or None for the dead-letter topic.
@@ -49,10 +58,8 @@ class RetryPolicy:
         """
         if attempt > self.retries or isinstance(error, Reject):
             return NextAttempt(0.0, together=False) if messages > 1 else None
-        if isinstance(error, Retry) and error.after is not None:
-            delay = error.after
-        else:
-            delay = min(self.longest_delay, self.first_delay * 2.0 ** min(attempt - 1, 100)) * (1 + chance) / 2
+        asked = error.after if isinstance(error, Retry) else None
+        delay = self.backoff(attempt, chance) if asked is None else asked
         return NextAttempt(delay, together=attempt < self.retries)
 
 
@@ -65,6 +72,7 @@ class Pending:
         due: The time of the event loop before which nothing happens.
         letter: Set if the message is a dead letter that is not written yet.
         crashes: The number of processes that ended during its attempts. Above 0, it runs alone (`crashes.py`).
+        is_blocked: Its last attempt has failed with an error of `wait_on`.
 
     """
 
@@ -72,6 +80,7 @@ class Pending:
     due: float = 0.0
     letter: DeadLetter | None = None
     crashes: int = 0
+    is_blocked: bool = False
 
 
 FIRST_ATTEMPT = Pending()

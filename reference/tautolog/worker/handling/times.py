@@ -8,6 +8,7 @@ in memory, and so do the later ones with its key, or of its partition with `batc
 from __future__ import annotations
 
 import logging
+import math
 import re
 import time
 from collections.abc import Callable, Sequence
@@ -124,6 +125,20 @@ class Times:
         if latest > now:
             raise NotNow(f"it is due at {_printed(latest)}", min(LOOK_SECONDS, (latest - now) / 1000))
 
+    def seconds_left(self, subscription: Subscription, messages: Sequence[Message]) -> float:
+        """The time until `check` raises `Unfit` for one of these messages."""
+        now, end = self._clock_ms(), math.inf
+        try:
+            for message in messages:
+                due = due_ms(message, now) if subscription.delayed else None
+                if (expires := _expires_ms(message)) is not None:
+                    end = min(end, expires)
+                if subscription.expires_after is not None and (since := _aging_since(message, due)) >= 0:
+                    end = min(end, since + subscription.expires_after * 1000)
+        except ValueError:
+            return 0.0
+        return (end - now) / 1000
+
     def _not_delayed(self, message: Message, now: int) -> int | None:
         """Warn of a header that has no effect. It is no error, because it may be meant for another group."""
         try:
@@ -150,13 +165,17 @@ def _expires_ms(message: Message) -> int | None:
     return None if expires is None else parse(EXPIRES_AT, expires)
 
 
+def _aging_since(message: Message, due: int | None) -> int:
+    return max(first_timestamp(message), due or -1)
+
+
 def _check_age(message: Message, expires_after: float | None, due: int | None, now: int) -> None:
     expires = _expires_ms(message)
     if expires is not None and expires <= now:
         raise ValueError(f"expired: {EXPIRES_AT} is {_printed(expires)}")
     if expires_after is None:
         return
-    since = max(first_timestamp(message), due or -1)
+    since = _aging_since(message, due)
     if since >= 0 and now - since >= expires_after * 1000:  # a record of format 0 has no timestamp
         raise ValueError(f"expired: it is {(now - since) / 1000:.1f} s old, and expires_after is {expires_after:g} s")
 

@@ -29,6 +29,7 @@ class Vitals(NamedTuple):
         runnable: For each partition, the part of the lag that more workers could process now.
         not_ready: The reason why it processes nothing.
         not_alive: The reason why it should be restarted.
+        blocked: For each partition with `wait_on`, the messages that wait for a dependency, and the longest wait in seconds.
 
     """
 
@@ -37,6 +38,7 @@ class Vitals(NamedTuple):
     runnable: dict[str, int] = {}  # noqa: RUF012  # nobody changes it
     not_ready: str | None = NOT_JOINED
     not_alive: str | None = None
+    blocked: dict[str, tuple[int, float]] = {}  # noqa: RUF012  # nobody changes it
 
     def line(self) -> bytes:
         """The vitals as one line, for the supervisor."""
@@ -56,6 +58,7 @@ class Health:
         self.status: WorkerStatus | None = None
         self.runnable: dict[str, int] = {}
         self.not_ready: str | None = NOT_JOINED
+        self.blocked: dict[str, tuple[int, float]] = {}
         self.hangs: dict[object, str] = {}
 
     @property
@@ -65,4 +68,4 @@ class Health:
 
     def vitals(self, worker: str) -> Vitals:
         """The present state. Call this in the event loop of the worker, which shows that it is not blocked."""
-        return Vitals(worker, self.status, self.runnable, self.not_ready, self.hang)
+        return Vitals(worker, self.status, self.runnable, self.not_ready, self.hang, blocked=self.blocked)

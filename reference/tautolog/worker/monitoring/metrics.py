@@ -87,6 +87,7 @@ class Metrics(Collector):
             for partition, messages in its.runnable.items():
                 runnable.add_metric([self._group, its.worker, partition], messages)
         yield runnable
+        yield from self._blocked()
         waiting = GaugeMetricFamily("tautolog_worker_waiting", "Delayed messages that wait.", labels=[*names, "topic"])
         for report in reports:
             for topic, messages in report.waiting.items():
@@ -101,6 +102,17 @@ class Metrics(Collector):
             for one in self.backlog:
                 gauge.add_metric([self._group, one.topic], getattr(one, field))
             yield gauge
+
+    def _blocked(self) -> Iterator[Metric]:
+        labels = ["group", "worker", "partition"]
+        count = GaugeMetricFamily("tautolog_worker_blocked", "Messages that wait for a dependency.", labels=labels)
+        age = GaugeMetricFamily("tautolog_worker_blocked_seconds", "Longest wait for a dependency.", labels=labels)
+        for vitals in self._vitals:
+            for partition, (messages, seconds) in vitals.blocked.items():
+                count.add_metric([self._group, vitals.worker, partition], messages)
+                age.add_metric([self._group, vitals.worker, partition], seconds)
+        yield count
+        yield age
 
 
 @contextlib.asynccontextmanager

@@ -50,6 +50,7 @@ class Reporter:
         *,
         lag: Mapping[str, int],
         runnable: Mapping[str, int],
+        blocked: Mapping[str, tuple[int, float]],
         ends: Mapping[str, int],
         waiting: Mapping[str, int],
         waits: Mapping[str, str],
@@ -88,6 +89,7 @@ class Reporter:
             self._unwritten.note(self._refusal or "no answer in time")
         health = self._health
         health.status, health.not_ready = status, not_ready or (NO_STORE if self._missed >= MISSED_REPORTS else None)
+        health.blocked = dict(blocked)
         health.runnable = dict.fromkeys(runnable, 0) if health.not_ready else dict(runnable)
 
     async def _write(self, status: WorkerStatus) -> None:
@@ -113,6 +115,7 @@ class Reporter:
             if self._writing is not None:
                 self._writing.cancel()
             health.not_ready, health.runnable = NOT_JOINED, {}
+            health.blocked = {}
             health.status = health.status and attrs.evolve(
                 health.status, lag={}, ends={}, waiting={}, waits={}, busy=0.0
             )

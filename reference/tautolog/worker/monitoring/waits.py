@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
@@ -17,6 +18,7 @@ from tautolog.worker.reading.fetching import Source
 
 log = logging.getLogger("tautolog.worker")
 
+REASON_LENGTH = 200
 TRANSACTION_SECONDS = 70.0
 """Kafka ends a transaction after a minute, unless its producer has asked for more."""
 
@@ -71,7 +73,7 @@ class Stalls:
     def look(self, sources: Collection[Source[Assigned]], running: Collection[Job]) -> dict[Assigned, Wait]:
         """Return the waits of the partitions that have one. `running` has the jobs of the worker."""
         before, self._outside = self._outside, {job: job.runner.offsets for job in running if not job.runner.attempt}
-        found: dict[Assigned, Wait] = {}
+        found = {source.partition: wait for source in sources if (wait := _dependency(source.partition))}
         for job in sorted(running, key=lambda job: job.messages[0].offset):
             if (seconds := job.runner.seconds or 0) >= LONG_SECONDS and job.runner.attempt:  # `hangs.py` logs it
                 found.setdefault(job.partition, Wait(f"the handler of {job}, which has run for {seconds:.0f} s", None))
@@ -89,6 +91,23 @@ class Stalls:
             elif positions.get(partition) == position and not partition.jobs.running and partition.lag(source.end or 0):
                 found[partition] = _stall(source, is_busy=bool(running))
         return found
+
+
+def blocked_messages(partition: Assigned) -> tuple[int, float]:
+    """The number of fetched messages that wait for a dependency, and the longest of their waits in seconds."""
+    jobs = partition.blocked_jobs()
+    oldest = next(iter(jobs.values()), None)
+    return partition.messages_from(jobs), max(0.0, time.time() - oldest.since) if oldest else 0.0
+
+
+def _dependency(partition: Assigned) -> Wait | None:
+    if not (jobs := partition.blocked_jobs()):
+        return None
+    job, oldest = next(iter(jobs.items()))
+    since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(oldest.since))
+    others = partition.messages_from(jobs) - len(job.messages)
+    more = f" and {others} more" if others else ""
+    return Wait(f"a dependency since {since}, at {job}{more}: {oldest.reason[:REASON_LENGTH]}", None)
 
 
 def _next_attempt(partition: Assigned) -> Wait | None:

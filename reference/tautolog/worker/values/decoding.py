@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NewType, get_args, ge
 
 from tautolog.common.extras import how_to_install
 from tautolog.worker.errors import Reject, Retry, UsageError
+from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.hangs import HANG_SECONDS
 from tautolog.worker.handling.steps import NotNow, Proceed, Step, Unfit
@@ -54,6 +55,7 @@ class Decoding:
         others = [one for one in choices if one is not NoneType]
         self._optional = kind is Any or len(others) < len(choices)
         self._decode = subscription.decode
+        self._policy = subscription.policy
         self._may_be_text = False
         if self._decode is None:
             classes = [one for one in _classes(kind) if one is not NoneType]
@@ -75,6 +77,8 @@ class Decoding:
             except Reject as error:
                 unfit[message] = str(error) or reason(error)
             except (Exception, SystemExit) as error:  # noqa: BLE001  # a decoder or a validator of the user
+                if self._policy.waits_on(error):
+                    raise AttemptFailed(error) from None
                 unfit[message] = f"the value cannot be decoded: {reason(error)}"
         if unfit:
             raise Unfit(unfit)

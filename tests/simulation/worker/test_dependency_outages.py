@@ -1,0 +1,140 @@
+"""`wait_on=` in whole workers, beside the model of Kafka."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.scenario import DEAD, SOURCE, Scenario, named
+from tautolog.worker.monitoring.health import Vitals
+from tautolog.worker.monitoring.metrics import Metrics
+from tautolog.worker.worker import health_of
+
+pytestmark = pytest.mark.slow
+COUNT = 100
+
+
+class Dependency(Scenario):
+    """The messages with the numbers in `down` fail. There is no retry, so each counted failure would be a dead letter."""
+
+    has_faults = False
+
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
+        self.settings["guarantee"], batch = variant
+        self.store, self.options = "model", {"batch": batch}
+        self.down, self.calls, self.done, self.workers = set(range(COUNT)), 0, [], []
+
+    def worker(self):
+        self.workers.append(worker := super().worker())
+
+        @worker.on(SOURCE, retries=0, longest_delay=4, wait_on=ConnectionError, **self.options)
+        async def call(given):
+            messages = given if self.options["batch"] else [given]
+            self.calls += 1
+            self.expect("the attempt", messages[0].attempt, 1)
+            for message in messages:
+                await worker.send("copies", message.value)
+            if any(message.data in self.down for message in messages):
+                raise ConnectionRefusedError("the bank is down")
+            self.done += [message.data for message in messages]
+
+        return worker
+
+    def begin(self, keys=COUNT):
+        self.kafka.create("copies")
+        self.start()
+        for number in range(COUNT):
+            self.send(number % 2, b"%d" % (number % keys), [])
+
+    def vitals(self):
+        return Vitals.from_line(health_of(self.workers[-1]).vitals("worker").line())
+
+    def metric(self, name):
+        metrics = Metrics("shop")
+        metrics.update([self.vitals()])
+        (family,) = (family for family in metrics.collect() if family.name == f"tautolog_worker_{name}")
+        return [sample.value for sample in family.samples]
+
+
+class Outage(Dependency):
+    def script(self):
+        self.begin(keys=COUNT // 2)
+        self.pass_time(3000)
+        calls = self.calls
+        assert calls < 40
+        self.pass_time(8000)
+        assert 0 < self.calls - calls <= 9
+        assert (sum(self.metric("blocked")), self.metric("runnable_lag")) == (COUNT, [0, 0])
+        assert 9 <= max(self.metric("blocked_seconds")) <= 11
+        wait = self.vitals().status.waits["orders-0"]
+        assert wait.startswith("a dependency since 20")
+        assert wait.endswith("ConnectionRefusedError: the bank is down")
+        self.start()
+        self.pass_time(self.draws.between(0, 2000))
+        self.stop(self.hosts[0])
+        self.pass_time(3000)
+        self.down.clear()
+        self.wait(self.uncommitted, 7000)
+        self.pass_time(1500)
+        assert sorted(int(record.value) for record in self.kafka.records("copies")) == list(range(COUNT))
+        assert all(self.done.index(first) < self.done.index(first + COUNT // 2) for first in range(COUNT // 2))
+        assert (self.kafka.records(DEAD), self.metric("blocked"), self.vitals().status.waits) == ([], [0, 0], {})
+
+
+class DeadUrl(Dependency):
+    def script(self):
+        self.begin()
+        self.pass_time(3000)
+        for within_ms in (2500, 2500, 300, 300):  # once each has failed, their further failures hold up nobody
+            number = self.send(0, None, [])
+            self.pass_time(within_ms)
+            assert number in self.done
+            self.pass_time(2000)
+
+
+class Turns(Dependency):
+    def script(self):
+        self.begin(keys=20)
+        self.pass_time(10_000)
+        self.down.remove(number := self.draws.below(20))
+        self.wait(lambda: ["a message has had no turn"] * (number not in self.done), 25_000)
+
+
+class Expiry(Dependency):
+    def script(self):
+        self.options |= {"expires_after": 5, "first_delay": 4}
+        self.begin()
+        self.pass_time(4500)
+        assert self.kafka.records(DEAD) == []
+        self.wait(self.uncommitted, 2000)
+        reasons = [dict(record.headers)["__dlq.errors.message"][:7] for record in self.kafka.records(DEAD)]
+        assert reasons == [b"expired"] * COUNT
+
+
+PLAIN, BATCHES = ("at-least-once", None), ("at-least-once", 10)
+
+
+@pytest.mark.parametrize(
+    "variant", [PLAIN, BATCHES, ("lease", None), ("inbox", None), ("transactional", None)], ids=named
+)
+@drawn(size(1, 10))
+def test_messages_wait_through_an_outage_and_a_deployment(variant, draws):
+    Outage.check(draws, variant)
+
+
+@drawn(size(1, 10))
+def test_dead_url_does_not_stop_other_messages(draws):
+    DeadUrl.check(draws, PLAIN)
+
+
+@drawn(size(1, 10))
+def test_each_message_gets_its_turn_as_a_probe(draws):
+    Turns.check(draws, PLAIN)
+
+
+@pytest.mark.parametrize("variant", [PLAIN, BATCHES], ids=named)
+@drawn(size(1, 10))
+def test_waiting_messages_expire_on_time(variant, draws):
+    Expiry.check(draws, variant)
