@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import attrs
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -27,6 +28,7 @@ progress = st.builds(
     ),
     dead=st.dictionaries(st.sampled_from(PARTITIONS), st.dictionaries(offsets, letters, max_size=2), max_size=2),
     reopened=st.dictionaries(st.sampled_from(PARTITIONS), st.lists(offsets, max_size=2), max_size=1),
+    epochs=st.dictionaries(st.sampled_from(PARTITIONS), st.integers(-1, 3), max_size=2),
 )
 owner, names = st.sampled_from(OWNERS), st.sets(st.sampled_from(NAMES), min_size=1)
 calls = st.one_of(
@@ -34,6 +36,7 @@ calls = st.one_of(
     st.tuples(st.just("save as"), progress, owner),
     st.tuples(st.just("work as"), progress, owner),
     st.tuples(st.just("forget"), st.sampled_from(PARTITIONS)),
+    st.tuples(st.just("replace"), progress, st.sampled_from(PARTITIONS)),
     st.tuples(st.just("lease"), names, owner, st.booleans()),
     st.tuples(st.just("release"), owner),
 )
@@ -46,11 +49,13 @@ class Oracle:
         self.finished = {partition: set() for partition in PARTITIONS}
         self.attempts = {partition: {} for partition in PARTITIONS}
         self.dead = {partition: {} for partition in PARTITIONS}
+        self.epochs = dict.fromkeys(PARTITIONS, -1)
         self.ids = set()
         self.holders = {}
 
     def add(self, progress):
         for partition in PARTITIONS:
+            self.epochs[partition] = max(self.epochs[partition], progress.epochs.get(partition, -1))
             done = self.finished[partition]
             done.update(offset for one in progress.finished.get(partition, ()) for offset in one)
             done.difference_update(progress.reopened.get(partition, ()))
@@ -61,6 +66,7 @@ class Oracle:
 
     def forget(self, partition):
         self.finished[partition], self.attempts[partition], self.dead[partition] = set(), {}, {}
+        self.epochs[partition] = -1
 
 
 async def compare(store, steps):
@@ -84,12 +90,17 @@ async def compare(store, steps):
                 except IdsTaken:
                     assert store.claims_ids
                     assert oracle.ids & set(progress.ids)
+                    oracle.add(Progress(epochs=progress.epochs))  # PostgreSQL saves them ahead of the transaction
                 else:
                     assert allowed
                     oracle.add(progress)
             case "forget", [partition]:
                 await store.forget(partition)
                 oracle.forget(partition)
+            case "replace", [progress, partition]:
+                await store.save(attrs.evolve(progress, replaced=[partition]))
+                oracle.forget(partition)
+                oracle.add(progress)
             case "lease", [names, owner, force]:
                 granted = await store.lease(sorted(names), owner, 1000, force=force)
                 free = {name for name in names if force or oracle.holders.get(name, (owner,))[0] == owner}
@@ -113,6 +124,7 @@ async def compare(store, steps):
         for partition, known in found.items():
             assert {offset for one in known.finished for offset in one} == oracle.finished[partition]
             assert (known.attempts, known.dead) == (oracle.attempts[partition], oracle.dead[partition])
+            assert known.epoch == oracle.epochs[partition]
         assert await store.seen("pqrst") == oracle.ids
 
 

@@ -228,6 +228,7 @@ class WaitTopic(PartScenario):
         elif self.variant == "truncation":
             await self._truncate(self._far_level, self._far_ms)
             await self._truncate(1, self.wall_ms - 9000)
+            await self._truncate(1, self.wall_ms - 9000, restarts=True)
         elif self.variant == "foreign":
             mirrored = json.dumps({"version": 1, "topic": "another", "levels": {1: [0, 0, 0]}}).encode()
             for value in (mirrored, b"[]"):
@@ -249,14 +250,16 @@ class WaitTopic(PartScenario):
             await asyncio.sleep(0.3)  # the new mover counts what follows its stored positions
             await self._rest()
 
-    async def _truncate(self, level: int, due_ms: int) -> None:
+    async def _truncate(self, level: int, due_ms: int, *, restarts: bool = False) -> None:
         end = self.cluster.log(WAIT, level).end
         lost = self._fetch([due_ms] * 2)
         await self._rest()
         self._owed.difference_update(lost)
         self.draws.step(f"level {level} loses its end")
         self.cluster.elect(WAIT, level, end=end)
-        self._fetch([due_ms] * self.draws.pick([1, 3]))
+        self._fetch([due_ms] * (3 if restarts else self.draws.pick([1, 3])))
+        if restarts:  # the next mover knows only the stored positions
+            await self._restart()
         await self._rest()
         if level > 1:  # no message hops, but the next mover must know of the loss
             await asyncio.sleep(1.5)

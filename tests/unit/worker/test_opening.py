@@ -10,6 +10,7 @@ import pytest
 from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 
+from tautolog.worker.connections.cluster import Leader
 from tautolog.worker.group.leases import Leases
 from tautolog.worker.group.opening import Opener
 from tautolog.worker.guarantees import guarantee_named
@@ -27,7 +28,7 @@ class Group:
 
     async def open(self, name):
         topics, settings = {"orders": SimpleNamespace(id="id", uuid=b"id")}, {"auto_offset_reset": "earliest"}
-        cluster = AsyncMock(id="cluster", topics=topics, settings=settings)
+        cluster = AsyncMock(id="cluster", topics=topics, settings=settings, leader=lambda _: Leader())
         admin = AsyncMock(committed=AsyncMock(side_effect=lambda *_: dict(self.commits)))
         consumer = AsyncMock(commit=AsyncMock(side_effect=self.commits.update))
         parts = {"orders": SimpleNamespace(id=None)}, cluster, admin, consumer, self._store, Leases(self._store, name)

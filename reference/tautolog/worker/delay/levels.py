@@ -17,6 +17,7 @@ from typing import NamedTuple
 from aiokafka import TopicPartition
 
 from tautolog.worker.connections.cluster import KnownCluster, Topic
+from tautolog.worker.connections.epochs import OffsetAndEpoch
 from tautolog.worker.delay import envelope
 from tautolog.worker.message import Message
 from tautolog.worker.reading.backlog import Backlog
@@ -35,11 +36,12 @@ LOOK_SECONDS = 0.2
 
 
 class LevelOffsets(NamedTuple):
-    """The offsets of the head and the tail of a level, and the number of messages between them."""
+    """The offsets of the head and the tail of a level, the number of messages between them, and the leader epoch of the offsets."""
 
     head: int = 0
     tail: int = 0
     messages: int = 0
+    epoch: int = -1
 
 
 class Place:
@@ -47,16 +49,17 @@ class Place:
 
     revoked = False
 
-    def __init__(self, topic_partition: TopicPartition) -> None:
+    def __init__(self, topic_partition: TopicPartition, read_to: OffsetAndEpoch) -> None:
         self.topic_partition = topic_partition
+        self.read_to = read_to
 
     def __str__(self) -> str:
         return f"{self.topic_partition.topic}-{self.topic_partition.partition}"
 
 
-def source_at(partition: TopicPartition, topic: Topic, offset: int) -> Source[Place]:
+def source_at(place: Place, topic: Topic, offset: int) -> Source[Place]:
     """Begin to read a partition of the wait topic."""
-    return Source(Place(partition), topic.uuid, Known(), Backlog(partition, "", offset))
+    return Source(place, topic.uuid, Known(), Backlog(place.topic_partition, "", offset))
 
 
 async def fetch(cluster: KnownCluster, fetcher: Fetcher[Place], source: Source[Place]) -> bool:
@@ -72,8 +75,10 @@ class Level:
     def __init__(self, partition: TopicPartition, topic: Topic, position: LevelOffsets) -> None:
         self.number: int = partition.partition
         self.partition = partition
-        self.head = source_at(partition, topic, position.head)
-        self.tail = source_at(partition, topic, max(position.head, position.tail))
+        tail = max(position.head, position.tail)
+        self._place = Place(partition, OffsetAndEpoch(tail, position.epoch))
+        self.head = source_at(self._place, topic, position.head)
+        self.tail = source_at(self._place, topic, tail)
         self.first: deque[Message] = deque()
         """The decoded messages at the head."""
         self.written: deque[range] = deque()
@@ -86,7 +91,7 @@ class Level:
         head, tail = self.first[0].offset if self.first else self.head.backlog.taken, self.tail.backlog.taken
         if head >= tail:
             self._count = 0  # it was too high if somebody has deleted records
-        return LevelOffsets(head, tail, max(0, self._count))
+        return LevelOffsets(head, tail, max(0, self._count), self._place.read_to.epoch)
 
     @property
     def waiting(self) -> int:

@@ -2,7 +2,7 @@
 
 The positions are records in a partition of the wait topic, and no committed offsets. Kafka deletes the offsets of a topic to which a
 group does not subscribe after a week without a commit, and a level may keep its first message for half a year. An operator who
-resets or deletes the group would lose them, too.
+resets or deletes the group would lose them, too. Each position has its leader epoch, so the next mover notices a truncated level.
 
 A group has one mover for each wait topic: the worker that owns partition 0 of the due topic. Safety does not depend on that. A mover
 first fences all earlier ones with its transactional id, and then reads the positions. After any failure it begins again in this way.
@@ -22,6 +22,7 @@ from tautolog.client.protocol import EARLIEST
 from tautolog.client.watchdog import Watchdog
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import KnownCluster, Topic
+from tautolog.worker.connections.epochs import OffsetAndEpoch
 from tautolog.worker.connections.refusals import DENIED, AnswerError, describe
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.levels import (
@@ -140,8 +141,8 @@ class Mover:
             topic = self._topic(self._names.wait)
             positions = await self._load(producer, topic)
         for number, end in self._ends.items():
-            head = min(positions.get(number, LevelOffsets()).head, end)
-            positions[number] = LevelOffsets(head, head)
+            head, _, _, epoch = positions.get(number, LevelOffsets())
+            positions[number] = LevelOffsets(min(head, end), min(head, end), epoch=epoch)
         levels = self._levels = [
             Level(TopicPartition(self._names.wait, n), topic, positions.get(n, LevelOffsets())) for n in LEVELS
         ]
@@ -168,7 +169,7 @@ class Mover:
         end = (await _commit(producer, {self._positions: [(BEGUN, None)]}))[self._positions][0].stop
         if not (start := await self._cluster.offsets([self._positions], EARLIEST)):
             raise AnswerError(f"the leader of {self._names.wait}-{POSITIONS} does not answer")
-        source = source_at(self._positions, topic, start[self._positions])
+        source = source_at(Place(self._positions, OffsetAndEpoch(0)), topic, start[self._positions])
         positions: dict[int, LevelOffsets] = {}
         while source.backlog.taken < end:
             if not source.backlog and not await fetch(self._cluster, self._tails, source):
@@ -196,9 +197,7 @@ class Mover:
         if self._outdated:
             return
         positions = {level.number: level.position for level in levels}
-        stored = json.dumps(
-            {"version": VERSION, "topic": topic.id, "levels": positions}, separators=(",", ":")
-        ).encode()
+        stored = _stored(positions, topic.id)
         written = await _commit(producer, {**self._addressed(taken), self._positions: [(SAVED, stored)]})
         if not self._outdated:
             self._ends.clear()
@@ -239,8 +238,14 @@ class Mover:
         done: dict[TopicPartition, int] = {}
         while True:
             await asyncio.sleep(topics.TRIM_SECONDS)
+            leader = self._cluster.leader
+            # Until a position is validated with a new leader, the offsets below it may belong to new messages.
+            unvalidated = {
+                level.partition for level in self._levels if 0 <= level.position.epoch < leader(level.partition).epoch
+            }
             if not self._ends:
-                await topics.trim(self._cluster, self._finished, done)
+                finished = {partition: end for partition, end in self._finished.items() if partition not in unvalidated}
+                await topics.trim(self._cluster, finished, done)
 
     def _truncated(self, place: Place, offset: int) -> None:
         number = place.topic_partition.partition
@@ -268,6 +273,14 @@ async def _commit(
     return written
 
 
+def _stored(positions: Mapping[int, LevelOffsets], topic_id: str) -> bytes:
+    """The epochs have a key of their own, because movers before 0.8 expect three numbers for each level."""
+    levels = {number: position[:3] for number, position in positions.items()}
+    epochs = {number: position.epoch for number, position in positions.items() if position.tail}
+    stored = {"version": VERSION, "topic": topic_id, "levels": levels, "epochs": epochs}
+    return json.dumps(stored, separators=(",", ":")).encode()
+
+
 def _parsed(value: bytes | None, topic_id: str) -> dict[int, LevelOffsets] | None:
     """Read stored positions. Those of another topic, from a mirror or a backup, have no meaning here."""
     try:
@@ -279,7 +292,11 @@ def _parsed(value: bytes | None, topic_id: str) -> dict[int, LevelOffsets] | Non
                 f"but this worker reads versions up to {VERSION}: use a newer Tautolog"
             )
         if stored["topic"] == topic_id:
-            return {int(number): LevelOffsets(*map(int, its)) for number, its in stored["levels"].items()}
+            epochs = stored.get("epochs", {})
+            return {
+                int(number): LevelOffsets(*map(int, its))._replace(epoch=int(epochs.get(number, -1)))
+                for number, its in stored["levels"].items()
+            }
     except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError):
         pass  # no mover has written it
     return None

@@ -9,7 +9,9 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import groupby
 
 from aiokafka import TopicPartition
+from aiokafka.structs import OffsetAndMetadata
 
+from tautolog.worker.connections.epochs import OffsetAndEpoch
 from tautolog.worker.group.assigned_parts import (
     ActiveJobs,
     Blocked,
@@ -18,13 +20,13 @@ from tautolog.worker.group.assigned_parts import (
     UncommittedRecords,
     UnsavedAttempts,
 )
+from tautolog.worker.group.commit_metadata import CommitFormat
 from tautolog.worker.group.offsets import Offsets
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.keys import KeyOrder
 from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending, resumed
 from tautolog.worker.message import Message, names
-from tautolog.worker.store import DeadLetter, Form, Known, Note, Partition
-from tautolog.worker.store.resume import MARK
+from tautolog.worker.store import DeadLetter, Form, Known, Note, Partition, Progress
 from tautolog.worker.subscription import Subscription
 
 log = logging.getLogger("tautolog.worker")
@@ -72,6 +74,7 @@ class Assigned:
         held: The leases that the worker needs for every write to the store.
         token: The fencing token of its lease, if it has one.
         offsets: The finished offsets, and the offset to commit.
+        read_to: The end of all offsets that the worker and its store know, and the leader epoch in which they are valid.
         pending: What comes next for the unfinished messages that have run before, by offset.
         revoked: No job may start.
         lost: Another worker may already own the partition: nothing may be committed. Only `membership.py` and `owned.py` set it.
@@ -89,7 +92,8 @@ class Assigned:
         start: int,
         known: Known,
         held: Mapping[str, int],
-        metadata: str = MARK,
+        commits: CommitFormat | None = None,
+        epoch: int = -1,
     ) -> None:
         self.topic_partition = partition
         self.log = log
@@ -97,24 +101,32 @@ class Assigned:
         self.held = held
         self.token = next(iter(held.values()), None)
         self.offsets = Offsets(start)
+        self.read_to = OffsetAndEpoch(max(start, known.end), epoch)
         self.pending: dict[int, Pending] = {}
         self.revoked = False
         self.lost = False
         self.expiring = False
         self.sort_out: Callable[[Assigned, list[Message]], list[Message]] | None = None
-        self.commit = Commit(start, metadata, stored=start)
+        self.commit = Commit(start, commits or CommitFormat(), stored=start, stored_epoch=known.epoch)
         self.unsaved = UnsavedAttempts()
         self.marks = CrashMarks(crashed=known.open)
         self.jobs = ActiveJobs[Job]()
         self.records = UncommittedRecords()
         self._keys: KeyOrder[Job] = KeyOrder()
         self._known = known
-        ends = [offsets.stop for offsets in known.finished]
-        ends += [offset + 1 for offset in (*known.attempts, *known.dead, *known.notes)]
-        self._known_until = max(ends, default=0)  # the store knows nothing of later offsets
+        self._known_until = known.end  # the store knows nothing of later offsets
 
     def __str__(self) -> str:
         return f"{self.topic_partition.topic}-{self.topic_partition.partition}"
+
+    def with_epoch(self, progress: Progress) -> Progress:
+        """Add the leader epoch to changes for the store. All changes that name an offset of this partition need it."""
+        progress.epochs[self.log] = self.read_to.epoch
+        return progress
+
+    def commit_of(self, offset: int) -> OffsetAndMetadata:
+        """What Kafka gets when this offset is committed."""
+        return self.commit.format.commit(offset, self.read_to.epoch)
 
     def revoke(self) -> None:
         """Let no job start any more."""

@@ -11,6 +11,7 @@ from typing import Generic, TypeVar
 
 import attrs
 
+from tautolog.worker.group.commit_metadata import CommitFormat
 from tautolog.worker.message import Record
 from tautolog.worker.store import Note, Partition, Progress, Revocable, Running
 
@@ -23,15 +24,17 @@ class Commit:
 
     Attributes:
         offset: The committed offset.
-        metadata: The metadata of all commits of this worker.
+        format: Gives the commits their metadata.
         stored: With transactions: the last committed offset that the store was given.
+        stored_epoch: The last leader epoch that the store was given.
         allowed: The worker has the partition in the present generation of its group. Transactions do not need this.
 
     """
 
     offset: int
-    metadata: str
+    format: CommitFormat
     stored: int
+    stored_epoch: int
     allowed: bool = True
 
 

@@ -351,6 +351,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._outdated.clear()
         owned, assigned = self._owned, set(self._assigned)
         owned.close([one for name, one in owned.open.items() if one.revoked or name not in assigned])
+        self._opener.keep_truncations(assigned)
         sources, self._reader = self._reader.sources, self._new_reader()
         for name, partition in owned.open.items():
             self._delays.attach(partition)
@@ -414,7 +415,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             except KafkaError as error:
                 self._cluster.report(error)
             if waiting := [one for one in waiting if not (its := self._owned.open.get(one)) or its.jobs.suspended]:
-                if all(one in self._opener.leased or one in self._occupied for one in waiting):
+                positioned = self._opener.leased | self._opener.unvalidated
+                if all(one in positioned or one in self._occupied for one in waiting):
                     self.joined.set()  # the partitions have their positions, and a deployment must not wait for a long handler
                 await asyncio.sleep(RETRY_SECONDS)
         self.joined.set()
@@ -428,7 +430,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             await self._owned.resume([one for one in kept if not one.revoked])
 
     def _truncated(self, partition: Assigned, offset: int) -> None:
-        self._opener.truncated[partition.log] = offset
+        self._opener.note_truncation(partition, offset)
         partition.revoke()
         self._outdated.set()
 

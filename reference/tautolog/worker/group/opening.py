@@ -5,15 +5,14 @@ If the guarantee needs a lease, the worker takes it. Then no other worker can fi
 offsets from the store. Kafka's committed offset decides where it continues (`store/resume.py`). If there is none, the first
 position is committed before anything is read. Otherwise the next start would look for the end of the partition again.
 
-A commit names its topic, and not the topic's id. The commit of a worker that has stalled can so reach a new topic with the same
-name. So each commit has the metadata `tautolog CLUSTER-ID TOPIC-ID`, and one with another id counts as no offset.
-
-With the guarantee "inbox", the store has the id instead. A worker of an earlier release takes any other metadata than `MARK` for the
-reset of an operator, so it would repeat effects during a rolling upgrade. All workers of such a group share one store anyway.
+The log may have been truncated since the commit and the store were written (`validation.py`). Then the worker deletes all that the
+store knows of the lost offsets, and moves the commit back, because these offsets belong to new messages.
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import logging
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
@@ -25,13 +24,16 @@ from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster, Topic
+from tautolog.worker.connections.epochs import OffsetAndEpoch
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.commit_metadata import CommitFormat, is_of_worker, mark_of
 from tautolog.worker.group.leases import Leases, handover_of
+from tautolog.worker.group.validation import validate
 from tautolog.worker.guarantees import Guarantee
 from tautolog.worker.sending.transactions import Transactions
-from tautolog.worker.store import Known, Partition, Progress
-from tautolog.worker.store.resume import MARK, Start, start
+from tautolog.worker.store import Known, LeaseLost, Partition, Progress
+from tautolog.worker.store.resume import MARK, start
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.subscription import Subscription
 
@@ -46,12 +48,21 @@ class Opened(NamedTuple):
     known: Known
 
 
+class Resumed(NamedTuple):
+    """Where a partition continues, unless `auto_offset_reset` decides. `epoch` applies to both the offset and the stored state."""
+
+    offset: int | None
+    known: Known
+    epoch: int
+    needs_commit: bool
+
+
 class Opener:
     """Opens partitions for one worker. `transactions` is None if the guarantee does not need them.
 
     Attributes:
-        truncated: For partitions whose log has lost its end: the offset from which on their messages are other ones.
         leased: The partitions whose lease another worker held at the last `open`.
+        unvalidated: The partitions whose leader did not respond to the validation at the last `open`.
 
     """
 
@@ -67,8 +78,9 @@ class Opener:
         leases: Leases,
         transactions: Transactions | None,
     ) -> None:
-        self.truncated: dict[Partition, int] = {}
         self.leased: set[TopicPartition] = set()
+        self.unvalidated: set[TopicPartition] = set()
+        self._truncations: dict[tuple[TopicPartition, Partition], OffsetAndEpoch] = {}
         self._group = group
         self._guarantee = guarantee
         self._subscriptions = subscriptions
@@ -107,6 +119,14 @@ class Opener:
         if progress.finished:
             await self._store.save(progress, {})
 
+    def note_truncation(self, partition: Assigned, offset: int) -> None:
+        """The reader has found that the messages from this offset on are new. This also applies to progress without an epoch."""
+        self._truncations[partition.topic_partition, partition.log] = OffsetAndEpoch(offset, partition.read_to.epoch)
+
+    def keep_truncations(self, assigned: Collection[TopicPartition]) -> None:
+        """Forget the truncations of all other partitions, because their next owners process the new messages."""
+        self._truncations = {key: end for key, end in self._truncations.items() if key[0] in assigned}
+
     async def open(self, partitions: Collection[TopicPartition]) -> list[Opened]:
         """Open the partitions whose leases are free and whose position is known, and return them. Raises `KafkaError`."""
         await self.refresh()
@@ -127,48 +147,61 @@ class Opener:
         restarts = list(map(_restarts_of, logs.values()))
         known = await self._store.load([*logs.values(), *restarts])
         self._restarts |= {note: _count(known[note]) for note in restarts}
-        marks = {name: self._mark(topic) for name, topic in topics.items()}
+        formats = {name: self._format(topic) for name, topic in topics.items()}
         outdated = {
             topic_partition
             for topic_partition, offset in committed.items()
-            if _is_outdated(offset.metadata, marks[topic_partition.topic])
+            if formats[topic_partition.topic].is_outdated(offset.metadata)
         }
         notes, replaced = await self._replaced(logs, known)
         outdated |= {
             topic_partition
             for topic_partition in replaced
-            if topic_partition in committed and _is_of_worker(committed[topic_partition].metadata)
+            if topic_partition in committed and is_of_worker(committed[topic_partition].metadata)
         }
         committed = {
             topic_partition: offset for topic_partition, offset in committed.items() if topic_partition not in outdated
         }
-        offsets, changed = {}, set()
-        for topic_partition, one in logs.items():
-            begin = await self._resume(topic_partition, one, committed.get(topic_partition), known)
-            offsets[topic_partition] = begin.offset
-            if begin.forget or topic_partition not in committed:
-                changed.add(topic_partition)
-        offsets |= await self._first_offsets(
-            [topic_partition for topic_partition in logs if offsets[topic_partition] is None], outdated
+        in_kafka, in_store = await asyncio.gather(
+            self._validate(
+                logs, {name: formats[name.topic].position(committed[name]) for name in logs if name in committed}
+            ),
+            self._validate(
+                logs, {name: OffsetAndEpoch(known[key].end, known[key].epoch) for name, key in logs.items()}
+            ),
         )
+        self.unvalidated = {
+            name for name in logs if name not in in_store or (name in committed and name not in in_kafka)
+        }
+        resumed = {
+            name: await self._resume(
+                name, key, committed.get(name), in_kafka.get(name), known[key], in_store[name], _lease_of(key, held)
+            )
+            for name, key in logs.items()
+            if name not in self.unvalidated
+        }
+        offsets = {name: begin.offset for name, begin in resumed.items()}
+        offsets |= await self._first_offsets([name for name, offset in offsets.items() if offset is None], outdated)
         starts = {topic_partition: offset for topic_partition, offset in offsets.items() if offset is not None}
-        if commits := {one: OffsetAndMetadata(starts[one], marks[one.topic]) for one in starts if one in changed}:
+        if commits := {
+            name: formats[name.topic].commit(offset, resumed[name].epoch)
+            for name, offset in starts.items()
+            if resumed[name].needs_commit
+        }:
             await self._consumer.commit(commits)
         self._first_commits |= committed | commits
         if noted := {note: [range(1)] for topic_partition in starts for note in notes.get(topic_partition, ())}:
             await self._store.save(Progress(finished=noted), {})  # only now, because the old commit is replaced
         opened = []
-        for topic_partition, offset in starts.items():
-            one, subscription = logs[topic_partition], self._subscriptions[topic_partition.topic]
-            self.truncated.pop(one, None)
-            del self._unopened[topic_partition]
-            lease = {name: token for name, token in held.items() if name == str(one)}
-            partition = Assigned(
-                topic_partition, one, subscription, offset, known[one], lease, marks[topic_partition.topic]
-            )
-            if self._guarantee.in_store and offset == 0 and not known[one].is_finished(0):
-                partition.unsaved.attempts[0] = known[one].attempts.get(0, 0)  # `store/resume.py` says why
-            opened.append(Opened(partition, topics[topic_partition.topic].uuid, known[one]))
+        for name, offset in starts.items():
+            key, (_, state, epoch, _) = logs[name], resumed[name]
+            self._truncations.pop((name, key), None)
+            del self._unopened[name]
+            subscription, lease = self._subscriptions[name.topic], _lease_of(key, held)
+            partition = Assigned(name, key, subscription, offset, state, lease, formats[name.topic], epoch)
+            if self._guarantee.in_store and offset == 0 and not state.is_finished(0):
+                partition.unsaved.attempts[0] = state.attempts.get(0, 0)  # `store/resume.py` says why
+            opened.append(Opened(partition, topics[name.topic].uuid, state))
         return opened
 
     async def release_unopened(self) -> None:
@@ -194,7 +227,7 @@ class Opener:
                 commit is not None
                 and before[partition] <= commit.offset <= partition.offsets.committable  # one may have got no answer
                 and (
-                    commit.metadata == partition.commit.metadata
+                    mark_of(commit.metadata) == partition.commit.format.mark
                     or commit == self._first_commits.get(partition.topic_partition)
                 )
                 and _count(restarts[note]) <= self._restarts[note]
@@ -236,34 +269,72 @@ class Opener:
         self,
         topic_partition: TopicPartition,
         partition: Partition,
-        committed: OffsetAndMetadata | None,
-        known: dict[Partition, Known],
-    ) -> Start:
-        """Decide where the group continues, and delete the state that does not apply there."""
+        commit: OffsetAndMetadata | None,
+        in_kafka: OffsetAndEpoch | None,
+        known: Known,
+        in_store: OffsetAndEpoch,
+        lease: Mapping[str, int],
+    ) -> Resumed:
+        """Decide where the group continues, and delete the state that does not apply there.
+
+        `in_kafka` and `in_store` say how far the commit and the stored state are valid in the current log.
+        """
+        name, inbox = f"{topic_partition.topic}-{topic_partition.partition}", self._guarantee.in_store
         begin = start(
-            f"{topic_partition.topic}-{topic_partition.partition}",
-            committed.offset if committed else None,
-            MARK if committed and _is_of_worker(committed.metadata) else None,
-            known[partition],
-            inbox=self._guarantee.in_store,
+            name,
+            commit.offset if commit else None,
+            MARK if commit and is_of_worker(commit.metadata) else None,
+            known,
+            inbox=inbox,
             ids=self._subscriptions[topic_partition.topic].id is not None,
         )
         if begin.message:
             log.warning("%s", begin.message)
-        kept: list[range] = []
-        if (end := self.truncated.get(partition)) is not None:
-            if not begin.forget:
-                kept = [range(one.start, min(one.stop, end)) for one in known[partition].finished if one.start < end]
-            begin = Start(end if begin.offset is None else min(begin.offset, end), forget=True)
         if begin.forget:
-            note = _restarts_of(partition)
-            self._restarts[note] += 1
-            await self._store.save(Progress(finished={note: [range(self._restarts[note])]}), {})
+            await self._count_restart(partition)
             await self._store.forget(partition)
-            if kept:
-                await self._store.save(Progress(finished={partition: kept}), {})
-            known[partition] = Known(kept)
-        return begin
+            known, in_store = Known(), OffsetAndEpoch(0)
+        is_cut = in_store.offset < known.end
+        offset = begin.offset
+        if offset is not None and in_kafka is not None:
+            offset = min(offset, in_kafka.offset)
+        if offset is not None and is_cut and (inbox or commit is None):  # otherwise the commit may be newer
+            offset = min(offset, in_store.offset)
+        # The epoch of the furthest position is also valid for the offsets below it.
+        epoch = -1 if offset is None else in_kafka.epoch if in_kafka and offset > in_store.offset else in_store.epoch
+        kept = known.below(in_store.offset, epoch)
+        if inbox and offset == 0 and not kept.is_finished(0):
+            kept.attempts.setdefault(0, 0)  # `store/resume.py` says why
+        if is_cut or offset != begin.offset:
+            if (topic_partition, partition) not in self._truncations:  # or else the reader has warned
+                log.warning(
+                    "%s has lost the records from offset %d on, which this group had read, for example in a power cut: "
+                    "new messages have their offsets, and the worker continues at %s",
+                    *(name, in_store.offset if is_cut else offset, "its first offset" if offset is None else offset),
+                )
+            await self._count_restart(partition)
+        if is_cut or epoch < known.epoch:
+            with contextlib.suppress(
+                LeaseLost
+            ):  # the next owner does the same, and this worker's next save is refused, too
+                await self._store.save(kept.replacing(partition), lease)
+            known = kept
+        return Resumed(offset, known, epoch, begin.forget or commit is None or offset != begin.offset)
+
+    async def _count_restart(self, partition: Partition) -> None:
+        note = _restarts_of(partition)
+        self._restarts[note] += 1
+        await self._store.save(Progress(finished={note: [range(self._restarts[note])]}), {})
+
+    async def _validate(
+        self, logs: Mapping[TopicPartition, Partition], positions: dict[TopicPartition, OffsetAndEpoch]
+    ) -> dict[TopicPartition, OffsetAndEpoch]:
+        """Like `validate`, and also apply the truncations that the reader has found, except to progress from a later epoch."""
+        for name, position in positions.items():
+            end = self._truncations.get((name, logs[name]))
+            if end and not 0 <= end.epoch < position.epoch:
+                positions[name] = position._replace(offset=min(position.offset, end.offset))
+        return await validate(self._cluster, positions)
 
     async def _first_offsets(
         self, partitions: list[TopicPartition], outdated: Collection[TopicPartition]
@@ -298,9 +369,17 @@ class Opener:
     def _first(self, name: str) -> Partition:
         return Partition(f"first:{self._cluster.id}:{self._cluster.topics[name].id}", 0)
 
-    def _mark(self, topic: Topic) -> str:
-        plain = topic.uuid == ZERO_UUID or self._guarantee.in_store
-        return MARK if plain else f"{MARK} {self._cluster.id} {topic.id}"
+    def _format(self, topic: Topic) -> CommitFormat:
+        if self._guarantee.in_store:
+            return CommitFormat()
+        return CommitFormat(
+            MARK if topic.uuid == ZERO_UUID else f"{MARK} {self._cluster.id} {topic.id}", self._cluster.id
+        )
+
+
+def _lease_of(partition: Partition, held: Mapping[str, int]) -> dict[str, int]:
+    name = str(partition)
+    return {name: held[name]} if name in held else {}
 
 
 def _restarts_of(partition: Partition) -> Partition:
@@ -310,17 +389,3 @@ def _restarts_of(partition: Partition) -> Partition:
 
 def _count(note: Known) -> int:
     return sum(map(len, note.finished))
-
-
-def _is_of_worker(metadata: str | None) -> bool:
-    return (metadata or "").partition(" ")[0] == MARK
-
-
-def _is_outdated(metadata: str | None, mark: str) -> bool:
-    """Whether a commit was made for an earlier topic with this name. One that a mirror has copied from another cluster was not.
-
-    >>> [_is_outdated(one, "tautolog here new") for one in ("tautolog here old", "tautolog there old", "tautolog", "")]
-    [True, False, False, False]
-    """
-    theirs, ours = (metadata or "").rpartition(" "), mark.rpartition(" ")
-    return mark != MARK and theirs[0] == ours[0] and theirs[2] != ours[2]

@@ -12,7 +12,6 @@ from collections.abc import Callable, Collection, Mapping
 
 from aiokafka import AIOKafkaConsumer
 from aiokafka.errors import CommitFailedError, IllegalStateError, KafkaError
-from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.history.operations import Operations
 from tautolog.worker.group.assigned import Assigned
@@ -74,6 +73,11 @@ class Saver:
             partition.unsaved.move_to(progress, partition.log)
             if partition.ends_cleanly():
                 progress.open[partition.log] = False
+        changed = progress.partitions()
+        for partition in partitions:
+            if partition.log in changed or partition.commit.stored_epoch < partition.read_to.epoch:
+                partition.with_epoch(progress)
+                partition.commit.stored_epoch = partition.read_to.epoch
         if progress.partitions():
             try:
                 await self._store.save(progress, held)
@@ -100,9 +104,7 @@ class Saver:
         """Return the outcome for the history."""
         try:
             async with asyncio.timeout(COMMIT_SECONDS):
-                await self._consumer.commit(
-                    {p.topic_partition: OffsetAndMetadata(offset, p.commit.metadata) for p, offset in offsets.items()}
-                )
+                await self._consumer.commit({p.topic_partition: p.commit_of(offset) for p, offset in offsets.items()})
         except (CommitFailedError, IllegalStateError):
             log.info("a rebalance came before offsets were committed: finished messages are fetched again and skipped")
             return "fail"

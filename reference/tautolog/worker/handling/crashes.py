@@ -87,7 +87,7 @@ class Crashes:
         partition.marks.urgent |= notes
         async with partition.marks.saving:
             if partition.marks.urgent or not partition.marks.opened:
-                progress = Progress(open={partition.log: True})
+                progress = partition.with_epoch(Progress(open={partition.log: True}))
                 partition.unsaved.notes |= partition.marks.urgent
                 partition.marks.urgent = {}
                 partition.unsaved.move_to(progress, partition.log)

@@ -148,7 +148,9 @@ class Effects:
                 partition.unsaved.notes[offset] = partition.marks.marked.get(offset, Note())._replace(due=due)
         else:
             letter = DeadLetter(subscription.dead_letter, attempt, reason(error))
-            await self._store.save(Progress(dead={partition.log: {offsets[0]: letter}}), partition.held)
+            await self._store.save(
+                partition.with_epoch(Progress(dead={partition.log: {offsets[0]: letter}})), partition.held
+            )
 
     async def deliver(self, job: Job, records: list[Record], messages: list[Message]) -> None:
         """Write the records that the attempt of these messages has sent."""
@@ -212,7 +214,7 @@ class EffectsInStore(Effects):
         """Call the handler in a transaction. Raises `RolledBack` or `NotCommitted` if the attempt must be repeated."""
         partition = job.partition
         finished = to_ranges(message.offset for message in claim.messages)
-        progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
+        progress = partition.with_epoch(Progress(finished={partition.log: finished}, ids=list(claim.keys)))
         if job.together and not claim.held:  # or else it may have waited for another attempt since then
             progress.ready = job.ready
         at_risk = await self._cleanups.among(claim.messages) if self._cleanups.may_concern(claim.messages) else ()

@@ -205,7 +205,7 @@ class Processor:
         partition = job.partition
         topic = partition.subscription.dead_letter
         letters = {one.offset: DeadLetter(topic, attempt, one_line(why)) for one, why in reasons.items()}
-        await self._store.save(Progress(dead={partition.log: letters}), partition.held)
+        await self._store.save(partition.with_epoch(Progress(dead={partition.log: letters})), partition.held)
         left = []
         for message in messages:
             if letter := letters.get(message.offset):
@@ -265,7 +265,7 @@ class Processor:
         changed = [one for one, index in failed.items() if refusal.has_executed(index)]
         keys = [key_of_copy(partition, one, one.id) for one in changed]
         letter = DeadLetter(partition.subscription.dead_letter, attempt, reason(Reject(str(refusal))))
-        progress = Progress(committed.progress.finished, [*committed.claim.keys, *keys])
+        progress = partition.with_epoch(Progress(committed.progress.finished, [*committed.claim.keys, *keys]))
         progress.dead[partition.log] = {message.offset: letter for message in failed}
         progress.reopened[partition.log] = [message.offset for message in failed]  # a crash must not lose the letters
         await self._store.save(progress, partition.held)
@@ -328,7 +328,9 @@ class Processor:
             with suppress(ValueError):  # the letter keeps a wrong header
                 message.first_timestamp = first_timestamp(message)
         if not saved:
-            await self._store.save(Progress(dead={partition.log: {message.offset: letter}}), partition.held)
+            await self._store.save(
+                partition.with_epoch(Progress(dead={partition.log: {message.offset: letter}})), partition.held
+            )
         try:
             with job.runner.writing(pause=False):
                 await self._effects.write_dead_letter(partition, message, letter)

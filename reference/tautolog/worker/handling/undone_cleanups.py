@@ -46,7 +46,7 @@ class UndoneCleanups:
         affected = [message for message in messages if message in journal.entered] or messages
         self._messages.update(messages)
         attempts = {message.offset: message.attempt for message in messages}
-        progress = Progress(ids=list(map(_id_of, affected)), attempts={partition.log: attempts})
+        progress = partition.with_epoch(Progress(ids=list(map(_id_of, affected)), attempts={partition.log: attempts}))
         await self._store.save(progress, partition.held)
 
     def may_concern(self, messages: Sequence[Message]) -> bool:

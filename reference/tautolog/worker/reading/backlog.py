@@ -62,7 +62,6 @@ class Backlog:
 
     Attributes:
         position: The offset to fetch.
-        epoch: The leader epoch of the last fetched batch, or -1.
         taken: All messages below this offset were taken.
         fetched_bytes: The memory of the waiting batches.
         open_bytes: The memory of the batch that is being read.
@@ -71,7 +70,6 @@ class Backlog:
 
     def __init__(self, partition: TopicPartition, log: str, start: int) -> None:
         self.position = self.taken = start
-        self.epoch = -1
         self.fetched_bytes = self.open_bytes = 0
         self._partition = partition
         self._log = log
@@ -95,7 +93,6 @@ class Backlog:
                     raise DamagedError("its checksum is wrong")
                 if end > self.position:
                     self._append(Batch(self.position, end, body if visible else b"", magic, offset, epoch))
-                    self.epoch = epoch
         except RecordsError:
             raise DamagedError("its header is invalid") from None
 

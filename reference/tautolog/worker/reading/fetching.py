@@ -6,7 +6,7 @@ their meaning in one topic:
 | the log | the worker |
 |---|---|
 | begins after the position: retention has deleted records | reports them, and continues at the beginning |
-| lost its end in an unclean election (KIP-320) | continues where the logs differ, and forgets what was finished after it |
+| lost its end in a power cut or an unclean election (KIP-320) | continues where the logs differ, and forgets what was finished after it |
 | ends before the position for another reason | starts again as `auto_offset_reset` says |
 """
 
@@ -21,17 +21,11 @@ from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
 from tautolog.client.fetch import FetchPosition, FetchStep
-from tautolog.client.protocol import EARLIEST, LATEST, Api
+from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.fetch import PartitionData
-from tautolog.protocol.messages.offset_for_leader_epoch import (
-    OffsetForLeaderEpochRequest,
-    OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
-)
-from tautolog.worker.connections.cluster import KnownCluster, by_topic
-from tautolog.worker.connections.connection import UnsupportedError
+from tautolog.worker.connections.cluster import KnownCluster
+from tautolog.worker.connections.epochs import OffsetAndEpoch, ends_of_epochs
 from tautolog.worker.connections.refusals import describe, topic_error
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.monitoring.counters import Counters
@@ -40,7 +34,6 @@ from tautolog.worker.store import Known
 
 log = logging.getLogger("tautolog.worker")
 
-END_OF_EPOCH = Api(api_keys.OFFSET_FOR_LEADER_EPOCH, 3, 4)
 DAMAGED_SECONDS = 2.0
 REPLICA_SECONDS = 300.0
 """After this time the leader is asked again which replica is nearest (KIP-392)."""
@@ -59,10 +52,15 @@ MOVED = {
 
 
 class Readable(Protocol):
-    """A partition: one that the group has assigned, or one of a wait topic."""
+    """A partition: one that the group has assigned, or one of a wait topic.
+
+    `read_to` is the end of all that this worker or an earlier owner has read of it. The fetcher advances it, and validates it
+    before it fetches from a new leader.
+    """
 
     topic_partition: TopicPartition
     revoked: bool
+    read_to: OffsetAndEpoch
 
 
 Place = TypeVar("Place", bound=Readable)
@@ -79,7 +77,6 @@ class Source(Generic[Place]):
         answers: The number of answers without an error.
         not_before: The time of the event loop until which it is not fetched.
         replica: The follower that serves it, and until when.
-        checked_epoch: The leader epoch in which the position is known to be valid.
         fetching: A request for it is under way.
         wanted: There is room for more of its batches.
 
@@ -96,7 +93,6 @@ class Source(Generic[Place]):
         self.answers = 0
         self.not_before = 0.0
         self.replica = (-1, 0.0)
-        self.checked_epoch = -1
         self.fetching = False
         self.wanted = True
 
@@ -179,8 +175,8 @@ class Fetcher(Generic[Place]):
             elif data.error_code:
                 self._refused(source, data.error_code)
             else:
-                source.checked_epoch = epochs[source]
                 self._accept(source, data, first=first)
+                _advance(source, epochs[source], data.high_watermark)
                 first = first and not data.records
         return outside
 
@@ -222,25 +218,18 @@ class Fetcher(Generic[Place]):
 
     async def _check_positions(self, node: int, epochs: dict[Source[Place], int]) -> None:
         """Ask a new leader whether its log has the batches that an earlier leader has sent."""
-        asked = by_topic(
-            (one.topic_partition, OffsetForLeaderPartition(one.topic_partition.partition, epoch, one.backlog.epoch))
-            for one, epoch in epochs.items()
-        )
-        request = OffsetForLeaderEpochRequest(-1, [OffsetForLeaderTopic(*topic) for topic in asked.items()])
-        try:
-            _, answer = await self._cluster.ask(node, END_OF_EPOCH, request)
-        except UnsupportedError:
-            ends = {}
-        else:
-            ends = {(topic.topic, one.partition): one for topic in answer.topics for one in topic.partitions}
+        asked = {source.topic_partition: (epoch, source.partition.read_to.epoch) for source, epoch in epochs.items()}
+        ends = await ends_of_epochs(self._cluster, node, asked)
         for source, epoch in epochs.items():
-            end = ends.get(source.topic_partition)
-            if end is not None and end.error_code:
+            end, read_to = ends[source.topic_partition], source.partition.read_to
+            if read_to.epoch != asked[source.topic_partition][1]:
+                continue  # another source of this partition was faster
+            if end.error_code:
                 self._refused(source, end.error_code)
-            elif end is not None and 0 <= end.end_offset < source.backlog.position:
+            elif 0 <= end.end_offset < read_to.offset:
                 self._truncated(source, end.end_offset, f"the new leader lacks the records from {end.end_offset} on")
             else:
-                source.checked_epoch = epoch
+                source.partition.read_to = OffsetAndEpoch(read_to.offset, epoch)
 
     async def _find_positions(self, sources: Sequence[Source[Place]]) -> None:
         """Continue partitions whose position is outside their log."""
@@ -292,7 +281,14 @@ class Fetcher(Generic[Place]):
 
 
 def _needs_check(source: Source[Place], epoch: int) -> bool:
-    return source.backlog.epoch >= 0 and 0 <= source.checked_epoch < epoch
+    return 0 <= source.partition.read_to.epoch < epoch
+
+
+def _advance(source: Source[Place], epoch: int, high_watermark: int) -> None:
+    """Note a fetch in this epoch. A leader whose log is shorter than the progress may be a deposed one, so its epoch says nothing."""
+    before = source.partition.read_to
+    offset = max(before.offset, source.backlog.position)
+    source.partition.read_to = OffsetAndEpoch(offset, epoch if offset <= high_watermark else before.epoch)
 
 
 def _now() -> float:

@@ -29,7 +29,6 @@ from aiokafka.errors import (
     UnknownError,
     UnknownTopicOrPartitionError,
 )
-from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.common import descriptors
 from tautolog.worker.connections import kafka
@@ -187,7 +186,7 @@ class Transactions:
                     if one.topic in self._unbatched:
                         await sent[-1]
                 await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
-                committed = {partition.topic_partition: OffsetAndMetadata(offset, partition.commit.metadata)}
+                committed = {partition.topic_partition: partition.commit_of(offset)}
                 await producer.send_offsets_to_transaction(committed, self._group)
                 await producer.commit_transaction()
         except FAILED as error:
@@ -286,7 +285,9 @@ class Transactions:
             elif record.letter and record.letter.form == Form.PLACE_ONLY:
                 raise error  # it has no smaller form
             else:
-                await self._store.save(_after_refusal(partition, offset, record, error), partition.held)
+                await self._store.save(
+                    partition.with_epoch(_after_refusal(partition, offset, record, error)), partition.held
+                )
                 decided.add(offset)
 
     async def _take_new_epoch(self, partition: Assigned) -> None:

@@ -199,6 +199,9 @@ class Progress:
         reopened: offsets that are no longer finished, because Redis has refused a command of their transaction.
         ready: for `Store.transaction`, the `time.monotonic()` from which on the transaction could have begun.
         sent: for `Store.transaction`, the records for the outbox. The block may still add some.
+        epochs: the leader epoch in which all offsets of a partition are valid: the stored ones, and those of these changes. The store
+            keeps the highest epoch, because two saves of a worker may overtake each other.
+        replaced: for `Store.save`, the partitions whose state is deleted before the changes are added.
 
     """
 
@@ -211,21 +214,58 @@ class Progress:
     reopened: dict[Partition, list[int]] = Factory(dict)
     ready: float = math.inf
     sent: list[Entry] = Factory(list)
+    epochs: dict[Partition, int] = Factory(dict)
+    replaced: list[Partition] = Factory(list)
 
     def partitions(self) -> set[Partition]:
         """The partitions with changes."""
-        return {*self.finished, *self.attempts, *self.dead, *self.notes, *self.open, *self.reopened}
+        by_offset = *self.finished, *self.attempts, *self.dead, *self.notes, *self.reopened
+        return {*by_offset, *self.open, *self.epochs, *self.replaced}
 
 
 @define
 class Known:
-    """The stored state of one partition. `finished` is sorted; the dictionaries are only for unfinished offsets."""
+    """The stored state of one partition. `finished` is sorted; the dictionaries are only for unfinished offsets.
+
+    `epoch` is the leader epoch in which these offsets are valid, or -1. Releases before 0.8 store no epoch, and may have read a later
+    one. So a store must not return an epoch that was saved before their progress.
+    """
 
     finished: list[range] = Factory(list)
     attempts: dict[int, int] = Factory(dict)
     dead: dict[int, DeadLetter] = Factory(dict)
     notes: dict[int, Note] = Factory(dict)
     open: bool = False
+    epoch: int = -1
+
+    @property
+    def end(self) -> int:
+        """The offset after the last message that was finished or begun."""
+        begun = [*(offset for offset, count in self.attempts.items() if count), *self.dead, *self.notes]
+        return max(self.finished[-1].stop if self.finished else 0, max(begun, default=-1) + 1)
+
+    def below(self, end: int, epoch: int) -> Known:
+        """The state of the offsets below `end`, which are valid in this epoch."""
+        return Known(
+            [range(offsets.start, min(offsets.stop, end)) for offsets in self.finished if offsets.start < end],
+            {offset: count for offset, count in self.attempts.items() if offset < end},
+            {offset: letter for offset, letter in self.dead.items() if offset < end},
+            {offset: note for offset, note in self.notes.items() if offset < end},
+            self.open,
+            epoch,
+        )
+
+    def replacing(self, partition: Partition) -> Progress:
+        """The changes after which the store has exactly this state for a partition."""
+        return Progress(
+            finished={partition: self.finished},
+            attempts={partition: self.attempts},
+            dead={partition: self.dead},
+            notes={partition: self.notes},
+            open={partition: self.open},
+            epochs={partition: self.epoch},
+            replaced=[partition],
+        )
 
     def is_finished(self, offset: int) -> bool:
         """Whether the message at this offset needs no more work."""
@@ -249,6 +289,7 @@ class Known:
         notes = self.notes | progress.notes.get(partition, {})
         self.notes = {offset: note for offset, note in notes.items() if any(note) and not self.is_finished(offset)}
         self.open = progress.open.get(partition, self.open)
+        self.epoch = max(self.epoch, progress.epochs.get(partition, -1))
 
 
 @frozen

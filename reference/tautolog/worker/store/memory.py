@@ -47,7 +47,7 @@ class MemoryStore(Store):
         found = {partition: self._known.get(partition, Known()) for partition in partitions}
         return {
             partition: Known(
-                list(known.finished), dict(known.attempts), dict(known.dead), dict(known.notes), known.open
+                list(known.finished), dict(known.attempts), dict(known.dead), dict(known.notes), known.open, known.epoch
             )
             for partition, known in found.items()
         }
@@ -110,6 +110,8 @@ class MemoryStore(Store):
                 raise LeaseLost(f"the lease on {name} is held by another worker")
 
     def _add(self, progress: Progress) -> None:
+        for partition in progress.replaced:
+            self._known.pop(partition, None)
         for partition in progress.partitions():
             self._known.setdefault(partition, Known()).add(progress, partition)
         expires = self._clock() + KEEP_IDS_SECONDS

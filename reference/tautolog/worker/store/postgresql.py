@@ -65,13 +65,14 @@ from tautolog.worker.store.postgresql_text import literal, numbers, stored, text
 log = logging.getLogger("tautolog.worker")
 
 SCHEMA = Path(__file__).with_name("postgresql.sql")
-VERSION, REVISION = 1, 3
+VERSION, REVISION = 1, 4
 """The results of `tautolog_version()` and `tautolog_revision()` in `SCHEMA`. A worker refuses another version.
 
 A revision only adds to the tables, so workers of earlier releases can still run and start.
 """
 OUTBOX_REVISION = 2
 """The revision that has added the outbox and the claims of ids."""
+EPOCH_REVISION = 4
 FIRST_TABLES = {f"tautolog_{name}" for name in ("partitions", "commits", "ids", "leases", "workers")}
 OLDEST_SERVER = 14
 OWN_CONNECTIONS = 3
@@ -117,6 +118,7 @@ class Committed:
         partition, finished: The offsets that the database must have. Each save under this lease checks them.
         held, time: The leases of the last commit, and when it was sent.
         server: What `lease` knew of the server when it last compared `finished` with the database.
+        epoch: The highest leader epoch that this worker has saved under this lease.
 
     """
 
@@ -126,6 +128,7 @@ class Committed:
     held: Mapping[str, int] | None = None
     time: float = 0.0
     server: tuple[str, int] | None = None
+    epoch: int = -1
 
 
 class PostgresqlStore(Store):
@@ -184,7 +187,7 @@ class PostgresqlStore(Store):
             SELECT coalesce(finished, '{{}}') + coalesce((
                 SELECT range_agg(int8range(start, stop)) FROM {self._schema}.tautolog_commits
                 WHERE grp = {self._group} AND topic_id = wanted.topic_id AND number = wanted.number
-            ), '{{}}'), unfinished, open
+            ), '{{}}'), unfinished, open, to_jsonb(known) ->> 'leader_epoch' -- earlier revisions lack this column
             FROM unnest({topics}::text[], {places}::integer[]) WITH ORDINALITY AS wanted (topic_id, number, place)
             LEFT JOIN {self._schema}.tautolog_partitions AS known
                 ON grp = {self._group} AND known.topic_id = wanted.topic_id AND known.number = wanted.number
@@ -193,10 +196,14 @@ class PostgresqlStore(Store):
         return {partition: _known(*row) for partition, row in zip(wanted, rows, strict=True)}
 
     async def forget(self, partition: Partition) -> None:
-        self._committed.pop(str(partition), None)
-        where = f"grp = {self._group} AND topic_id = {literal(stored(partition.topic_id))} AND number = {partition.number:d}"
-        tables = "tautolog_partitions", "tautolog_commits"
-        await self._rows(";".join(f"DELETE FROM {self._schema}.{table} WHERE {where}" for table in tables))
+        self._expect_nothing([partition])
+        await self._rows(self._deleting(partition))
+
+    def _expect_nothing(self, partitions: Iterable[Partition]) -> None:
+        """The worker removes finished offsets of these partitions, so their absence is no loss."""
+        for name in map(str, partitions):
+            if name in self._committed:
+                self._committed[name] = Committed(self._handlers.opened)
 
     async def seen(self, ids: Collection[str]) -> set[str]:
         if not ids:
@@ -214,12 +221,15 @@ class PostgresqlStore(Store):
         Also raises `LeaseLost` if the database has lost transactions of this worker, as a standby may that became the primary. Then
         the worker opens the partition again, and continues at what the database has.
         """
+        self._expect_nothing(progress.replaced)
         await self._rows(f"{self._saving(progress, held or {})};{self._adding_ids(progress.ids)}")
+        for partition, epoch in progress.epochs.items():
+            if committed := self._committed.get(str(partition)):
+                committed.epoch = max(committed.epoch, epoch)
         for partition, finished in progress.finished.items():
             if committed := self._committed.get(str(partition)):
                 committed.finished = union(committed.finished, finished)
-        for partition in progress.reopened:
-            self._committed.pop(str(partition), None)
+        self._expect_nothing(progress.reopened)
         if (now := asyncio.get_running_loop().time()) >= self._next_cleaning:
             self._next_cleaning = now + CLEAN_SECONDS
             with contextlib.suppress(StoreUnavailable):
@@ -234,6 +244,7 @@ class PostgresqlStore(Store):
         Raises `RolledBack` after a deadlock, a serialisation failure or a broken connection, whatever the block has made of it.
         With `claims_ids`, the transaction begins by adding its ids, so their index keeps all other attempts from having them.
         """
+        await self._save_new_epochs(progress, held)
         spare = await self._spares.take()
         ticket = spare.ticket if spare else next(self._tickets)
         leases = f"{texts(held)},{numbers(held.values())}"
@@ -311,6 +322,13 @@ class PostgresqlStore(Store):
                     self._spares.keep(spare)
                 else:
                     self._handlers.give_back(link)
+
+    async def _save_new_epochs(self, progress: Progress, held: Mapping[str, int]) -> None:
+        """Save an epoch ahead of its first transaction. Transactions that changed the row of their partition would conflict."""
+        for partition, epoch in progress.epochs.items():
+            committed = self._committed.get(str(partition))
+            if epoch > (committed.epoch if committed else -1):
+                await self.save(Progress(epochs={partition: epoch}), held)
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
         """Take or renew leases. Also end the open transactions of an earlier owner.
@@ -415,6 +433,12 @@ class PostgresqlStore(Store):
                 f"let an administrator run {SCHEMA}"
             )
         self._fenced = f"{self._group},'{_lock(self._schema, self._group, '')}'"
+        if revision < EPOCH_REVISION:
+            log.warning(
+                "%s has the tables of an earlier release, so workers may skip new messages after Kafka has lost records: "
+                "let an administrator run %s",
+                *(self._name, SCHEMA),
+            )
         self.claims_ids = revision >= OUTBOX_REVISION
         if (rights := tables.get("tautolog_outbox", "")).startswith("r"):
             self.outbox = PostgresqlOutbox(self._rows, self._schema, self._group, writable=rights == "rw")
@@ -594,10 +618,16 @@ class PostgresqlStore(Store):
     def _adding_ids(self, ids: Collection[str]) -> str:
         return self._call("add_ids", self._group, numbers(map(_hash, ids)), str(KEEP_IDS_SECONDS)) if ids else ""
 
+    def _deleting(self, partition: Partition) -> str:
+        where = f"grp = {self._group} AND topic_id = {literal(stored(partition.topic_id))} AND number = {partition.number:d}"
+        tables = "tautolog_partitions", "tautolog_commits"
+        return ";".join(f"DELETE FROM {self._schema}.{table} WHERE {where}" for table in tables)
+
     def _saving(self, progress: Progress, held: Mapping[str, int]) -> str:
         expected = {one.partition: one.finished for one in map(self._committed.get, held) if one and one.partition}
         changes = [_change(progress, one, expected.get(one, [])) for one in progress.partitions().union(expected)]
-        return self._call("save", self._fenced, texts(held), numbers(held.values()), literal(json.dumps(changes)))
+        saving = self._call("save", self._fenced, texts(held), numbers(held.values()), literal(json.dumps(changes)))
+        return ";".join([*map(self._deleting, progress.replaced), saving])
 
     def _committing(self, progress: Progress, held: Mapping[str, int], leases: str) -> str:
         """Deferred triggers run first, because they may wait for other transactions, and a new owner waits for the rest."""
@@ -691,12 +721,13 @@ def _change(progress: Progress, partition: Partition, expected: list[range]) -> 
         "expected": _ranges(expected),
         "unfinished": unfinished,
         "open": progress.open.get(partition),
+        "leader_epoch": progress.epochs.get(partition, -1),
     }
 
 
-def _known(finished: str, unfinished: str, is_open: str) -> Known:
+def _known(finished: str, unfinished: str, is_open: str, epoch: str) -> Known:
     ranges = [range(int(start), int(stop)) for start, stop in re.findall(r"(-?\d+),(-?\d+)", finished)]
-    known = Known(ranges, open=is_open == "t")
+    known = Known(ranges, open=is_open == "t", epoch=int(epoch or -1))
     for key, value in json.loads(unfinished or "{}").items():
         kind, _, text = key.partition(":")
         if known.is_finished(offset := int(text)):

@@ -11,11 +11,11 @@ WHERE proname = 'tautolog_version' AND pg_function_is_visible(oid);
 
 -- A worker refuses a version that it does not know. The revision counts additions, which earlier workers ignore.
 CREATE OR REPLACE FUNCTION tautolog_version() RETURNS integer LANGUAGE sql AS 'SELECT 1';
-CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 3';
+CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 4';
 
 -- | table | one row for each | deleted |
 -- |---|---|---|
--- | tautolog_partitions | partition, with its finished offsets as ranges, and its failed attempts | when its offset is reset |
+-- | tautolog_partitions | partition, with its finished offsets as ranges, its failed attempts and their leader epoch | when its offset is reset |
 -- | tautolog_commits | transaction of a handler | by the next save, five times a second |
 -- | tautolog_ids | id of a message, as a hash | after 14 days |
 -- | tautolog_outbox | record that waits for the relay | when Kafka has acknowledged it |
@@ -112,6 +112,18 @@ BEGIN
         CREATE CONSTRAINT TRIGGER tautolog_again AFTER UPDATE OF at_commit ON tautolog_outbox DEFERRABLE INITIALLY DEFERRED
         FOR EACH ROW EXECUTE FUNCTION tautolog_place();
         EXECUTE format('GRANT SELECT ON SEQUENCE %s TO PUBLIC', pg_get_serial_sequence('tautolog_outbox', 'place'));
+        PERFORM set_config('lock_timeout', usual, true);
+    END IF;
+END $$;
+
+-- Revision 4. The leader epoch in which the offsets of a partition are valid, or -1. No worker must wait long behind the lock.
+DO $$
+DECLARE
+    usual text := current_setting('lock_timeout');
+BEGIN
+    IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'tautolog_partitions'::regclass AND attname = 'leader_epoch') THEN
+        SET LOCAL lock_timeout = 1000;
+        ALTER TABLE tautolog_partitions ADD leader_epoch integer NOT NULL DEFAULT -1;
         PERFORM set_config('lock_timeout', usual, true);
     END IF;
 END $$;
@@ -250,6 +262,7 @@ BEGIN
 END $$;
 
 -- Merges changes into the rows of partitions. `expected` has the offsets whose commit the worker has seen.
+-- Workers before 0.8 send no `leader_epoch`, so their save makes it unknown. They always save before their first handler runs.
 CREATE OR REPLACE FUNCTION tautolog_save(_grp text, _lock bigint, _names text[], _tokens bigint[], _changes jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -263,7 +276,7 @@ BEGIN
     FOR change IN
         SELECT * FROM jsonb_to_recordset(_changes) AS (
             topic_id text, number integer, finished int8multirange, reopened int8multirange, expected int8multirange,
-            unfinished jsonb, open boolean
+            unfinished jsonb, open boolean, leader_epoch integer
         ) ORDER BY topic_id, number
     LOOP
         SELECT * INTO known FROM tautolog_partitions
@@ -296,7 +309,7 @@ BEGIN
             SELECT coalesce(jsonb_object_agg(key, value), '{}')
             FROM jsonb_each(known.unfinished || change.unfinished), CAST(split_part(key, ':', 2) AS bigint) place
             WHERE value <> 'null' AND NOT merged @> place AND (change.unfinished ? key OR NOT stored @> place)
-        )
+        ), leader_epoch = CASE WHEN change.leader_epoch IS NULL THEN -1 ELSE greatest(leader_epoch, change.leader_epoch) END
         WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number;
     END LOOP;
 END $$;

@@ -102,11 +102,12 @@ class RedisStore(Store):
         await self._primary.close()
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
+        fields = ["finished", "attempts", "dead", "notes", "open", "epoch", "finished_with_epoch"]
         async with self._server() as client, client.pipeline(transaction=False) as pipe:
             for partition in partitions:
-                pipe.hmget(self._key("partition", partition), ["finished", "attempts", "dead", "notes", "open"])
+                pipe.hmget(self._key("partition", partition), fields)
             rows = await pipe.execute()
-        return {partition: _known(*row) for partition, row in zip(partitions, rows, strict=True)}
+        return {partition: _known(row) for partition, row in zip(partitions, rows, strict=True)}
 
     async def forget(self, partition: Partition) -> None:
         async with self._server() as client:
@@ -340,6 +341,8 @@ def _arguments(progress: Progress, held: Mapping[str, int], hold: str | None = N
             "dead": {offset: letter.stored() for offset, letter in progress.dead.get(partition, {}).items()},
             "notes": progress.notes.get(partition, {}),
             "reopened": progress.reopened.get(partition, []),
+            "epoch": progress.epochs.get(partition, -1),
+            "replaced": partition in progress.replaced,
             **({"open": str(int(progress.open[partition]))} if partition in progress.open else {}),
         }
         for partition in progress.partitions()
@@ -357,13 +360,13 @@ def _member(one: str) -> str:
     return str(hash_of(one) - (1 << 63))
 
 
-def _known(
-    finished: str | None, attempts: str | None, dead: str | None, notes: str | None, is_open: str | None
-) -> Known:
+def _known(row: list[str | None]) -> Known:
+    finished, attempts, dead, notes, is_open, epoch, finished_with_epoch = row
     return Known(
         [range(*ends) for ends in json.loads(finished or "[]")],
         {int(offset): count for offset, count in json.loads(attempts or "{}").items()},
         {int(offset): DeadLetter(*letter) for offset, letter in json.loads(dead or "{}").items()},
         {int(offset): Note(*note) for offset, note in json.loads(notes or "{}").items()},
         is_open == "1",
+        int(epoch) if epoch and finished_with_epoch == finished else -1,  # `save.lua` says why
     )

@@ -66,12 +66,16 @@ end
 
 for partition, new in pairs(progress.partitions) do
   local key = group .. 'partition:' .. partition
-  local known = redis.call('HMGET', key, 'finished', 'attempts', 'dead', 'notes')
+  if new.replaced then redis.call('DEL', key) end
+  local known = redis.call('HMGET', key, 'finished', 'attempts', 'dead', 'notes', 'epoch', 'finished_with_epoch')
+  -- Workers before 0.8 store no epoch. So it has a copy of the finished offsets, and counts only while they are equal.
+  local epoch = math.max(new.epoch, known[6] == known[1] and tonumber(known[5]) or -1)
   local finished = union(cjson.decode(known[1] or '[]'), new.finished)
   for _, offset in ipairs(new.reopened) do finished = without(finished, offset) end
   local texts = {} -- cjson would round large offsets
   for _, offsets in ipairs(finished) do texts[#texts + 1] = string.format('[%.0f,%.0f]', offsets[1], offsets[2]) end
-  redis.call('HSET', key, 'finished', '[' .. table.concat(texts, ',') .. ']',
+  local text = '[' .. table.concat(texts, ',') .. ']'
+  redis.call('HSET', key, 'finished', text, 'epoch', epoch, 'finished_with_epoch', text,
     'attempts', unfinished(known[2], new.attempts, finished), 'dead', unfinished(known[3], new.dead, finished),
     'notes', unfinished(known[4], new.notes, finished))
   if new.open then redis.call('HSET', key, 'open', new.open) end

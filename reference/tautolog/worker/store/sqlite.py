@@ -56,6 +56,15 @@ CREATE TABLE IF NOT EXISTS tautolog_notes (
 ) WITHOUT ROWID
 """
 """A table of its own, because workers of an earlier version may share the file, and they replace the rows of the partitions."""
+EPOCHS = """
+CREATE TABLE IF NOT EXISTS tautolog_epochs (
+    grp TEXT, topic_id TEXT, number INTEGER, leader_epoch INTEGER, PRIMARY KEY (grp, topic_id, number)
+) WITHOUT ROWID;
+CREATE TRIGGER IF NOT EXISTS tautolog_epoch_unknown AFTER INSERT ON tautolog_partitions BEGIN
+    DELETE FROM tautolog_epochs WHERE grp = new.grp AND topic_id = new.topic_id AND number = new.number;
+END;
+"""
+"""Workers before 0.8 store no epoch. They save with `REPLACE`, which fires the trigger, whereas later workers update the row."""
 VERSION = 1
 """The row of `tautolog_version`. It changes only if workers of an earlier version must not use the tables.
 
@@ -104,11 +113,7 @@ class SqliteStore(Store):
         return await self._do(lambda: {partition: self._known(partition) for partition in partitions}, "DEFERRED")
 
     async def forget(self, partition: Partition) -> None:
-        def delete() -> None:
-            self._sql("DELETE FROM tautolog_partitions WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
-            self._sql("DELETE FROM tautolog_notes WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
-
-        await self._do(delete)
+        await self._do(lambda: self._forget(partition))
 
     async def seen(self, ids: Collection[str]) -> set[str]:
         return await self._do(lambda: self._seen(ids), "DEFERRED") if ids else set()
@@ -223,18 +228,25 @@ class SqliteStore(Store):
         """A cursor without the `row_factory` that a handler may have set."""
         return sqlite3.Cursor(self._connection.real)
 
+    def _forget(self, partition: Partition) -> None:
+        self._sql("DELETE FROM tautolog_partitions WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
+        self._sql("DELETE FROM tautolog_notes WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
+        self._sql("DELETE FROM tautolog_epochs WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
+
     def _known(self, partition: Partition) -> Known:
         rows = self._sql(
-            "SELECT finished, attempts, dead FROM tautolog_partitions WHERE grp = ? AND topic_id = ? AND number = ?",
+            "SELECT finished, attempts, dead, coalesce(leader_epoch, -1) FROM tautolog_partitions "
+            "LEFT JOIN tautolog_epochs USING (grp, topic_id, number) WHERE grp = ? AND topic_id = ? AND number = ?",
             *partition,
         )
         if not rows:
             return Known()
-        finished, attempts, dead = map(json.loads, rows[0])
+        finished, attempts, dead = map(json.loads, rows[0][:3])
         known = Known(
             [range(*ends) for ends in finished],
             {int(offset): count for offset, count in attempts.items()},
             {int(offset): DeadLetter(*letter) for offset, letter in dead.items()},
+            epoch=rows[0][3],
         )
         select = "SELECT notes, open FROM tautolog_notes WHERE grp = ? AND topic_id = ? AND number = ?"
         for notes, is_open in self._sql(select, *partition):
@@ -243,14 +255,23 @@ class SqliteStore(Store):
         return known
 
     def _add(self, progress: Progress) -> None:
+        for partition in progress.replaced:
+            self._forget(partition)
         for partition in progress.partitions():
             known = self._known(partition)
-            before = known.notes, known.open
+            before, epoch = (known.notes, known.open), known.epoch
             known.add(progress, partition)
             finished = [(offsets.start, offsets.stop) for offsets in known.finished]
             dead = {offset: letter.stored() for offset, letter in known.dead.items()}
             columns = map(json.dumps, (finished, known.attempts, dead))
-            self._sql("REPLACE INTO tautolog_partitions VALUES (?, ?, ?, ?, ?, ?)", *partition, *columns)
+            self._sql(
+                "INSERT INTO tautolog_partitions VALUES (?1, ?2, ?3, ?4, ?5, ?6) "
+                "ON CONFLICT (grp, topic_id, number) DO UPDATE SET finished = ?4, attempts = ?5, dead = ?6",
+                *partition,
+                *columns,
+            )
+            if epoch != known.epoch:
+                self._sql("REPLACE INTO tautolog_epochs VALUES (?, ?, ?, ?)", *partition, known.epoch)
             if before != (known.notes, known.open):
                 row = json.dumps(known.notes), known.open
                 self._sql("REPLACE INTO tautolog_notes VALUES (?, ?, ?, ?, ?)", *partition, *row)
@@ -336,7 +357,7 @@ class SqliteStore(Store):
             try:
                 self._connection.execute("PRAGMA journal_mode = WAL")
                 self._check_version()
-                self._connection.executescript(f"{SCHEMA}{NOTES};{OUTBOX}{MARKS}")
+                self._connection.executescript(f"{SCHEMA}{NOTES};{EPOCHS}{OUTBOX}{MARKS}")
                 self._reports = Reports(self.path, self.group, BUSY_SECONDS)
             except (sqlite3.Error, StoreError):
                 self._connection.close()
