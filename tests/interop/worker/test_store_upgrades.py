@@ -14,12 +14,14 @@ from pathlib import Path
 
 import psycopg
 import pytest
+from tools.releases import COMMITS
 
+from support.sizes import size
 from support.workers import QUICK, Environment, running, until
 from tautolog.local.process import ChildProcess
 from tautolog.worker import TestClient, Worker
 from tautolog.worker.handling.ids import key_of
-from tautolog.worker.store import IdsTaken, Partition, Progress, StoreError, open_store
+from tautolog.worker.store import DeadLetter, IdsTaken, Known, Partition, Progress, StoreError, open_store
 from tautolog.worker.store.postgresql import SCHEMA
 
 ROOT = Path(__file__).parents[3]
@@ -38,6 +40,24 @@ def book(payment):
         while not os.path.exists("continue"):
             time.sleep(0.05)
 """
+RELEASED_WRITER = """
+import asyncio, sys
+from tautolog.worker.store import DeadLetter, Partition, Progress, open_store
+
+async def main(orders=Partition("orders", 0)):
+    for url in sys.argv[1:]:
+        async with open_store(url, "shop") as store:
+            dead = {orders: {8: DeadLetter("dead", 1, "why")}}
+            await store.save(Progress({orders: [range(2), range(9, 10)]}, ["id"], {orders: {7: 2}}, dead))
+            input("saved\\n")
+            await store.save(Progress({orders: [range(2, 4)]}))
+            input("filled a gap\\n")
+            await store.forget(orders)
+            await store.save(Progress({orders: [range(4), range(9, 10)]}))
+            input("repeated\\n")
+
+asyncio.run(main())
+"""
 
 
 @pytest.fixture
@@ -50,19 +70,24 @@ async def opened(url):
         return store
 
 
-@contextlib.contextmanager
-def released_worker(commit, folder, env, store):
-    """Run a worker with the code of a release."""
+def released_code(commit, folder):
+    """The environment variables with which Python imports the code of a release."""
     code = folder / commit
     if not code.exists():
-        parts = ["reference", "spec", "checkers", *["files"] * (commit == "c6bed733")]
+        parts = ["reference", "spec", "checkers", *["files"] * (commit in COMMITS[2:])]
         archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], capture_output=True, check=False)
         if archive.returncode:
             pytest.skip("this clone lacks the commit of the release")
         code.mkdir()
         subprocess.run(["tar", "-x", "-C", code], input=archive.stdout, check=True)
+    return {"PYTHONPATH": os.pathsep.join(map(str, code.iterdir()))}
+
+
+@contextlib.contextmanager
+def released_worker(commit, folder, env, store):
+    """Run a worker with the code of a release."""
     (folder / "app.py").write_text(RELEASED_WORKER.format(store=store, kafka=QUICK, **vars(env)))
-    path = {"PYTHONPATH": os.pathsep.join(map(str, code.iterdir()))}
+    path = released_code(commit, folder)
     command = [sys.executable, "-m", "tautolog", "work", "app:worker"]
     program = ChildProcess("release", command, folder / "release.log", environment=path, folder=folder)
     try:
@@ -85,6 +110,34 @@ def test_store_has_a_version_and_a_later_one_is_refused(kind, tmp_path, request,
         server.ask("CREATE OR REPLACE FUNCTION tautolog_version() RETURNS integer LANGUAGE sql AS 'SELECT 2'")
     with pytest.raises(StoreError, match="version 2, and this worker knows 1"):
         run(opened(url))
+
+
+@pytest.mark.parametrize("commit", size([COMMITS[2], "9ee32c31"], COMMITS[1:7]))  # the workers without leader epochs
+def test_store_of_a_release_opens_whole_and_its_progress_has_no_epoch(commit, tmp_path, empty_redis, schema, run):
+    orders = Partition("orders", 0)
+    urls = [f"sqlite:///{tmp_path}/db", empty_redis.url, *[schema.url] * (commit in COMMITS[2:])]
+    unfinished = {7: 2}, {8: DeadLetter("dead", 1, "why")}
+    expected = {
+        "saved": Known([range(2), range(9, 10)], *unfinished),
+        "filled a gap": Known([range(4), range(9, 10)], *unfinished),
+        "repeated": Known([range(4), range(9, 10)]),
+    }
+
+    async def take_over(url, known):
+        async with open_store(url, "shop") as store:
+            assert (await store.load([orders]), await store.seen(["id"])) == ({orders: known}, {"id"})
+            await store.save(Progress(open={orders: False}))  # this must not bring the epoch back
+            assert (await store.load([orders]))[orders].epoch == -1
+            await store.save(Progress(epochs={orders: 3}))
+            assert (await store.load([orders]))[orders].epoch == 3
+
+    command, variables = [sys.executable, "-c", RELEASED_WRITER, *urls], os.environ | released_code(commit, tmp_path)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=variables) as release:
+        for url in urls:
+            for step, known in expected.items():
+                assert release.stdout.readline() == f"{step}\n"
+                run(take_over(url, known))
+                print(file=release.stdin, flush=True)
 
 
 def test_dropped_tables_are_created_again_where_they_were(schema, postgresql, run, caplog):
@@ -125,6 +178,7 @@ def test_user_who_may_not_migrate_works_on_until_an_administrator_has(broker, sc
     caplog.set_level(logging.WARNING)
     asyncio.run(env.create())
     assert asyncio.run(forward(b"1", 1)) == ([b"1"], True)
+    assert "may skip new messages" in caplog.text
     schema.ask(SCHEMA.read_text(encoding="utf-8"))
     with psycopg.connect(url) as connection:
         worker.send(f"{env.topic}-out", b"2", transaction=connection)

@@ -172,7 +172,9 @@ class ReusedOffsets(Scenario):
     def _finish(self) -> None:
         partition, last = self.sent[len(self.sent) - 1]
         self.wait(self._not_run, 0)
-        self.wait(lambda: ["the end is not committed"] * (self.kafka.committed(SOURCE, partition) != last.offset + 1), 0)
+        self.wait(
+            lambda: ["the end is not committed"] * (self.kafka.committed(SOURCE, partition) != last.offset + 1), 0
+        )
 
 
 @pytest.mark.parametrize(

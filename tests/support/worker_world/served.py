@@ -10,6 +10,7 @@ from support.clusters.served_cluster import ServedCluster
 from support.draws import Draws
 from support.worker_world.kafka import GROUP, PARTITIONS, Kafka
 from tautolog.core.transactions.transaction import DECIDED
+from tautolog.net.server.node import Fsync
 from tautolog.protocol.records.record import Record, batch_records, build
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim import requests
@@ -28,8 +29,8 @@ _BROKER: Final = {
 class ServedKafka(Kafka):
     """`Kafka` describes the methods."""
 
-    def __init__(self, seed: int) -> None:
-        self._cluster = ServedCluster(seed, 1, _BROKER, checked=False)
+    def __init__(self, seed: int, fsync: Fsync = Fsync.ALWAYS) -> None:
+        self._cluster = ServedCluster(seed, 1, _BROKER, fsync, checked=False)
         self._broker = self._cluster.brokers[0]
         self._logs: dict[TopicPartition, _Log] = {}
         self.world = self._cluster.world
@@ -85,6 +86,13 @@ class ServedKafka(Kafka):
         """Kill the broker, and start it again."""
         self._broker.kill()
         self._broker.start()
+
+    def cut_power(self) -> None:
+        """Let the broker lose some of its unsynced writes, and wait until it serves again."""
+        self._broker.machine.power_off()
+        self._broker.machine.power_on()
+        self._logs.clear()
+        self._cluster.wait(lambda: self._cluster.is_ready() and self._replicas(), "the broker serves")
 
     def _replicas(self) -> dict[TopicPartition, Any]:
         broker = self._broker

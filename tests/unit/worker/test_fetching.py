@@ -41,7 +41,12 @@ def test_position_is_checked_before_a_new_leader_is_fetched_from(code, end, rest
 
     cluster = KnownCluster("broker:1", settings.of(options_of(Worker("shop")), "worker"), ["orders"])
     cluster.topics, cluster.ask = {"orders": Topic("id", UUID, {0: Leader(2, 4)})}, ask
-    source = Source(SimpleNamespace(topic_partition=PLACE, revoked=False, read_to=OffsetAndEpoch(10, 3)), UUID, Known(), Backlog(PLACE, "id:0", 10))
+    source = Source(
+        SimpleNamespace(topic_partition=PLACE, revoked=False, read_to=OffsetAndEpoch(10, 3)),
+        UUID,
+        Known(),
+        Backlog(PLACE, "id:0", 10),
+    )
     fetcher = Fetcher(cluster, Counters(), Reactions(None, lambda _, offset: truncated.append(offset), None))
     asyncio.run(fetcher.fetch(2, {source: 1000}, 1000, 0))
     assert (truncated, "Fetch" in asked) == (restarts, fetches)
