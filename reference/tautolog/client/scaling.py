@@ -1,109 +1,113 @@
-"""Decides how many workers a group needs, from measured rates and without I/O.
+"""Decides how many workers a group needs, without I/O.
 
-The *service rate* is the number of messages that a worker can process per second. The demand of a partition is its arrival rate,
-plus its lag divided by the time in which the group should catch up. As in Kafka, partitions are assigned to workers in turn. The
-policy chooses the smallest number of workers at which none is overloaded. It does not start workers that would not help: there are
-never more workers than partitions. A partition that overloads a single worker is reported instead.
+The *demand* of a partition is the share of one worker that it needs to keep up and to clear its backlog in time. The policy chooses the
+smallest number of workers with the least overload. So it starts no worker that would not help, and never more workers than partitions.
 
-The policy adds workers early and removes them late, at a lower load. It decides nothing during a rebalance.
+The overload depends on which partitions share a worker. The policy records the assignment of each number of workers that it has seen. For
+any other number it expects round robin, which is the default assignor. With another assignor, it may therefore need several steps.
+
+The policy adds workers early and removes them late, at a lower load, because each change costs a rebalance.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import math
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from attrs import define, field
-
 ADD_ABOVE, REMOVE_BELOW = 0.9, 0.7
-"""A worker is added above the first share of the service rate, and removed only if the others stay below the second share."""
+"""A worker is added above the first share of a worker's capacity, and removed only if the others stay below the second share."""
 LEAST_GAIN = 0.1
-"""An additional worker must contribute at least this share of its service rate."""
+"""More workers must reduce the overload by at least this share of one worker's capacity."""
+CATCH_UP_SECONDS = 60.0
+"""The time in which a backlog should be cleared."""
+ADD_AFTER_SECONDS = 15.0
+"""The minimum time between a change and the next additional worker."""
+REMOVE_AFTER_SECONDS = 60.0
+"""The time for which fewer workers must be enough before any is removed."""
+
+Assignment = Sequence[Collection[str]]
+"""The partitions of each worker, as TOPIC-NUMBER."""
 
 
 class Load(NamedTuple):
-    """The load of one partition: arriving messages per second, and waiting messages."""
+    """The load of one partition: the share of a worker that its new messages need, and the time that a worker needs for its backlog."""
 
-    arrival_rate: float
-    lag: int
+    utilization: float
+    backlog_seconds: float
 
-
-@define
-class ServiceRate:
-    """The number of messages that one worker can finish per second, estimated from the workers' reports.
-
-    An overloaded worker works at its service rate. For any other worker, the rate is divided by the used share of its capacity.
-    """
-
-    value: float | None = None
-
-    def observe(self, rate: float, busy: float, *, behind: bool) -> None:
-        """Update the estimate with one worker: its rate, the used share of its capacity, and whether messages wait."""
-        if rate <= 0 or busy <= 0:
-            return
-        shown = rate / busy
-        if self.value is None or shown > self.value:
-            self.value = shown if self.value is None else (self.value + shown) / 2
-        elif behind and busy > ADD_ABOVE:
-            self.value = (self.value + shown) / 2
+    @property
+    def demand(self) -> float:
+        return self.utilization + self.backlog_seconds / CATCH_UP_SECONDS
 
 
-@define
 class Policy:
-    """Decides the number of workers, between `least` and `most`.
+    """Decides the number of workers of one group."""
 
-    Attributes:
-        least, most: the limits from the user.
-        catch_up_seconds: the time in which the waiting messages should be finished.
-        add_after_seconds: the minimum time between a change and the next additional worker.
-        remove_after_seconds: the time for which fewer workers must be enough before one is removed.
+    def __init__(self) -> None:
+        self._changed = -math.inf
+        self._last_too_few: dict[int, float] = {}
+        self._partitions: set[str] = set()
+        self._assignments: dict[int, Assignment] = {}
 
-    """
-
-    least: int
-    most: int
-    catch_up_seconds: float = 60.0
-    add_after_seconds: float = 15.0
-    remove_after_seconds: float = 60.0
-    _changed: float = field(default=float("-inf"), init=False)
-    _last_needed: float = field(default=float("-inf"), init=False)
-
-    def decide(self, now: float, workers: int, loads: Sequence[Load], service_rate: float | None) -> int:
-        """Return the new number of workers. Call this every few seconds, but not during a rebalance."""
-        wanted = workers
-        if service_rate:
-            demands = [load.arrival_rate + load.lag / self.catch_up_seconds for load in loads]
-            enough = self._needed(demands, service_rate * ADD_ABOVE)
-            enough_after_removal = max(enough, self._needed(demands, service_rate * REMOVE_BELOW))
-            if enough_after_removal >= workers:
-                self._last_needed = now
-            if enough > workers and now - self._changed >= self.add_after_seconds:
-                wanted = enough
-            elif now - max(self._last_needed, self._changed) >= self.remove_after_seconds:
-                wanted = enough_after_removal
-        wanted = max(self.least, min(wanted, self.most))
+    def decide(
+        self,
+        now: float,
+        assignment: Assignment,
+        loads: Mapping[str, Load],
+        least: int,
+        most: int,
+        *,
+        may_remove: bool = True,
+    ) -> int:
+        """Return the new number of workers, from `least` to `most`. Call this every few seconds, but not during a rebalance."""
+        workers = len(assignment)
+        if self._partitions != loads.keys():
+            self._partitions, self._assignments = set(loads), {}
+        self._assignments[workers] = assignment
+        counts = range(least, max(least, min(most, max(workers, len(loads)))) + 1)
+        demands = {count: self._demands(count, loads) for count in counts}
+        enough, ample = _least_overloaded(demands, ADD_ABOVE), _least_overloaded(demands, REMOVE_BELOW)
+        is_behind = any(load.demand > 1 for load in loads.values())  # that partition would delay any that joined it
+        for count in counts:
+            if is_behind or count not in ample or count not in enough:
+                self._last_too_few[count] = now
+        if workers in enough:
+            since = {count: max(self._changed, self._last_too_few.get(count, -math.inf)) for count in enough}
+            wanted = min([workers, *(count for count in enough if now - since[count] >= REMOVE_AFTER_SECONDS)])
+        elif workers not in counts or now - self._changed >= ADD_AFTER_SECONDS:
+            # Fewer workers can be better: partitions 0 and 4 share one of four workers, but not one of three.
+            wanted = next((count for count in enough if count > workers), enough[-1])
+        else:
+            wanted = workers
+        if not may_remove:
+            wanted = max(wanted, workers)
         if wanted != workers:
             self._changed = now
         return wanted
 
-    def _needed(self, demands: Sequence[float], capacity: float) -> int:
-        """The smallest number of workers with the least overload. An additional worker must contribute at least `LEAST_GAIN`."""
-        useful = max(self.least, min(self.most, len(demands)))
-        overload = {workers: _overload(demands, workers, capacity) for workers in range(self.least, useful + 1)}
-        least = min(overload.values())
-        return next(workers for workers, left in overload.items() if left <= least + LEAST_GAIN * capacity)
+    def _demands(self, workers: int, loads: Mapping[str, Load]) -> list[float]:
+        assignment = self._assignments.get(workers) or round_robin(loads, workers)
+        return [sum(loads[partition].demand for partition in partitions) for partitions in assignment]
 
 
-def hot_partitions(loads: Mapping[str, Load], service_rate: float | None) -> list[str]:
-    """The partitions with more arriving messages than one worker can process. More workers do not help there.
+def round_robin(partitions: Collection[str], workers: int) -> Assignment:
+    """The assignment of Kafka's round-robin assignor.
 
-    >>> hot_partitions({"orders:0": Load(50, 0), "orders:1": Load(500, 0)}, 100.0)
-    ['orders:1']
+    >>> round_robin(["orders-10", "orders-9", "mails-0"], 2)
+    [['mails-0', 'orders-10'], ['orders-9']]
     """
-    return [name for name, load in loads.items() if service_rate and load.arrival_rate > service_rate]
+    ordered = sorted(partitions, key=lambda name: (topic_of(name), int(name.rpartition("-")[2])))
+    return [ordered[worker::workers] for worker in range(workers)]
 
 
-def _overload(demands: Sequence[float], workers: int, capacity: float) -> float:
-    """Return the messages per second that this number of workers cannot process."""
-    left = (sum(demands[worker::workers]) - capacity for worker in range(workers))
-    return sum(over for over in left if over > 0)
+def topic_of(partition: str) -> str:
+    """The topic in TOPIC-NUMBER."""
+    return partition.rpartition("-")[0]
+
+
+def _least_overloaded(demands: Mapping[int, Sequence[float]], capacity: float) -> list[int]:
+    """The numbers of workers whose overload is within `LEAST_GAIN` of the lowest."""
+    overload = {count: sum(max(0.0, demand - capacity) for demand in demands[count]) for count in demands}
+    tolerated = min(overload.values()) + LEAST_GAIN * capacity
+    return [count for count in demands if overload[count] <= tolerated]

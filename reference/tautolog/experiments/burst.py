@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from tautolog.client.scaling import Load, Policy
+from tautolog.client.scaling import Load, Policy, round_robin
 from tautolog.core.runtime.ports import Chance
 from tautolog.experiments.charts import Curves, draw_curves
 from tautolog.experiments.cluster import three_brokers
@@ -134,7 +134,7 @@ def measure(seed: int, settings: Settings) -> Row:
         producer = cluster.start_client("producer", BurstWriter, settings=settings)
         writer: BurstWriter = producer.node
         producer.act(lambda _: writer.write())
-        policy = Policy(LEAST, MOST)
+        policy = Policy()
         lags: list[int] = []
         before, most_workers, caught_up_s = list(writer.sent), LEAST, None
         joined, paused_ms = group.started[0].joined, 0
@@ -149,8 +149,11 @@ def measure(seed: int, settings: Settings) -> Row:
             if settings[WORKERS] == SCALED and second % LOOK_S == 0:
                 arrived = [(now - then) / LOOK_S for now, then in zip(writer.sent, before, strict=True)]
                 before = list(writer.sent)
-                loads = [Load(rate, lag) for rate, lag in zip(arrived, waiting, strict=True)]
-                group.resize(policy.decide(second, len(group.running), loads, 1000 / HANDLER_MS))
+                loads = {
+                    f"{TOPIC}-{partition}": Load(rate * HANDLER_MS / 1000, lag * HANDLER_MS / 1000)
+                    for partition, (rate, lag) in enumerate(zip(arrived, waiting, strict=True))
+                }
+                group.resize(policy.decide(second, round_robin(loads, len(group.running)), loads, LEAST, MOST))
                 most_workers = max(most_workers, len(group.running))
             if second >= BEGIN_S + BURST_S and lags[-1] <= 2 * NORMAL:
                 caught_up_s = second - BEGIN_S - BURST_S

@@ -2,6 +2,9 @@
 
 Each process is `tautolog work` with the same options. A socket connects it to the supervisor. The worker sends its vitals every second,
 and one line of text when it is ready. It stops cleanly when the supervisor closes the socket. So workers also stop when their supervisor is killed.
+
+With a range, `autoscaler.py` chooses the number of processes. A process that is no longer needed *retires*: it takes no more messages, and
+ends when its jobs have. A frozen process is not killed, because a handler that blocks the event loop looks the same, and may yet finish.
 """
 
 from __future__ import annotations
@@ -13,21 +16,21 @@ import logging
 import os
 import signal
 import socket
+import time
 from asyncio.subprocess import Process
 from collections.abc import Callable, Sequence
 
 import attrs
 
-from tautolog.client.scaling import Policy, ServiceRate, hot_partitions
+from tautolog.worker.autoscaler import Autoscaler
 from tautolog.worker.errors import UsageError
-from tautolog.worker.load import measure
+from tautolog.worker.handling.hangs import hang_seconds
 from tautolog.worker.monitoring import logs
 from tautolog.worker.monitoring.health import BLOCKED, STALE_SECONDS, Vitals
 from tautolog.worker.monitoring.metrics import serving
 from tautolog.worker.monitoring.status import name_of
 from tautolog.worker.running import check, open_worker_store
-from tautolog.worker.store import WorkerStatus
-from tautolog.worker.worker import Worker, health_of, options_of
+from tautolog.worker.worker import Worker, health_of, mark_autoscaled, options_of, retire
 
 log = logging.getLogger("tautolog.worker")
 
@@ -38,8 +41,11 @@ FIRST_DELAY, LONGEST_DELAY = 1.0, 60.0
 than `LONGEST_DELAY`."""
 LEAVE_SECONDS = 15.0
 """A worker has this time to leave the group, in addition to `stop_seconds` for its handlers."""
-READ_SECONDS, READS = 1.0, 6
-"""The supervisor reads the reports every second. The policy decides after six reads."""
+READ_SECONDS = 1.0
+START_SECONDS = 60.0
+"""A new process counts as frozen if it has sent no vitals after this time. It imports the application first."""
+AUTOSCALED, RETIRE = b"autoscaled\n", b"retire\n"
+"""The lines that a supervisor sends to a worker."""
 LINE_BYTES = 2**24
 """The longest line of vitals, which name each partition."""
 NOT_RUNNING = Vitals("a worker process", not_ready="it is starting")
@@ -60,6 +66,41 @@ def limits(scale: int | str) -> tuple[int, int]:
     return found
 
 
+@attrs.define(eq=False)
+class Slot:
+    """The place of one worker, in which one process runs after another until `leave` is set.
+
+    Attributes:
+        vitals: The latest vitals of its process.
+        silent_seconds: Their age. It is counted in reads, so that a pause of the supervisor itself makes no process look frozen.
+
+    """
+
+    leave: asyncio.Event = attrs.Factory(asyncio.Event)
+    pid: int | None = None
+    vitals: Vitals = NOT_RUNNING
+    silent_seconds: float = 0.0
+
+    @property
+    def is_frozen(self) -> bool:
+        return self.silent_seconds > (START_SECONDS if self.vitals is NOT_RUNNING else STALE_SECONDS)
+
+    def note(self, vitals: Vitals) -> None:
+        self.vitals, self.silent_seconds = vitals, 0.0
+
+    def count_silence(self) -> None:
+        if self.pid is None:
+            return
+        was_frozen = self.is_frozen
+        self.silent_seconds += READ_SECONDS
+        if self.is_frozen and not was_frozen:
+            log.warning(
+                "worker process %d does not respond: it is frozen, or its event loop is blocked; `kill -9 %d` restarts it",
+                self.pid,
+                self.pid,
+            )
+
+
 class Supervisor:
     """Runs `command` as many times as the group needs."""
 
@@ -68,9 +109,8 @@ class Supervisor:
         self._worker = worker
         self._command = command
         self._ready = ready
-        self._slots: list[asyncio.Event] = []  # one for each worker, which leaves when it is set
+        self._slots: list[Slot] = []
         self._tasks: set[asyncio.Task[None]] = set()
-        self._vitals: dict[asyncio.Event, tuple[Vitals, float]] = {}  # by slot, with the time of their arrival
         self._announced = 0
         self._stopping = asyncio.Event()
         self._refused = False
@@ -81,63 +121,56 @@ class Supervisor:
 
     def vitals(self) -> list[Vitals]:
         """The latest vitals of each worker that should run."""
-        now = asyncio.get_running_loop().time()
-        latest = [self._vitals.get(slot, (NOT_RUNNING, now)) for slot in self._slots] or [(NOT_RUNNING, now)]
-        return [one._replace(not_alive=BLOCKED) if now - at > STALE_SECONDS else one for one, at in latest]
+        return [
+            slot.vitals._replace(not_alive=BLOCKED)
+            if slot.is_frozen and slot.vitals is not NOT_RUNNING
+            else slot.vitals
+            for slot in self._slots
+        ] or [NOT_RUNNING]
 
     async def run(self) -> bool:
         """Run the workers until `stop` is called. Return False if their settings are wrong, which they have reported."""
         self._resize(self.least)
-        scaling = asyncio.create_task(self._scale()) if self.least < self.most else None
-        await self._stopping.wait()
-        if scaling:
-            scaling.cancel()
+        async with asyncio.TaskGroup() as tasks:
+            watching = tasks.create_task(self._watch())
+            await self._stopping.wait()
+            watching.cancel()
         self._resize(0)
         await asyncio.gather(*self._tasks)
         return not self._refused
 
-    def _resize(self, workers: int) -> None:
-        while len(self._slots) < workers:
-            self._slots.append(asyncio.Event())
+    def _resize(self, processes: int) -> None:
+        while len(self._slots) < processes:
+            self._slots.append(Slot())
             task = asyncio.create_task(self._keep_running(self._slots[-1]))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-        for leave in self._slots[workers:]:
-            leave.set()
-        del self._slots[workers:]
+        self._slots.sort(key=lambda slot: not slot.is_frozen)  # a frozen process could not retire
+        for slot in self._slots[processes:]:
+            slot.leave.set()
+        del self._slots[processes:]
 
-    async def _scale(self) -> None:
-        """Let the policy decide. It gets only the lag that more workers could process."""
-        policy, service_rate = Policy(self.least, self.most), ServiceRate()
-        hot: set[str] = set()
-        reads: list[list[WorkerStatus]] = []
+    async def _watch(self) -> None:
+        """Notice frozen processes, and follow the decisions of the autoscaler."""
+        autoscaler = Autoscaler(self.least, self.most, self._worker.stop_seconds)
         while True:
             await asyncio.sleep(READ_SECONDS)
-            working = [one for one in self.vitals() if not one.not_ready]
-            reads.append([attrs.evolve(one.status, lag=one.runnable) for one in working if one.status])
-            if len(reads) < READS:
+            for slot in self._slots:
+                slot.count_silence()
+            if self.least == self.most:
                 continue
-            loads = measure(reads, service_rate) if len(reads[-1]) == len(self._slots) else None
-            reads.clear()
-            if loads is None:
-                continue
-            if new := sorted({*hot_partitions(loads, service_rate.value)} - hot):
-                hot.update(new)
-                log.warning(
-                    "more messages arrive than one worker can process in %s: more workers do not help", ", ".join(new)
-                )
-            now = asyncio.get_running_loop().time()
-            workers = policy.decide(now, len(self._slots), list(loads.values()), service_rate.value)
-            if workers != len(self._slots):
-                log.warning("%s: %d workers instead of %d", self._worker.group, workers, len(self._slots))
-                self._resize(workers)
+            responsive = [slot.vitals for slot in self._slots if not slot.is_frozen]
+            frozen = len(self._slots) - len(responsive)
+            workers = autoscaler.decide(asyncio.get_running_loop().time(), responsive, frozen)
+            if workers != len(responsive):
+                log.warning("%s: %d workers instead of %d", self._worker.group, workers, len(responsive))
+                self._resize(workers + frozen)
 
-    async def _keep_running(self, leave: asyncio.Event) -> None:
-        """Run one worker process after another, until `leave` is set."""
-        loop, delay = asyncio.get_running_loop(), FIRST_DELAY
+    async def _keep_running(self, slot: Slot) -> None:
+        loop, delay, leave = asyncio.get_running_loop(), FIRST_DELAY, slot.leave
         while not leave.is_set():
             began = loop.time()
-            code = await self._run_one(leave)
+            code = await self._run_one(slot)
             if leave.is_set():
                 return
             if code == USAGE:
@@ -151,7 +184,7 @@ class Supervisor:
                 await asyncio.wait_for(leave.wait(), delay)
             delay = min(2 * delay, LONGEST_DELAY)
 
-    async def _run_one(self, leave: asyncio.Event) -> int:
+    async def _run_one(self, slot: Slot) -> int:
         """Run one worker process until it ends, and return its exit code."""
         ours, theirs = socket.socketpair()
         with theirs:
@@ -160,21 +193,25 @@ class Supervisor:
             environment = os.environ | {"TAUTOLOG_STORE": self._worker.store}
             process = await asyncio.create_subprocess_exec(*command, pass_fds=[theirs.fileno()], env=environment)
         reader, writer = await asyncio.open_connection(sock=ours, limit=LINE_BYTES)
-        ending = asyncio.create_task(self._end(process, writer, leave))
-        listening = asyncio.create_task(self._listen(reader, leave))
+        slot.pid = process.pid
+        if self.least < self.most:
+            writer.write(AUTOSCALED)
+        ending = asyncio.create_task(self._end(process, writer, slot.leave))
+        listening = asyncio.create_task(self._listen(reader, slot))
         code = await process.wait()
         for task in (ending, listening):
             task.cancel()
-        self._vitals.pop(leave, None)
+        slot.pid = None
+        slot.note(NOT_RUNNING)
         writer.close()
         return code
 
-    async def _listen(self, reader: asyncio.StreamReader, slot: asyncio.Event) -> None:
+    async def _listen(self, reader: asyncio.StreamReader, slot: Slot) -> None:
         announced = False
         with contextlib.suppress(ConnectionError):
             while (line := await reader.readline()).endswith(b"\n"):  # a killed worker may leave half a line
                 if line.startswith(b"["):
-                    self._vitals[slot] = Vitals.from_line(line), asyncio.get_running_loop().time()
+                    slot.note(Vitals.from_line(line))
                 elif not announced:
                     announced = True
                     self._announce(json.loads(line))
@@ -182,6 +219,11 @@ class Supervisor:
     async def _end(self, process: Process, writer: asyncio.StreamWriter, leave: asyncio.Event) -> None:
         """Stop the worker cleanly when `leave` is set. Kill it if it takes too long."""
         await leave.wait()
+        if not self._stopping.is_set():
+            writer.write(RETIRE)
+            timeouts = [subscription.timeout for subscription in self._worker.subscriptions.values()]
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._stopping.wait(), max(map(hang_seconds, timeouts), default=0.0))
         writer.close()
         await asyncio.sleep(self._worker.stop_seconds + LEAVE_SECONDS)
         process.kill()
@@ -224,7 +266,8 @@ async def follow_supervisor(number: int, worker: Worker) -> Callable[[str], None
 
     async def wait() -> None:
         with contextlib.suppress(ConnectionError):  # the supervisor has closed it with unread vitals
-            await reader.read()
+            async for line in reader:
+                {AUTOSCALED: mark_autoscaled, RETIRE: retire}[line](worker)
         worker.stop()
 
     def send(line: bytes) -> None:
@@ -233,8 +276,10 @@ async def follow_supervisor(number: int, worker: Worker) -> Callable[[str], None
 
     async def send_vitals() -> None:
         while True:
+            began, cpu_seconds = time.monotonic(), time.process_time()
             await asyncio.sleep(READ_SECONDS / 2)  # so that each read of the supervisor has new ones
-            send(health_of(worker).vitals(name_of()).line())
+            cpu = (time.process_time() - cpu_seconds) / (time.monotonic() - began)
+            send(health_of(worker).vitals(name_of())._replace(cpu=cpu).line())
 
     tasks = [asyncio.create_task(wait()), asyncio.create_task(send_vitals())]
     return lambda line: send(f"{json.dumps(line)}\n".encode())

@@ -276,6 +276,7 @@ class Worker:
 
     def stop(self) -> None:
         """Stop the worker gracefully, so that `run` returns. Any thread may call this. Afterwards `run` can be called again."""
+        self._occupied.retiring = False
         self._stopping.request()
 
 
@@ -289,6 +290,17 @@ def apply_command_line(worker: Worker, settings: Mapping[str, str | None]) -> No
         if value is not None:
             setattr(worker, name, value)
     worker._is_from_command = True  # noqa: SLF001  # a function, because the methods of `Worker` are public
+
+
+def mark_autoscaled(worker: Worker) -> None:
+    """Let running jobs finish when their partitions move."""
+    worker._occupied.autoscaled = True  # noqa: SLF001  # a function, because the methods of `Worker` are public
+
+
+def retire(worker: Worker) -> None:
+    """Stop an autoscaled worker when its running jobs have ended. A later `stop` leaves them only `stop_seconds`."""
+    worker.stop()
+    worker._occupied.retiring = True  # noqa: SLF001  # a function, because the methods of `Worker` are public
 
 
 def health_of(worker: Worker) -> Health:

@@ -17,6 +17,8 @@ import pytest
 
 from support.served import TIMEOUT_S, is_alive, wait_for
 from support.workers import QUICK, Environment
+from tautolog.worker import Worker, supervisor
+from tautolog.worker.autoscaler import Autoscaler
 
 APP = f"""
 import asyncio
@@ -91,23 +93,42 @@ def test_workers_end_if_their_supervisor_is_killed(supervised):
     wait_for(lambda: shop.left() == [])
 
 
+LONG_JOB = """
+import asyncio, os, pathlib
+from tautolog.worker import Worker
+worker = Worker("GROUP", stop_seconds=0.5)
+@worker.on("GROUP")
+async def process(order):
+    pathlib.Path("begun").write_text(str(os.getpid()))
+    await asyncio.sleep(4)
+    pathlib.Path("finished").touch()
+"""
+
+
 @pytest.mark.slow
-@pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
-def test_backlog_starts_a_second_worker(supervised, broker):
-    env = Environment(broker.bootstrap, partitions=4)
-    env.topic = f"supervised-{next(numbers)}"
+def test_removed_process_finishes_its_job_and_ends(broker, tmp_path, monkeypatch):
+    env, begun = Environment(broker.bootstrap, partitions=1), tmp_path / "begun"
+    (tmp_path / "app.py").write_text(LONG_JOB.replace("GROUP", env.topic))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(Autoscaler, "decide", lambda *_: 0 if begun.exists() else 1)
+    monkeypatch.setattr(supervisor, "LEAVE_SECONDS", 0)
+    worker = Worker(env.topic, scale="1..2", stop_seconds=0.5)
+    worker.on(env.topic)(print)
 
-    async def fill():
+    async def scale_down():
         await env.create()
-        await env.send(*((b"%d" % (number % 100), b"x") for number in range(100_000)))
+        await env.send((b"key", b"value"))
+        processes = supervisor.Supervisor(worker, [*COMMAND, "app:worker", "--bootstrap", broker.bootstrap], print)
+        running = asyncio.create_task(processes.run())
+        try:
+            await asyncio.to_thread(wait_for, lambda: begun.exists() and begun.read_text())
+            await asyncio.to_thread(wait_for, lambda: not is_alive(int(begun.read_text())))
+        finally:
+            processes.stop()
+            await running
 
-    asyncio.run(fill())
-    shop = supervised(scale="1..2", group=env.topic)
-    assert b"; 1 to 2 workers" in shop.process.stdout.readline()
-    wait_for(lambda: len(shop.children()) == 2)
-    shop.process.terminate()
-    assert shop.process.wait(TIMEOUT_S) == 0
-    assert b"2 workers instead of 1" in shop.process.stderr.read()
+    asyncio.run(scale_down())
+    assert (tmp_path / "finished").exists()
 
 
 LIFESPAN = """

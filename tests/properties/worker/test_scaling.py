@@ -1,93 +1,130 @@
-"""Simulates the scaling policy with partitions that get messages and workers that process them."""
+"""A backlog that more workers would clear gets them, any other backlog does not, and an idle group shrinks.
+
+`tests/simulation/worker/test_long_jobs.py` shows that the jobs of real workers outlive these changes.
+"""
 
 from __future__ import annotations
 
+import math
+
 import pytest
-from hypothesis import assume, given
-from hypothesis import strategies as st
 
-from tautolog.client.scaling import ADD_ABOVE, Load, Policy, ServiceRate, hot_partitions
-
-SERVICE_RATE = 100.0
-STEP = 5.0
-
-
-class Group:
-    """Workers that share the partitions. A large partition does not stop the small ones of the same worker."""
-
-    def __init__(self, arrival_rates, lag):
-        self.arrival_rates = arrival_rates
-        self.lag = [float(lag)] * len(arrival_rates)
-
-    def loads(self):
-        return [Load(rate, int(lag)) for rate, lag in zip(self.arrival_rates, self.lag, strict=True)]
-
-    def work(self, workers):
-        for worker in range(workers):
-            left = SERVICE_RATE * STEP
-            for place in sorted(range(worker, len(self.lag), workers), key=self.lag.__getitem__):
-                waiting = self.lag[place] + self.arrival_rates[place] * STEP
-                done = min(waiting, left)
-                left -= done
-                self.lag[place] = waiting - done
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.scaled_group import STOP_SECONDS, Partition, ScaledGroup, in_ranges, in_turn, shuffled
+from tautolog.worker.autoscaler import Autoscaler
+from tautolog.worker.monitoring.health import RunningJob, Vitals
+from tautolog.worker.store import WorkerStatus
 
 
-def play(policy, group, seconds, workers=1):
-    """The number of workers after each step."""
-    numbers = []
-    for step in range(int(seconds / STEP)):
-        workers = policy.decide(step * STEP, workers, group.loads(), SERVICE_RATE)
-        group.work(workers)
-        numbers.append(workers)
-    return numbers
+def orders(*loads, job_seconds=0.2):
+    return [Partition(f"orders-{number}", job_seconds, load) for number, load in enumerate(loads)]
 
 
-def busiest(demands, workers):
-    return max(sum(demands[worker::workers]) for worker in range(workers))
-
-
-loads = st.lists(st.floats(0, 85), min_size=1, max_size=12)
+def fewest_workers(partitions, assignor, least, utilization):
+    """The smallest group in which no worker is above this utilization, or else one worker for each partition."""
+    for workers in range(least, len(partitions)):
+        if all(sum(partition.load for partition in owned) <= utilization for owned in assignor(partitions, workers)):
+            return workers
+    return max(least, len(partitions))
 
 
 @pytest.mark.slow
-@given(loads, st.integers(0, 20_000), st.integers(1, 12))
-def test_workers_catch_up_in_time_and_their_number_becomes_stable(arrival_rates, lag, most):
-    policy = Policy(1, most)
-    demands = [rate + lag / policy.catch_up_seconds for rate in arrival_rates]
-    enough = [n for n in range(1, min(most, len(demands)) + 1) if busiest(demands, n) <= SERVICE_RATE * ADD_ABOVE]
-    assume(enough)
-    group = Group(arrival_rates, lag)
-    numbers = play(policy, group, policy.catch_up_seconds + STEP)
-    assert max(group.lag) <= max(arrival_rates) * STEP, "it has caught up"
-    numbers += play(Policy(1, most), group, 600, numbers[-1])
-    assert max(numbers) <= enough[0] + 1, "at most one more than it takes"
-    assert len(set(numbers[-60:])) == 1, "no flapping"
+@drawn(size(20, 300))
+def test_backlog_gets_its_workers_and_an_idle_group_shrinks(draws):
+    partitions = []
+    for topic in draws.choose("topics", [["orders"], ["mails", "orders"]]):
+        job_seconds = draws.choose("job seconds", [0.3, 2.5, 10, 45, 120])
+        for number in range(1 + draws.below(6)):
+            load = draws.choose("load", [0.6, 0, 0.05, 0.3, 0.75])
+            partitions.append(Partition(f"{topic}-{number}", job_seconds, load))
+    assignor = draws.choose("assignor", [in_turn, in_ranges, shuffled])
+    least, frozen = draws.choose("least", [1, 2, 3]), draws.choose("frozen", [0, 1, 2])
+    # The policy cannot predict other assignors, so it may need a worker for each partition.
+    needed = fewest_workers(partitions, assignor, least, 0.8 if assignor is in_turn else -1)
+    most = needed + frozen + draws.choose("spare processes", [0, 1, 5])
+    group = ScaledGroup(partitions, least, most, concurrency=draws.choose("concurrency", [1, 4]), assignor=assignor)
+    longest_job = math.ceil(max(partition.job_seconds for partition in partitions))
+
+    for _ in range(frozen):
+        group.run(draws.choose("seconds until a freeze", [1, 10, 50]))
+        process = draws.pick(group.processes)
+        process.frozen_at = min(process.frozen_at, group.now)
+    group.run(500 + 10 * longest_job)
+    assert group.longest_wait() <= 15 + 3 * longest_job, "the group keeps up"
+    assert max(group.sizes) <= min(most, max(least, len(partitions)) + frozen)
+
+    for partition in partitions:
+        partition.load = 0
+    for process in group.processes:
+        process.frozen_at = math.inf
+    group.run(150 + 4 * longest_job)
+    assert (group.sizes[-1], min(group.sizes), group.longest_wait()) == (least, least, 0)
+    assert group.oldest_at_removal <= STOP_SECONDS
 
 
 @pytest.mark.slow
-@given(loads, st.integers(0, 10**6), st.integers(1, 4), st.integers(4, 12), st.integers(1, 12))
-def test_number_of_workers_respects_limits_and_partitions(arrival_rates, lag, least, most, workers):
-    numbers = play(Policy(least, most), Group(arrival_rates, lag), 300, workers)
-    assert least <= min(numbers)
-    assert numbers[-1] <= max(least, min(most, len(arrival_rates)))
+@drawn(size(8, 200))
+def test_steady_load_settles_on_few_workers(draws):
+    partitions = orders(*(draws.choose("load", [0.3, 0, 0.05, 0.6, 0.75]) for _ in range(1 + draws.below(12))))
+    assignor = draws.choose("assignor", [in_turn, in_ranges, shuffled])
+    group = ScaledGroup(partitions, 1, 12, assignor=assignor)
+    group.run(900)
+    assert len(set(group.sizes[-200:])) == 1
+    if assignor is in_turn:
+        assert group.sizes[-1] <= fewest_workers(partitions, assignor, 1, 0.65)
 
 
-def test_hot_partition_does_not_add_useless_workers():
-    group = Group([500.0, 1.0, 1.0, 1.0], 0)
-    assert max(play(Policy(1, 4), group, 600)) <= 2
-    assert hot_partitions({"a": Load(500.0, 0), "b": Load(1.0, 9)}, SERVICE_RATE) == ["a"]
+def test_two_busy_partitions_of_one_worker_are_separated():
+    group = ScaledGroup(orders(0, 0.75, 0, 0.75, 0), 2, 5)
+    group.run(60)
+    assert (group.sizes[15], group.sizes[-1], group.longest_wait()) == (3, 3, 0)
 
 
-def test_number_of_workers_is_unchanged_without_a_measured_rate():
-    assert Policy(1, 9).decide(0, 3, [Load(1000, 1000)] * 9, None) == 3
+def test_frozen_process_is_reported_and_the_others_scale(caplog):
+    group = ScaledGroup(orders(0, 0, 0, 0, 0), 2, 5)
+    group.run(10)
+    group.processes[0].frozen_at = group.now
+    group.run(14)
+    assert group.sizes[-1] == 3
+    for partition in group.partitions:
+        partition.load = 0.5
+    group.run(35)
+    assert group.sizes[-1] == 5
+    assert caplog.text.count("worker process 1 does not respond") == 1
 
 
-def test_service_rate_is_learned_from_busy_workers():
-    rate = ServiceRate()
-    rate.observe(10, 0.1, behind=False)
-    assert rate.value == 100, "in a tenth of the time it finished a tenth"
-    rate.observe(40, 0.9, behind=False)
-    assert rate.value == 100, "with little to do a worker shows only what it does at least"
-    for _ in range(20):
-        rate.observe(50, 1.0, behind=True)
-    assert round(rate.value) == 50
+def test_workers_are_added_before_the_first_long_job_ends():
+    group = ScaledGroup(orders(0, 0, 0, job_seconds=600), 1, 5, concurrency=1)
+    for partition in group.partitions:
+        partition.arrived = 2
+        partition.waiting += [0, 0]
+    group.run(90)
+    assert group.sizes[-1] == 3
+
+
+def test_hot_partition_is_reported_and_gets_no_useless_workers(caplog):
+    group = ScaledGroup(orders(3, 0, 0, 0), 1, 4)
+    group.run(120)
+    assert max(group.sizes) == 1
+    assert caplog.text.count("in orders-0: more workers do not help") == 1
+
+
+def test_messages_that_wait_for_a_dependency_add_no_worker():
+    group = ScaledGroup(orders(0.85, 2, 2), 1, 3)
+    for partition in group.partitions[1:]:
+        partition.is_runnable = False
+    group.run(120)
+    assert max(group.sizes) == 1
+
+
+@pytest.mark.parametrize(("cpu", "workers"), [(0.05, 1), (1.0, 2)])
+def test_backlog_beside_free_handlers_adds_a_worker_only_if_cpu_time_is_the_limit(cpu, workers):
+    """Each partition runs one job at a time, as with `batch=` or a single key."""
+    autoscaler, ends = Autoscaler(1, 5, STOP_SECONDS), {"orders-0": 10**6, "orders-1": 10**6}
+    running, decisions = tuple(RunningJob(partition, 1, 0.0) for partition in ends), []
+    for second in range(10):
+        lag = {partition: end - 10 * second for partition, end in ends.items()}
+        status = WorkerStatus("only", busy=2 / 16, lag=lag, ends=ends, uptime=second)
+        decisions.append(autoscaler.decide(second, [Vitals("only", status, lag, None, cpu=cpu, running=running)], 0))
+    assert max(decisions) == workers

@@ -25,6 +25,8 @@ from support.sizes import seeds, size
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 from tautolog.worker.group import membership
+from tautolog.worker.handling import hangs
+from tautolog.worker.worker import mark_autoscaled, retire
 
 pytestmark = pytest.mark.slow
 
@@ -406,3 +408,51 @@ def act_like_an_old_release(monkeypatch, host):
 
     replace(membership.Leases, "free", all_free)
     replace(membership.Handovers, "announced", lambda _, settings: settings)
+
+
+def start_autoscaled(jobs, host, retires=lambda: False, stops=lambda: False):
+    """Start a worker that retires, and then stops, when these conditions hold. Return a list that gets the time of its end."""
+
+    async def work():
+        worker = jobs.worker(host)
+        mark_autoscaled(worker)
+        running = asyncio.create_task(worker.run())
+        for condition, action in (retires, retire), (stops, Worker.stop):
+            while not (condition() or running.done()):
+                await asyncio.wait([running], timeout=0.5)
+            action(worker)
+        await running
+        ended.append(jobs.world.now)
+
+    ended = []
+    jobs.world.host(host).run(work)
+    return ended
+
+
+@pytest.mark.parametrize("guarantee", size(GUARANTEES[:1], GUARANTEES))
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_autoscaling_ends_no_job(world, guarantee):
+    """A new worker takes one partition from its running job, and then the first worker retires during both jobs."""
+    jobs = await Jobs(world, guarantee, "async").prepare()
+    await jobs.send(*TWO_KEYS)
+    ended = start_autoscaled(jobs, "first", retires=lambda: jobs.runs and world.now > jobs.runs[0].begin + 10)
+    await jobs.begun(2)
+    start_autoscaled(jobs, "second")
+    await jobs.done((0, 1), (1, 1))
+    assert await world.until(lambda: ended, 10)
+    assert [(run.host, run.whole) for run in jobs.runs] == [("first", True)] * 2 + [("second", True)] * 2
+    jobs.check()
+
+
+@pytest.mark.parametrize("cause", ["signal", "hang"])
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_retiring_worker_does_not_wait_for_ever(world, cause, monkeypatch):
+    monkeypatch.setattr(hangs, "HANG_SECONDS", 8 if cause == "hang" else 300)
+    jobs = await Jobs(world, "at-least-once", "async").prepare()
+    jobs.timeout = None
+    await jobs.send((0, b"k", 1000))
+    ended = start_autoscaled(
+        jobs, "first", lambda: jobs.runs, stops=lambda: cause == "signal" and world.now > jobs.runs[0].begin + 5
+    )
+    assert await world.until(lambda: ended, 30)
+    assert 8 <= jobs.runs[0].end - jobs.runs[0].begin < 10

@@ -15,7 +15,8 @@ A worker whose session expires has no rebalance. So while a handler runs for mor
 second, and takes the handover leases if it gets no answer.
 
 The handlers of a partition that is being closed are cancelled after `stop_seconds`, except plain ones: a thread would run on anyway,
-so its result counts.
+so its result counts. Autoscaling moves partitions and removes workers when nobody has asked for it, so it must end no job. There, a
+handler gets the time after which it would count as hanging. Some limit is needed, because the next owner waits.
 
 All this needs members that see the handover leases (`handovers.py`). With others, a worker closes all partitions before a rebalance.
 """
@@ -36,6 +37,7 @@ from aiokafka import TopicPartition
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.leases import Leases, handover_of
 from tautolog.worker.group.saving import COMMIT_SECONDS, Saver
+from tautolog.worker.handling.hangs import hang_seconds
 from tautolog.worker.handling.runners import Runners
 from tautolog.worker.options import Options
 from tautolog.worker.sending.transactions import Transactions
@@ -48,9 +50,16 @@ DRAIN_SECONDS = 0.1
 
 
 class Occupied:
-    """The partitions that one `Worker` must not open, because it still works on them: also in an earlier membership or `run`."""
+    """The partitions that one `Worker` must not open, because it still works on them: also in an earlier membership or `run`.
+
+    Attributes:
+        autoscaled: The work on a partition that has moved may go on beyond `stop_seconds`.
+        retiring: So may the work of the worker that stops, because autoscaling has removed it.
+
+    """
 
     def __init__(self) -> None:
+        self.autoscaled = self.retiring = False
         self.closing: set[TopicPartition] = set()
         self.threads: dict[TopicPartition, list[Future[Any]]] = {}
 
@@ -60,9 +69,10 @@ class Occupied:
 
 @attrs.define
 class Deadlines:
-    """When the handlers of a closing partition are cancelled, and when its last transaction is, which holds up every save."""
+    """When a partition began to close, when its handlers are cancelled, and when its last transaction is, which holds up every save."""
 
-    handlers: float
+    closed: float
+    handlers: float | None
     commit: float = math.inf
 
 
@@ -114,6 +124,9 @@ class Owned:
         self.close(list(self.open.values()))
         now = asyncio.get_running_loop().time
         deadline = now() + self._options.stop_seconds
+        for deadlines in self.closing.values():
+            if deadlines.handlers is not None:
+                deadlines.handlers = min(deadlines.handlers, deadline)
         while now() < deadline and any(one.jobs.running for one in self.closing):  # noqa: ASYNC110  # or until `forget_all`
             await asyncio.sleep(DRAIN_SECONDS)
         self.enforce_deadlines()
@@ -138,12 +151,16 @@ class Owned:
 
     def close(self, partitions: Collection[Assigned]) -> None:
         """Begin to close these open partitions. The first `save` after the end of their handlers completes the closing."""
-        deadline = asyncio.get_running_loop().time() + self._options.stop_seconds
+        now = asyncio.get_running_loop().time()
         for partition in partitions:
             del self.open[partition.topic_partition]
             self._occupied.closing.add(partition.topic_partition)
             partition.revoke()
-            self.closing[partition] = Deadlines(deadline)
+            self.closing[partition] = Deadlines(now, now + self._grace_seconds(partition))
+
+    def _grace_seconds(self, partition: Assigned) -> float:
+        may_finish = self._occupied.autoscaled and not partition.lost
+        return max(self._options.stop_seconds, hang_seconds(partition.subscription.timeout) if may_finish else 0.0)
 
     def enforce_deadlines(self) -> list[Assigned]:
         """Cancel the late handlers of closing partitions. Return the partitions whose transaction is late, for `give_up`."""
@@ -151,9 +168,9 @@ class Owned:
         for partition, deadlines in list(self.closing.items()):
             if not partition.jobs.running:
                 deadlines.commit = min(deadlines.commit, now + COMMIT_SECONDS)
-            elif now >= deadlines.handlers:
-                deadlines.handlers = math.inf
-                self._log(self._runners.cancel([partition], spare_threads=True))
+            elif deadlines.handlers is not None and now >= deadlines.handlers:
+                seconds, deadlines.handlers = round(deadlines.handlers - deadlines.closed, 1), None
+                self._log(self._runners.cancel([partition], spare_threads=True), seconds)
                 if not partition.jobs.abandoned:
                     log.warning("%s waits for a plain handler, whose thread cannot be cancelled", partition)
         late = [one for one, deadlines in self.closing.items() if now >= deadlines.commit and not one.lost]
@@ -179,9 +196,15 @@ class Owned:
     async def cancel_all(self) -> None:
         """At the end of the worker: wait `stop_seconds` for the handlers. Then cancel the rest."""
         self.close(list(self.open.values()))
+        while self._occupied.retiring and self._has_jobs_in_time():  # noqa: ASYNC110  # a signal ends the wait, too
+            await asyncio.sleep(DRAIN_SECONDS)
         for deadlines in self.closing.values():
-            deadlines.handlers = math.inf
-        self._log(await self._runners.drain(list(self.closing), self._options.stop_seconds))
+            deadlines.handlers = None
+        seconds = self._options.stop_seconds
+        self._log(await self._runners.drain(list(self.closing), seconds), seconds)
+
+    def _has_jobs_in_time(self) -> bool:
+        return any(partition.jobs.running and due.handlers is not None for partition, due in self.closing.items())
 
     async def release_all(self) -> None:
         """After `cancel_all`: save, and release all partitions."""
@@ -198,9 +221,9 @@ class Owned:
         for partition in list(self.closing):
             self._forget(partition)
 
-    def _log(self, cancelled: Collection[Job]) -> None:
+    def _log(self, cancelled: Collection[Job], seconds: float) -> None:
         for job in cancelled:
-            log.warning("%s: a handler was cancelled after %g s", job, self._options.stop_seconds)
+            log.warning("%s: a handler was cancelled after %g s", job, seconds)
 
     async def _release(self, partitions: Collection[Assigned]) -> None:
         await self.give_up(partitions)

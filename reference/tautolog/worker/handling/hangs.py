@@ -19,6 +19,11 @@ GRACE_SECONDS = 10.0
 """An attempt with a timeout hangs if it has not ended this long after it."""
 
 
+def hang_seconds(timeout: float | None) -> float:
+    """The time after which an attempt of a handler with this timeout hangs."""
+    return HANG_SECONDS if timeout is None else timeout + GRACE_SECONDS
+
+
 class Hangs:
     """Watches the attempts of one worker from the time `now` on."""
 
@@ -34,7 +39,7 @@ class Hangs:
             if runner.attempt is None:
                 continue
             seconds = runner.seconds = 0.0 if runner.seconds is None else runner.seconds + passed
-            if seconds >= (HANG_SECONDS if timeout is None else timeout + GRACE_SECONDS):
+            if seconds >= hang_seconds(timeout):
                 found.append((seconds, text := f"a handler hangs: {job} has run for {seconds:.0f} s"))
                 if not runner.hangs:
                     log.error("%s; /health fails until it ends", text)

@@ -20,6 +20,14 @@ NOT_JOINED = "it is not in its group"
 NO_STORE = "the store does not answer"
 
 
+class RunningJob(NamedTuple):
+    """A job whose handler runs: its partition, the number of its messages, and the time for which its attempt has run."""
+
+    partition: str
+    messages: int
+    seconds: float
+
+
 class Vitals(NamedTuple):
     """The state of one worker at one moment.
 
@@ -30,6 +38,8 @@ class Vitals(NamedTuple):
         not_ready: The reason why it processes nothing.
         not_alive: The reason why it should be restarted.
         blocked: For each partition with `wait_on`, the messages that wait for a dependency, and the longest wait in seconds.
+        cpu: The share of one core that its process uses. Only a process with a supervisor measures it.
+        running: The jobs that ran at its last report.
 
     """
 
@@ -39,6 +49,8 @@ class Vitals(NamedTuple):
     not_ready: str | None = NOT_JOINED
     not_alive: str | None = None
     blocked: dict[str, tuple[int, float]] = {}  # noqa: RUF012  # nobody changes it
+    cpu: float = 0.0
+    running: tuple[RunningJob, ...] = ()
 
     def line(self) -> bytes:
         """The vitals as one line, for the supervisor."""
@@ -47,8 +59,9 @@ class Vitals(NamedTuple):
     @classmethod
     def from_line(cls, line: bytes) -> Vitals:
         """Read the result of `line`."""
-        worker, status, *others = json.loads(line)
-        return cls(worker, status and WorkerStatus.from_stored(status), *others)
+        worker, status, *others, running = json.loads(line)
+        jobs = tuple(map(RunningJob._make, running))
+        return cls(worker, status and WorkerStatus.from_stored(status), *others)._replace(running=jobs)
 
 
 class Health:
@@ -57,6 +70,7 @@ class Health:
     def __init__(self) -> None:
         self.status: WorkerStatus | None = None
         self.runnable: dict[str, int] = {}
+        self.running: tuple[RunningJob, ...] = ()
         self.not_ready: str | None = NOT_JOINED
         self.blocked: dict[str, tuple[int, float]] = {}
         self.hangs: dict[object, str] = {}
@@ -68,4 +82,6 @@ class Health:
 
     def vitals(self, worker: str) -> Vitals:
         """The present state. Call this in the event loop of the worker, which shows that it is not blocked."""
-        return Vitals(worker, self.status, self.runnable, self.not_ready, self.hang, blocked=self.blocked)
+        return Vitals(
+            worker, self.status, self.runnable, self.not_ready, self.hang, blocked=self.blocked, running=self.running
+        )

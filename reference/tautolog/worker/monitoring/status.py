@@ -12,7 +12,7 @@ import attrs
 from tautolog.worker.handling.hangs import Hangs
 from tautolog.worker.handling.runners import Runners
 from tautolog.worker.monitoring.counters import Counters
-from tautolog.worker.monitoring.health import NO_STORE, NOT_JOINED, Health
+from tautolog.worker.monitoring.health import NO_STORE, NOT_JOINED, Health, RunningJob
 from tautolog.worker.monitoring.logs import LastingProblem
 from tautolog.worker.store import Store, StoreError, WorkerStatus
 
@@ -60,7 +60,11 @@ class Reporter:
         """Write one report. If the store does not answer, only `health` gets it."""
         now, finished, busy = asyncio.get_running_loop().time(), self._counters.finished, self._runners.busy_seconds
         seconds = max(now - self._last[0], 1e-9)
-        running = len(self._runners.running)
+        jobs = tuple(
+            RunningJob(str(job.partition), len(job.messages), job.runner.seconds or 0.0)
+            for job in self._runners.running
+        )
+        running = len(jobs)
         idle = "running no handler" if waits else "waiting for messages" if lag else "without partitions"
         doing = f"running {running} handlers" if running else idle
         status = WorkerStatus(
@@ -88,6 +92,7 @@ class Reporter:
         if self._missed >= MISSED_REPORTS:
             self._unwritten.note(self._refusal or "no answer in time")
         health = self._health
+        health.running = jobs
         health.status, health.not_ready = status, not_ready or (NO_STORE if self._missed >= MISSED_REPORTS else None)
         health.blocked = dict(blocked)
         health.runnable = dict.fromkeys(runnable, 0) if health.not_ready else dict(runnable)
