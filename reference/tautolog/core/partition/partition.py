@@ -220,10 +220,14 @@ class Partition:
             session.forget(self)
         self.purgatory.abort_all()
 
-    def close(self) -> None:
-        """Stop leading, and abort all waiting requests."""
+    def resign(self) -> None:
+        """Stop leading until the next `update`, and abort all waiting requests."""
         self.leader = NO_LEADER_ID
         self._step_down()
+
+    def close(self) -> None:
+        """Resign for good: the end of a sync no longer releases held records."""
+        self.resign()
         if self.flushes is not None:
             self.flushes.close()
 

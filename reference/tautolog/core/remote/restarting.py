@@ -84,7 +84,7 @@ class Restarts:
         partition.remote = state.remote
         if partition not in self._writing and continues_remote(partition) and not self._unended(partition):
             return False
-        partition.close()
+        partition.resign()
         self._leave(partition)
         self.begin(partition)
         return True

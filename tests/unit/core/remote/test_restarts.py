@@ -130,6 +130,16 @@ def test_unclean_leader_continues_at_the_remote_end_and_ends_its_transactions(co
     leads_correctly(world, follower, [*kept[:-1], *range(kept[-1] + 2, kept[-1] + 9)])
 
 
+def test_unclean_leader_commits_the_records_that_it_holds_for_a_sync():
+    world, leader, follower = new_world(UNCLEAN | {"flush.messages": "1"})
+    world.stop(follower)
+    kept = write_history(world)
+    world.processes[leader].kill()
+    world.processes[follower].start()
+    leads_correctly(world, follower, kept[:-1])
+    assert world.append([(None, b"x")]).error_code == ErrorCode.NONE
+
+
 def test_unclean_leader_does_not_lead_without_the_store():
     world, leader, follower = new_world(UNCLEAN)
     world.stop(follower)
