@@ -281,7 +281,7 @@ class Run:
     def _reported(self, process: str, level: str, text: str) -> None:
         self.recorder.note(process, "report", {"level": level, "text": text})
         if isinstance(self.participants, Healing) and level != "info":
-            self.participants.said.append(text)
+            self.participants.ledger.warned(text)
 
     def _draw_character(self) -> None:
         """Choose the latency between the machines, and the speed of the brokers' disks."""

@@ -160,22 +160,18 @@ def test_first_disk_of_a_replica_that_has_missed_all_records_is_not_new():
     assert b"pairs-1: broker 3 leads, and may lack committed records" in result.history
 
 
-def test_damage_does_not_excuse_the_silent_reuse_of_other_offsets(monkeypatch):
-    """The bit rot hits a later batch, or another partition."""
-
-    def reuse_an_intact_offset(ending, problems):
+def test_restore_of_one_replica_does_not_excuse_the_silent_reuse_of_its_offsets(monkeypatch):
+    def reuse_a_restored_offset(ending, problems):
         ledger = ending._ledger
-        ledger.reused.append(next(batch for batch in ledger.owed() if not ledger.was_taken(batch, Cause.ANY)))
-        ending._participants.said.clear()
+        losses = ledger._world.machine("broker-2").disk.losses
+        ledger.reused += [batch for batch in ledger.owed() if losses.took(Cause.OLDER_COPY, batch.folder, batch.place)]
         return silent_reuse(ending, problems)
 
     silent_reuse = HealingEnding._silent_reuse
-    monkeypatch.setattr(HealingEnding, "_silent_reuse", reuse_an_intact_offset)
-    damage = Fault(2500, "bit-rot", ("broker-1",), amount=1, repairable=True)
-    result = run(
-        [Fault(2500, "power-off", ("broker-1",), 10), damage], brokers=3, log_flush_offset_checkpoint_interval_ms=60_000
-    )
-    assert "another record has got the offset" in result.verdict.reason
+    monkeypatch.setattr(HealingEnding, "_silent_reuse", reuse_a_restored_offset)
+    monkeypatch.setattr(Run, "_reported", lambda *_: None)
+    faults = [Fault(1000, "copy-directory", ("broker-2",)), Fault(2500, "restore-directory", ("broker-2",), 10)]
+    assert "another record has got the offset" in run(faults, brokers=3).verdict.reason
 
 
 def test_copy_is_not_the_last_one_after_the_other_replica_has_fetched_it_again(monkeypatch):

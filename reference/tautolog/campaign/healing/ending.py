@@ -6,7 +6,7 @@ Only the replication throttles of the workload are removed (`swarm/obstacles.py`
 * It is readable, or set aside, or its partition waits for an operator, or its broker refuses to run.
 * The cluster is healthy only if each of them is readable, from each replica that may lead. There is one exception: a file that is lost or
   cut short during a power cut looks like a torn write, and so does corruption beyond the synced end of the last copy. The batches behind it are set aside with only a warning.
-* An offset is not given out twice in silence, unless a fault has taken the first batch and left no evidence of it, or no client can have heard of it.
+* An offset is not given out twice in silence, unless faults have taken each copy of the first batch and left no evidence of it, or no client can have heard of it.
 * After outages alone, each partition has a leader again. The cluster is healthy, too, unless a power cut has taken the records that are set
   aside from another replica, or a broker cannot know that its tail was uncommitted (`swarm/interruptions.py`).
 * Before that, a machine may stay away, and the others must find leaders without it (`leaders.py`).
@@ -161,8 +161,7 @@ class HealingEnding:
         always = self._participants.mix.fsync is Fsync.ALWAYS
         hiding = _WITHOUT_EVIDENCE if always else _WITHOUT_EVIDENCE | _BEFORE_A_SYNC
         for batch in () if problems else self._ledger.reused:
-            is_said = any(f"{batch.topic}-{batch.partition}" in line for line in self._participants.said)
-            if not is_said and not self._ledger.was_taken(batch, hiding):
+            if not self._ledger.was_reported(batch) and not self._ledger.was_taken_everywhere(batch, hiding):
                 text = f"another record has got the offset of {batch}, and no broker has said so"
                 yield CheckFailed(1, text, Guarantee.NO_SILENT_LOSS)
 

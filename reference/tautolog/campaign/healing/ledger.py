@@ -20,16 +20,18 @@ from tautolog.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEp
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim import probes
 from tautolog.sim.damage import noted_end
-from tautolog.sim.disk import SimDisk
-from tautolog.sim.losses import Cause, Loss, Place
+from tautolog.sim.disk import ROOT, SimDisk
+from tautolog.sim.losses import Cause, Loss, Place, top_folder
 from tautolog.sim.world import World
 
 _PARTITION: Final = re.compile(r"[^/]+@[\w-]{22}")
 """The name of a folder continues after this if its records are set aside, or deleted."""
+_NO_FAULT: Final = Cause(0)
+_OF_WHOLE_LOGS: Final = Cause.OLDER_COPY | Cause.OTHER_DIRECTORY | Cause.WIPE | Cause.MISSING_FOLDER
 
 
 class Kept(NamedTuple):
-    """A committed batch. Its retention ends at the time of day `expires_ms`."""
+    """A batch. Its retention ends at the time of day `expires_ms`."""
 
     topic: str
     topic_id: bytes
@@ -40,6 +42,14 @@ class Kept(NamedTuple):
     expires_ms: int
     folder: str
     epoch: int
+
+    @classmethod
+    def of(cls, replica: Replica, entry: Entry) -> Kept:
+        """The batch of an entry in a log."""
+        partition, retention_ms = replica.partition, replica.log.config.retention_ms
+        expires_ms = entry.batch.max_timestamp + retention_ms if retention_ms >= 0 else 2**63
+        name = partition.topic, partition.topic_id, partition.index
+        return cls(*name, entry.base, entry.end, entry.data, expires_ms, replica.log.folder, entry.epoch)
 
     @property
     def place(self) -> Place:
@@ -61,8 +71,12 @@ class Ledger(Rule):
         self._world = world
         self._written: dict[bytes, set[tuple[SimDisk, int]]] = {}
         """For each batch, the machines that have appended it, each with the number of its disk."""
-        self._holders: defaultdict[bytes, set[SimDisk]] = defaultdict(set)
-        """For each batch, the machines that still have it unless their own broker has removed it."""
+        self._appended: defaultdict[str, dict[bytes, Kept]] = defaultdict(dict)
+        """The batches of each folder by their bytes, committed or not, because a fault may take a copy just before the commit."""
+        self._copies: defaultdict[tuple[str, bytes], dict[SimDisk, Cause]] = defaultdict(dict)
+        """For each batch, the machines that must have it, each with the faults that have taken it since its log last had it."""
+        self._rewritten: set[str] = set()
+        """The folders in which the current step may have repaired a segment."""
         self._committed: dict[Kept, None] = {}
         self._data: set[bytes] = set()
         self._taken: set[Kept] = set()
@@ -75,9 +89,7 @@ class Ledger(Rule):
         self._unheard: set[Kept] = set()
         self._unnoted: defaultdict[SimDisk, set[Kept]] = defaultdict(set)
         """The batches that damage has taken from a log, beyond the end that its disk had noted as synced."""
-        self._after_a_copy: set[Kept] = set()
-        """The batches that a disk once had beyond the end of its restored log. The `Loss` of the restore does not name those that were
-        gone by then, because of retention or with a replaced disk."""
+        self._reported: set[tuple[str, bytes]] = set()
         self._ends: dict[Replica, int] = {}
         self._first_at: dict[tuple[bytes, int, int], Kept] = {}
         self.reused: list[Kept] = []
@@ -118,19 +130,25 @@ class Ledger(Rule):
         batches = list(batches)
         return set().union(*(self.on(disk, batches) for disk in self._torn))
 
-    def was_taken(self, batch: Kept, causes: Cause) -> bool:
-        """Whether such a fault has taken a batch from any log, or has brought back a log from before the batch."""
-        if Cause.OLDER_COPY in causes and batch in self._after_a_copy:
-            return True
-        return any(loss.takes(batch.place) for disk in self._torn for loss in disk.losses.ever(causes, batch.folder))
+    def was_taken_everywhere(self, batch: Kept, causes: Cause) -> bool:
+        """Whether faults have taken each copy of a batch, and one of these `causes` was among them."""
+        faults = self._copies_of(batch).values()
+        return all(faults) and any(fault & causes for fault in faults)
+
+    def was_reported(self, batch: Kept) -> bool:
+        """Whether a broker has warned about the partition of a batch. A warning from before the batch cannot mean its loss."""
+        return (batch.folder, batch.data) in self._reported
 
     def had_last_copy(self, disk: SimDisk, batch: Kept) -> bool:
-        """Whether faults have taken a batch from each other machine since that one last appended it."""
-        return self._holders[batch.data] <= {disk}
+        """Whether faults have taken a batch from each other machine, and none of them has fetched or repaired it since."""
+        return all(faults for other, faults in self._copies_of(batch).items() if other is not disk)
+
+    def _copies_of(self, batch: Kept) -> dict[SimDisk, Cause]:
+        return self._copies[batch.folder, batch.data]
 
     def looks_torn(self, disk: SimDisk, batch: Kept) -> bool:
         """Whether damage has taken a batch from a log, and no start could tell that from a write that a power cut has torn."""
-        return batch in self._unnoted[disk]
+        return batch in self._unnoted[disk] and bool(self._copies_of(batch).get(disk))
 
     # brokers
 
@@ -141,6 +159,31 @@ class Ledger(Rule):
         if disk not in self._torn:
             self._torn[disk] = set()
             disk.losses.observers.append(partial(self._lose, disk))
+            for probe in probes.DISK_REMOVALS:
+                probe.before(disk, lambda path, *_: self._rewritten.add(top_folder(path)))
+
+    def warned(self, text: str) -> None:
+        """A broker has logged a warning or an error."""
+        names = re.findall(r"[\w.-]+-\d+", text)
+        for folder, batches in self._appended.items():
+            if folder.partition("@")[0] in names:
+                self._reported.update((folder, data) for data in batches)
+
+    def stepped(self, node: Node) -> None:
+        """A repair overwrites or replaces a segment, so its batches return without an append."""
+        if self._rewritten:
+            for replica in node.replicas.values():
+                if replica.log.folder in self._rewritten:
+                    self._count_again(replica)
+            self._rewritten.clear()
+
+    def _count_again(self, replica: Replica) -> None:
+        """A fault no longer excuses the batches that are intact in the log."""
+        disk, log = replica.disk, replica.log
+        batches = (batch for batch in self._appended[log.folder].values() if batch.end <= log.end_offset)
+        if lost := [batch for batch in batches if self._copies_of(batch).get(disk)]:
+            for batch in self.on(disk, lost, aside=False):
+                self._copies_of(batch)[disk] = _NO_FAULT
 
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
         """A leader tells a former replica how much of its folder it has."""
@@ -153,8 +196,13 @@ class Ledger(Rule):
         """No broker can know of a fault that strikes the leader between its response and the deletion of the folder."""
         _, struck = self._confirmed.pop((node.node_id, folder), (node.disk, set[Kept]()))
         had = self.on(node.disk, struck, deleted=False) if struck else struck
+        existed = _has_folder(node.disk, folder)
         make_room(folder)
         self._take(had)
+        if existed and not _has_folder(node.disk, folder):
+            for batch in self._appended[folder].values():
+                if batch in had or not self.had_last_copy(node.disk, batch):  # the replica has handed it over
+                    self._copies_of(batch).pop(node.disk, None)
 
     def stepping(self, node: Node, now: Any, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # only the time matters
         """Follow the clocks. If most of them are wrong in the same way, no node can know it."""
@@ -175,10 +223,13 @@ class Ledger(Rule):
         self._left_out[replica.disk] = (self._left_out[replica.disk] | own) - found
         self._taken -= found
         self._unheard -= found
+        self._count_again(replica)
 
     def appending(self, replica: Replica, entry: Entry) -> None:
         self._written.setdefault(entry.data, set()).add((replica.disk, replica.disk.number))
-        self._holders[entry.data].add(replica.disk)
+        if replica.partition.topic not in INTERNAL:
+            batch = self._appended[replica.log.folder][entry.data] = Kept.of(replica, entry)
+            self._copies_of(batch)[replica.disk] = _NO_FAULT
 
     def replicating(self, replica: Replica, entry: Entry) -> None:
         if entry.data in self._written:
@@ -194,24 +245,12 @@ class Ledger(Rule):
             self._commit(replica, replica.high_watermark)
 
     def _commit(self, replica: Replica, end: int) -> None:
-        partition, retention_ms = replica.partition, replica.log.config.retention_ms
-        if partition.topic in INTERNAL:
+        if replica.partition.topic in INTERNAL:
             return
         for entry in replica.between(self._ends.get(replica, 0), end):
             if entry.data not in self._written:
                 continue  # a fault has changed a field that no checksum covers
-            expires_ms = entry.batch.max_timestamp + retention_ms if retention_ms >= 0 else 2**63
-            one = Kept(
-                partition.topic,
-                partition.topic_id,
-                partition.index,
-                entry.base,
-                entry.end,
-                entry.data,
-                expires_ms,
-                replica.log.folder,
-                entry.epoch,
-            )
+            one = Kept.of(replica, entry)
             self._committed[one] = None
             self._data.add(one.data)
             place = one.topic_id, one.partition, one.offset
@@ -228,16 +267,10 @@ class Ledger(Rule):
         for loss in losses:
             own = [batch for batch in self._committed if loss.folder.startswith(batch.folder)]
             taken = {batch for batch in own if loss.takes(batch.place)}
-            for batch in own:
-                if batch in taken:
-                    self._holders[batch.data].discard(disk)
-                elif batch.place in loss.appeared:
-                    self._holders[batch.data].add(disk)
+            self._lose_copies(disk, loss)
             if loss.cause is Cause.POWER_CUT:
                 self._tear(disk, taken)
                 continue
-            if loss.cause is Cause.OLDER_COPY or (loss.cause is Cause.OTHER_DIRECTORY and loss.appeared):
-                self._note_restored_log(disk, own)
             # an old disk or a copy may have returned
             self._taken -= self.on(disk, (batch for batch in own if batch.place in loss.appeared))
             self._strike(disk, taken - self.on(disk, taken))
@@ -247,15 +280,24 @@ class Ledger(Rule):
                 else:
                     self._unnoted[disk] -= taken
 
-    def _note_restored_log(self, disk: SimDisk, batches: list[Kept]) -> None:
-        """A log with these batches may be an older copy now. That does not excuse one that its broker had removed before it expired."""
-        end = max((batch.end for batch in self.on(disk, batches, aside=False)), default=0)
-        self._after_a_copy.update(
-            batch
-            for batch in batches
-            if batch.offset >= end and (disk, disk.number) in self._written[batch.data]
-            if disk not in self._holders[batch.data] or batch.expires_ms <= self._agreed_ms
-        )
+    def _lose_copies(self, disk: SimDisk, loss: Loss) -> None:
+        match = _PARTITION.match(loss.folder)
+        if match is None:
+            return
+        batches, is_log = self._appended[match[0]].values(), loss.folder == match[0]
+        in_log = self.on(disk, batches, aside=False)
+        end = max((batch.end for batch in in_log), default=0)
+        for batch in batches:
+            copies = self._copies_of(batch)
+            if loss.takes(batch.place) and (is_log or batch not in in_log):
+                copies[disk] = copies.get(disk, _NO_FAULT) | loss.cause
+            elif batch.place in loss.appeared and (batch in in_log or not is_log):
+                copies[disk] = _NO_FAULT
+            # The loss does not name a batch that retention or another fault had removed, but the log has forgotten its offset, too.
+            was_gone = disk in copies and (copies[disk] or batch.expires_ms <= self._agreed_ms)
+            if is_log and loss.cause in _OF_WHOLE_LOGS and was_gone and batch.offset >= end:
+                is_restored = loss.appeared and (disk, disk.number) in self._written[batch.data]
+                copies[disk] |= Cause.OLDER_COPY if is_restored else loss.cause
 
     def _tear(self, disk: SimDisk, batches: set[Kept]) -> None:
         """An unsynced batch can survive behind one that is lost. A recovery cannot tell it from any other torn write."""
@@ -278,3 +320,7 @@ class Ledger(Rule):
                 copies -= left_out - self.on(disk, left_out, aside=False)
             batches = batches - copies
         self._taken |= batches
+
+
+def _has_folder(disk: SimDisk, folder: str) -> bool:
+    return disk.system.find(f"{ROOT}/{folder}") is not None

@@ -120,8 +120,6 @@ class Healing(Swarm):
             ],
             world.processes.values(),
         )
-        self.said: list[str] = []
-        """The warnings and the errors in the logs of the brokers."""
 
     def _ledger(self, observer: Observer) -> Ledger:
         self.ledger = Ledger(observer, self.world)
