@@ -328,6 +328,10 @@ class SimDisk:
     def dirty_outside(self, folder: str) -> bool:
         return self.storage is not None and (self.storage.dirty_outside(folder) or self._not_dirty("", folder))
 
+    def dirty_folders(self) -> Iterable[str]:
+        """The top-level folders that need a sync."""
+        return () if self.storage is None else self.storage.dirty_folders()
+
     def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
         sync = Sync(self, self.storage or self.open(), folder, without)
         self.tell("sync-begin", folder)

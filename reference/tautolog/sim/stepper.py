@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Effect, Synced
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.timers import Action
@@ -26,7 +27,7 @@ class Stepper:
         self.instant = instant
         self.on_step: Action = lambda: None
         """Called after each step, before its effects leave the outbox."""
-        self._durability = Durability(disk, self.sync_is_due, always=always)
+        self._durability = Durability(disk, self.sync_is_due, always=always, limits=getattr(node, "limits", SHIPPED))
         self._work: deque[Action] = deque()
         self._released: list[Effect] = []
 

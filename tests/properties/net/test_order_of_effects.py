@@ -4,6 +4,7 @@ import pytest
 
 from support.draws import drawn
 from support.sizes import size
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Durable, Reply, Synced
 from tautolog.net.server.durability import Durability
 from tautolog.sim.disk import SimDisk
@@ -88,7 +89,12 @@ class PlainDisk(SimDisk):
 @drawn(size(15, 1000))
 def test_sync_of_some_logs_releases_no_effect_that_needs_the_others(make_disk, draws):
     disk, due, running, held = make_disk(), [], [], []
-    durability = Durability(disk, due.append, always=False)
+    durability = Durability(
+        disk,
+        due.append,
+        always=False,
+        limits=NodeLimits(sync_slice_folders=draws.choose("folders in a slice", [1, 2, 32])),
+    )
     written, durable = dict.fromkeys("abc", 0), dict.fromkeys("abc", 0)
 
     def release(effects):

@@ -35,7 +35,10 @@ class Files:
 
     def __init__(self, draws):
         self.draws, self.disk, self.step = draws, RefusingDisk(draws), 0
-        self.limits = NodeLimits(renames_at_once=draws.choose("renames at once", [SHIPPED.renames_at_once, 1]))
+        self.limits = NodeLimits(
+            renames_at_once=draws.choose("renames at once", [SHIPPED.renames_at_once, 1]),
+            sync_slice_folders=draws.choose("folders in a slice", [1, 1, SHIPPED.sync_slice_folders]),
+        )
         self.folders = draws.choose("folders", [DATA[:1], FOLDERS, FOLDERS])
         self.always = draws.choose("--fsync always", [False, True])
         self.files = {}
@@ -280,7 +283,7 @@ class Files:
         assert not any(folder.pending for folder in unfinished), (
             "a replacement of the last process is in use before it is durable"
         )
-        self.durability = Durability(disk, self.syncs.setdefault, always=self.always)
+        self.durability = Durability(disk, self.syncs.setdefault, always=self.always, limits=self.limits)
         self.syncs.clear()
         self.held = {after: deque() for after in Durable}
         paths = [folder + name for folder in disk.list("") for name in disk.list(folder[:-1])]

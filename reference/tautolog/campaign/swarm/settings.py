@@ -49,6 +49,7 @@ _LIMITS: Final = {
     "journal_read_bytes": _Limit((1000, 1), "journal._READ_BYTES"),
     "cleaner_keys": _Limit((50, 12), "log.compaction.MAX_KEYS"),
     "checkpoints_at_once": _Limit((3, 1), "log.work.CHECKPOINTS_AT_ONCE"),
+    "sync_slice_folders": _Limit((3, 1), "sync_slice_folders", of_producers=True),
     "metadata_segment_bytes": _Limit((4000, 500), "quorum.log._SEGMENT_BYTES"),
     "snapshot_batch_records": _Limit((10, 1), "quorum.snapshots._RECORDS_A_BATCH"),
     "offset_key_bytes": _Limit((1,), "groups.offsets._SLICE_BYTES"),

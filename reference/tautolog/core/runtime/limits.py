@@ -46,6 +46,8 @@ class NodeLimits(NamedTuple):
     cleaner_write_bytes: int = 1 << 18
     renames_at_once: int = 500
     """The replaced files that get their final names in one call at the end of a sync."""
+    sync_slice_folders: int = 32
+    """The logs in one slice of a full sync. With fewer than a sync has threads, a disk that works in parallel would need longer."""
 
     # the metadata and the controller
     metadata_segment_bytes: int = 4 << 20

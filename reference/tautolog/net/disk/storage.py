@@ -168,6 +168,10 @@ class FileStorage:
     def dirty_outside(self, folder: str) -> bool:
         return self._unsynced.outside(folder)
 
+    def dirty_folders(self) -> Iterable[str]:
+        """The top-level folders that need a sync. `""` stands for the entries of the root."""
+        return self._unsynced.tops()
+
     @property
     def running_syncs(self) -> tuple[Sync, ...]:
         """The syncs that have begun and not ended."""

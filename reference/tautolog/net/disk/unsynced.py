@@ -42,6 +42,10 @@ class Unsynced:
         """Whether there are changes anywhere else."""
         return len(self._by_top) > (folder in self._by_top)
 
+    def tops(self) -> list[str]:
+        """The top-level folders with changes. The one that has waited longest is first."""
+        return list(self._by_top)
+
     def add_file(self, path: str) -> None:
         """A file has new bytes."""
         self._beside(path).files[path] = None

@@ -8,17 +8,29 @@ share the next sync (group commit).
 If those effects wait only for certain logs (`Synced.folder`), the sync covers only these. Otherwise each step of a transaction would write
 back the records of all other topics.
 
+For the same reason, a *full sync*, such as the periodic one, runs in slices. It lists the dirty folders once, and each slice syncs some of
+them. At most one sync of awaited logs comes between two slices. So a transaction never waits for all slices, and cannot starve them. An
+effect that needs all data waits for the last slice of a full sync that began after its writes.
+
+The node continues between two slices. A slice takes its folders as they are then, so it covers a later truncation, replacement or removal
+in place of the write that this has superseded. It also covers the folders into which files were moved (`tautolog.net.disk.unsynced`).
+With `--fsync always` there are no slices, because nearly all effects need all data.
+
 The server runs these syncs in threads (`tautolog.net.server.syncs`). The harnesses of the tests run them in virtual time.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER, Durable, Effect, Synced
+
+MOST_SLICES: Final = 32
+"""A full sync of very many folders has larger slices, because the disk idles after each slice until the event loop begins the next."""
 
 
 class RunningSync(Protocol):
@@ -45,7 +57,8 @@ class SyncedStorage(Protocol):
         """Begin a sync of all writes until now, of one top-level folder, or of all `without` one.
 
         Several syncs may run at the same time, if they have no folder in common. A storage may also have `begin_sync_of(folders)` for
-        several top-level folders, where `""` stands for the entries of the root. Without it, each sync of data covers all logs.
+        several top-level folders, where `""` stands for the entries of the root. Without it, each sync of data covers all logs. If it
+        also has `dirty_folders()`, which lists those that need a sync, a sync of all logs runs in slices.
         """
 
     def end_sync(self, sync: Any = None) -> bool:
@@ -80,7 +93,9 @@ class Durability:
     sync, and calls `end`.
     """
 
-    def __init__(self, storage: SyncedStorage, due: Callable[[Series], object], *, always: bool) -> None:
+    def __init__(
+        self, storage: SyncedStorage, due: Callable[[Series], object], *, always: bool, limits: NodeLimits = SHIPPED
+    ) -> None:
         folder = METADATA_FOLDER
         self._metadata = Series(partial(storage.dirty_in, folder), partial(storage.begin_sync, folder))
         self._data = Series(partial(storage.dirty_outside, folder), self._begin_data)
@@ -88,13 +103,18 @@ class Durability:
         self._begin_sync_of: Callable[[Collection[str]], RunningSync] | None = getattr(storage, "begin_sync_of", None)
         self._folders: dict[str, None] = {}
         """The folders that the next sync of the data must cover."""
-        self._full_sync = 0
-        """The number of the last sync of the data that must cover all folders."""
-        self._left_out = 0
-        """The number of the last sync of the data that has left writes out. It releases no `patient` effect."""
+        self._dirty_folders: Callable[[], Iterable[str]] = getattr(storage, "dirty_folders", tuple)
+        self._slice_folders = limits.sync_slice_folders
+        self._slices: deque[list[str]] = deque()
+        """The slices of the current full sync that have not begun."""
+        self._first_slice = self._latest_slice = 0
+        """The numbers that these slices of the current full sync have among the syncs of the data."""
+        self._all_wanted = self._all_begun = self._all_ended = 0
+        """All writes before the sync of the data with this number: must become durable, are in syncs that have begun, are durable."""
         self._due = due
         self._always = always
         self._for_metadata: deque[tuple[int, int, Effect]] = deque()
+        self._for_folder: deque[tuple[int, int, Effect]] = deque()
         self._for_all: deque[tuple[int, int, Effect]] = deque()
         """Each effect, after the numbers of the sync of the metadata and the sync of the data that it waits for."""
         self._patient: deque[tuple[int, int, Effect]] = deque()
@@ -109,15 +129,18 @@ class Durability:
         """Keep this effect until `end` returns it. Return False instead if it need not wait."""
         after = effect.after
         if type(effect) is Synced and effect.patient and not self._always:
-            held, metadata, data = self._patient, 0, self._data.begun + self._data.dirty()
+            held, metadata, data = self._patient, 0, self._next_full_sync()
         elif after is Durable.METADATA:
             held, metadata, data = self._for_metadata, self._want(self._metadata), 0
         elif after is Durable.DATA and (self._always or (type(effect) is Synced and effect.forced)):
-            folder = effect.folder if type(effect) is Synced else None
-            held, metadata, data = self._for_all, self._want(self._metadata), self._want_data(folder)
+            metadata = self._want(self._metadata)
+            if type(effect) is Synced and effect.folder is not None and not self._always:
+                held, data = self._for_folder, self._want_folder(effect.folder)
+            else:
+                held, data = self._for_all, self._want_data()
         else:
             return False
-        if not held and metadata <= self._metadata.ended and data <= self._data.ended:
+        if not held and metadata <= self._metadata.ended and data <= self._reached(held):
             return False
         held.append((metadata, data, effect))
         return True
@@ -133,32 +156,77 @@ class Durability:
         Return whether the caller must begin the next sync of this series.
         """
         series.ended = series.begun
-        metadata, data = self._metadata.ended, self._data.ended
+        if series is self._data:
+            if not series.dirty():
+                self._note_all_begun()
+            self._all_ended = self._all_begun
+            if self._all_ended < self._all_wanted:
+                series.wanted = series.ended + 1
         covered: list[Effect] = []
-        for held in (self._for_metadata, self._for_all, self._patient):
-            if held is self._patient and (series is self._metadata or data == self._left_out):
-                continue
-            while held and held[0][0] <= metadata and held[0][1] <= data:
+        for held in (self._for_metadata, self._for_folder, self._for_all, self._patient):
+            while held and held[0][0] <= self._metadata.ended and held[0][1] <= self._reached(held):
                 covered.append(held.popleft()[2])
         release(covered)
         series.busy = series.wanted > series.ended
         return series.busy
 
+    def _reached(self, held: deque[tuple[int, int, Effect]]) -> int:
+        """The number of the last sync of the data that counts for the effects of a queue."""
+        return self._data.ended if held is self._for_folder else self._all_ended
+
     def _begin_data(self) -> RunningSync:
         folders, self._folders = self._folders, {}
-        if self._begin_sync_of is None or self._full_sync == self._data.begun:
+        number = self._data.begun
+        # The awaited logs get one sync to themselves after each slice. At other times they share that of the slice.
+        takes_slice = self._all_begun < self._all_wanted and not (folders and self._latest_slice == number - 1)
+        if takes_slice:
+            self._latest_slice = number
+            if not self._slices:
+                self._first_slice, self._slices = number, self._plan_slices()
+        if self._begin_sync_of is None or (takes_slice and not self._slices):
+            self._note_all_begun()
             return self._storage.begin_sync(without=METADATA_FOLDER)
+        if takes_slice:
+            folders |= dict.fromkeys(self._slices.popleft())
+            if not self._slices:
+                self._all_begun = self._first_slice
         sync = self._begin_sync_of({"": None} | folders)  # with the root, because a folder may have been renamed
-        if self._data.dirty():
-            self._left_out = self._data.begun
+        if not self._data.dirty():
+            self._note_all_begun()
         return sync
 
-    def _want_data(self, folder: str | None = None) -> int:
-        """`_want` for one folder, or for all data."""
-        if folder is None:
-            number = self._want(self._data)
-            self._full_sync = max(self._full_sync, number)
-            return number
+    def _plan_slices(self) -> deque[list[str]]:
+        """Divide the dirty folders into slices. The result is empty if one sync should cover them all."""
+        folders = [] if self._always else [folder for folder in self._dirty_folders() if folder != METADATA_FOLDER]
+        if len(folders) <= self._slice_folders:
+            return deque()
+        size = self._slice_folders * -(-len(folders) // (self._slice_folders * MOST_SLICES))
+        return deque(folders[start : start + size] for start in range(0, len(folders), size))
+
+    def _note_all_begun(self) -> None:
+        """The syncs that have begun cover all data, so the remaining slices have nothing to do."""
+        self._slices.clear()
+        self._all_begun = self._data.begun
+        if self._data.ended == self._data.begun:
+            self._all_ended = self._all_begun
+
+    def _next_full_sync(self) -> int:
+        """Return the value of `_all_ended` at which all data that was written until now is durable."""
+        if self._data.dirty():
+            return self._data.begun + 1
+        self._note_all_begun()
+        return self._data.begun
+
+    def _want_data(self) -> int:
+        """`_want` for all data."""
+        number = self._want(self._data)
+        self._all_wanted = max(self._all_wanted, number)
+        if number == self._data.begun:
+            self._note_all_begun()
+        return number
+
+    def _want_folder(self, folder: str) -> int:
+        """`_want` for one folder."""
         if not self._storage.dirty_in(folder):
             return self._data.begun
         self._folders[folder] = None

@@ -170,7 +170,9 @@ class Driver:
         self._interval_ms = interval_ms
         self._failed = failed
         self._clock = clock
-        self._syncs = Syncs(storage, syncing or InThreads(), self._release, self.fail, always=self._always)
+        self._syncs = Syncs(
+            storage, syncing or InThreads(), self._release, self.fail, always=self._always, limits=self.limits
+        )
         self._durability = self._syncs.durability
         self._wake: Timer | None = None
         self._wake_ms: int | None = None

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Protocol
 
 from tautolog.core.errors import InvariantBroken
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import Effect
 from tautolog.core.runtime.ports import SyncFailed
 from tautolog.net.server.durability import Durability, RunningSync, Series, SyncedStorage
@@ -66,13 +67,16 @@ class Syncs:
         failed: Callable[[BaseException], None],
         *,
         always: bool,
+        limits: NodeLimits = SHIPPED,
     ) -> None:
         self._storage = storage
         self._release = release
         self._failed = failed
         self._syncing = syncing
         # A sync begins after the current callback, so that it covers all requests that have arrived together.
-        self.durability = Durability(storage, lambda series: syncing.soon(partial(self._begin, series)), always=always)
+        self.durability = Durability(
+            storage, lambda series: syncing.soon(partial(self._begin, series)), always=always, limits=limits
+        )
         self._closed = False
         self._progress = asyncio.Event()
 
