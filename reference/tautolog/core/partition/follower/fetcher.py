@@ -5,6 +5,7 @@
     `_applying`   appends or truncates in each partition, in slices, and then calls `_fetch` again
 
 The offset of a fetch acknowledges all earlier records. So with `--fsync always`, the server syncs them before it sends the fetch.
+A partition with held records is left out until they are durable (`flushing.py`).
 
 If the leader reports a diverging epoch, the follower truncates its log; `core/replication/truncation.py` says where. Before that,
 it asks the `TruncationGuard`, which steps in only if the leader may have lost committed records. Skip those calls on a first
@@ -21,6 +22,7 @@ from tautolog.common.steps import ENTRY, FILE, RECORD, bytes_cost
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import IllegalChange, InvariantBroken, require
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.follower.flushing import FlushingPartitions
 from tautolog.core.partition.follower.leader_health import TIMEOUT, LeaderHealth
 from tautolog.core.partition.follower.session import FetchStage, FetchState, SessionChanges
 from tautolog.core.partition.follower.throttling import ThrottledPartitions
@@ -93,6 +95,7 @@ class Fetcher:
         self.health = LeaderHealth(runtime, config, leader_id)
         self._session = SessionChanges()
         self._throttled = ThrottledPartitions(runtime, throttle, self.followed, self._session, self._start)
+        self._flushing = FlushingPartitions(runtime, self.followed, self._session, self._throttled.held, self._start)
         self._in_flight = False
         """True from the decision to fetch until the response is applied. So there is never a second fetch."""
 
@@ -104,6 +107,7 @@ class Fetcher:
         key = partition.topic_id, partition.index
         state = self.followed[key] = FetchState(partition, sends_last_epoch=compares)
         self._throttled.lagging[key] = None
+        self._flushing.forget(key)
         self._session.add(key)
         self.health.disconnected_ms = None  # the controller has just elected this leader
         topic = self._metadata.image.by_id.get(partition.topic_id)
@@ -119,6 +123,7 @@ class Fetcher:
         if self.followed.pop(key, None) is not None:
             self._session.remove(key)
             self._throttled.forget(key)
+            self._flushing.forget(key)
             self.health.stalled_since_ms.pop(key, None)
             if not self.followed:
                 self.health.stalled_since_ms.clear()
@@ -128,8 +133,9 @@ class Fetcher:
         self._throttled.resume((partition.topic_id, partition.index))
 
     def is_paused(self, key: TopicIdPartition) -> bool:
-        """Whether a partition is left out of the fetches because it waits for the throttle, or for the sync of a new copy."""
-        return key in self._throttled.held or (key in self.followed and self.followed[key].stage is FetchStage.SYNCING)
+        """Whether a partition is left out of the fetches because it waits for the throttle, or for a sync."""
+        is_new_copy = key in self.followed and self.followed[key].stage is FetchStage.SYNCING
+        return is_new_copy or key in self._throttled.held or key in self._flushing.since_ms
 
     # the request
 
@@ -155,13 +161,12 @@ class Fetcher:
             session.changed = dict.fromkeys(self.followed)
             session.forgotten.clear()
         self._throttled.hold_back()
-        for key in session.changed:
-            if self.followed[key].partition.flushing:
-                # The offset of a fetch tells the leader that these records are safe (`produce/flushes.py`).
-                self._runtime.sync_folder(self.followed[key].partition.log.folder, self._fetch)
-                return
+        if self._flushing.hold_back():
+            self._in_flight = False
+            return
         timeout_ms = self._config.get_int(TIMEOUT)
         wait_ms = min(self._config.get_int("replica.fetch.wait.max.ms"), max(timeout_ms // 2, 1))
+        wait_ms = self._flushing.limit_wait_ms(wait_ms)
         body = FetchRequest(
             replica_state=Replica(self._node_id, own.epoch),
             max_wait_ms=wait_ms,
@@ -422,4 +427,5 @@ class Fetcher:
         for state in self.followed.values():
             is_current = state.requested is None or state.requested[0] == state.partition.leader_epoch
             require(is_current, "a request of an earlier leader epoch is forgotten", state.partition, state.requested)
+        require(self._flushing.since_ms.keys() <= self.followed.keys(), "only followed partitions wait for a sync")
         self._throttled.check_invariants()

@@ -35,6 +35,8 @@ from tautolog.protocol.topic_partition import TopicPartition
 
 EXPECTED_MS: Final = 10
 """The time that a fetch waits if the follower should soon request more partitions."""
+COMPARE_MS: Final = 100
+"""A follower that waits for a sync sends many short fetches. Each would compare the offsets of all its partitions without this pause."""
 
 
 class Followers:
@@ -87,7 +89,10 @@ class Followers:
             partition.purgatory.try_deletions()
             if consumers_read_followers:
                 self._tell_high_watermark(partition)
-        if self._runtime.now.monotonic_ms - session.compared_ms >= body.max_wait_ms:
+        compare_ms = body.max_wait_ms
+        if compare_ms < COMPARE_MS:
+            compare_ms = max(compare_ms, min(COMPARE_MS, self._config.get_int("replica.fetch.wait.max.ms")))
+        if self._runtime.now.monotonic_ms - session.compared_ms >= compare_ms:
             session.compare_offsets()  # beside a busy partition, no fetch ever times out
         if errors or session.dirty:
             return FetchResponse(0, 0, 1, errors + session.read_dirty())
@@ -95,7 +100,8 @@ class Followers:
             session.expected = {
                 partition: None for partition in session.expected if self._comes_soon(partition, node_id)
             }
-        session.wait(token, min(body.max_wait_ms, EXPECTED_MS) if session.expected else body.max_wait_ms)
+        wait_ms = min(body.max_wait_ms, EXPECTED_MS) if session.expected else body.max_wait_ms
+        session.wait(token, wait_ms, compares=compare_ms == body.max_wait_ms)
         return None
 
     def _position(

@@ -32,10 +32,14 @@ def confirm(runtime: Runtime, partition: Partition, wanted: Callable[[], bool], 
 
     A former leader may never learn either. So the caller needs a timeout, after which `wanted` is False.
     """
-    in_sync = partition.in_sync
+    in_sync, end_offset = partition.in_sync, partition.log_end_offset
     first_epochs: dict[ReplicaFollower, int] = {}
 
     def has_fetched(node_id: int) -> bool:
+        # A follower that syncs a busy log is seldom in its session. But it acknowledges records that are newer than this check.
+        progress = None if in_sync is None else in_sync.progress.get(node_id)
+        if progress is not None and progress.end_offset > end_offset:
+            return True
         session = partition.sessions.get(node_id)
         if session is None:
             return False

@@ -108,11 +108,11 @@ class FollowerSession:
             if deleted or log.high_watermark != self.sent_watermarks.get(partition):
                 self.dirty[partition] = None
 
-    def wait(self, token: Token, wait_ms: int) -> None:
-        """Let a fetch wait until a partition is dirty."""
+    def wait(self, token: Token, wait_ms: int, *, compares: bool) -> None:
+        """Let a fetch wait until a partition is dirty. With `compares`, its timeout calls `compare_offsets`."""
         if self._waiting is not None:
             raise IllegalChange(f"a second fetch of broker {self.node_id} waits", "a follower has one fetch in flight")
-        self._waiting = token, self._runtime.after(wait_ms, self._timed_out)
+        self._waiting = token, self._runtime.after(wait_ms, self._timed_out if compares else self.respond)
 
     def _timed_out(self) -> None:
         self.compare_offsets()
