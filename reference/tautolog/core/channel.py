@@ -171,6 +171,8 @@ class BrokerChannel:
         self._metadata = metadata
         self._local = local
         self._node_id = node_id
+        self._slow: set[tuple[int, str]] = set()
+        """The brokers and channels whose last request of `send_repeatable` has taken longer than usual."""
 
     def send(
         self,
@@ -193,6 +195,67 @@ class BrokerChannel:
             self._runtime.after(0, partial(then, Failure(FailureKind.UNREACHABLE, f"broker {node_id} is unknown")))
         else:
             self._runtime.call(address, channel, key, versions, body, then, timeout_ms=timeout_ms)
+
+    def send_repeatable(
+        self,
+        node_id: int,
+        channel: str,
+        key: int,
+        versions: tuple[int, int],
+        body: Message,
+        then: Then,
+        *,
+        usual_ms: int,
+    ) -> None:
+        """`send` for a request that waits for a disk, and that is safe to repeat.
+
+        It times out after `usual_ms`, so that a broken connection is replaced soon. But a retry gets the time of `send_slow`, because
+        each response may be late: with `--fsync always`, or behind other responses on its connection.
+        """
+        sent_ms = self._runtime.now.monotonic_ms
+
+        def ended(outcome: Outcome) -> None:
+            has_timed_out = isinstance(outcome, Failure) and outcome.kind is FailureKind.TIMED_OUT
+            if has_timed_out or self._runtime.now.monotonic_ms - sent_ms >= usual_ms:
+                self._slow.add((node_id, channel))
+            elif isinstance(outcome, Answer):
+                self._slow.discard((node_id, channel))
+            then(outcome)
+
+        if (node_id, channel) in self._slow:
+            self.send_slow(node_id, channel, key, versions, body, ended, usual_ms=usual_ms)
+        else:
+            self.send(node_id, channel, key, versions, body, ended, timeout_ms=usual_ms)
+
+    def send_slow(
+        self,
+        node_id: int,
+        channel: str,
+        key: int,
+        versions: tuple[int, int],
+        body: Message,
+        then: Then,
+        *,
+        usual_ms: int,
+    ) -> None:
+        """`send` with `TIMEOUT_MS`. After each `usual_ms`, give up if the broker is fenced or has restarted, so that no failover waits."""
+        first, waiting = self._metadata.image.brokers.get(node_id), [then]
+
+        def end(outcome: Outcome) -> None:
+            timer.cancel()
+            if waiting:
+                waiting.pop()(outcome)
+
+        def check() -> None:
+            nonlocal timer
+            broker = self._metadata.image.brokers.get(node_id)
+            if first is None or broker is None or broker.fenced or broker.epoch != first.epoch:
+                end(Failure(FailureKind.TIMED_OUT, f"broker {node_id} has left the cluster without a response"))
+            else:
+                timer = self._runtime.after(usual_ms, check)
+
+        self.send(node_id, channel, key, versions, body, end, timeout_ms=TIMEOUT_MS)
+        timer = self._runtime.after(usual_ms, check)
 
 
 def _elsewhere(answer: Message | ErrorCode) -> bool:

@@ -142,11 +142,24 @@ def test_transaction_syncs_no_other_log():
     assert bank.processes[1].disk.dirty_in(bank.partition("transfers").log.folder)
 
 
-def test_transaction_waits_for_no_sync_with_fsync_never():
-    bank = Bank(interval=False)
+@pytest.mark.parametrize("configs", [{}, {"log_flush_interval_ms": 1}])
+def test_transaction_waits_for_no_sync_with_fsync_never(configs):
+    bank = Bank(interval=False, **configs)
     bank.processes[1].sync_ms = lambda: 60_000
     bank.transfer()
     assert bank.run(10, lambda: bank.is_acknowledged)
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+@pytest.mark.parametrize(("age_ms", "outcomes"), [(900, ["committed", "absent", "committed"]), (1100, WHOLE)])
+def test_flush_interval_with_fsync_never_protects_only_older_transactions(brokers, age_ms, outcomes):
+    bank = Bank(brokers, interval=False, log_flush_interval_ms=1000)
+    bank.run(1100)
+    bank.transfer()
+    bank.run(age_ms)
+    assert bank.is_acknowledged
+    bank.cut_power("credits")
+    assert bank.outcomes() == outcomes
 
 
 def test_commit_on_a_single_broker_is_visible_with_its_response():

@@ -14,7 +14,7 @@ from typing import Final, cast
 from tautolog.core.coordinator.journal import FINAL
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.offsets import OF_TRANSACTION, SENDS_EPOCHS
-from tautolog.core.groups.records import too_long
+from tautolog.core.groups.records import OffsetKey, too_long
 from tautolog.core.metadata.image import Topic
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
@@ -57,6 +57,9 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
             if topic_partition in errors
             else _refusal(broker, body, request.version)
         )
+        if not error:
+            _commit(broker, request)
+            return
         final = error in FINAL and topic_partition not in errors  # the transaction coordinator has confirmed its own
         broker.groups.journal.reply([body.group_id], request.token, _answer(broker, request, error), final=final)
 
@@ -66,6 +69,27 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
         adds = request.version >= _ADDS_SINCE
         question = Question(body.transactional_id, body.producer_id, body.producer_epoch, [topic_partition], adds)
         broker.verification.ask(question, verified)
+
+
+def _commit(broker: Services, request: Request) -> None:
+    """Write the offsets, unless this is the retry of a request that has written them, and respond when they are committed."""
+    body, journal, offsets = cast("TxnOffsetCommitRequest", request.body), broker.groups.journal, broker.groups.offsets
+    partition = journal.partition(body.group_id)
+    assert partition is not None, "this broker is the coordinator"
+    response, commits, results = _validate(broker, request, ErrorCode.NONE)
+    timeless = {key: committed._replace(timestamp_ms=0) for key, committed in commits.items()}
+    content = body.producer_epoch, body.group_id, timeless
+    write = partition.unconfirmed.find(body.producer_id, content)
+    keys = (OffsetKey(body.group_id, *topic_partition) for topic_partition in commits)
+    if write is None or not all(offsets.open.is_latest(key, partition.index, body.producer_id) for key in keys):
+        refused = offsets.commit(body.group_id, commits, (body.producer_id, body.producer_epoch))
+        if refused or not commits:
+            for result in results:
+                result.error_code = refused
+            journal.reply([body.group_id], request.token, response)
+            return
+        write = partition.unconfirmed.add(body.producer_id, content, partition.log_end_offset)
+    journal.reply_after(partition, write, request.token, response)
 
 
 def _find(broker: Services, topic: TxnOffsetCommitRequestTopic) -> Topic | None:
@@ -97,7 +121,13 @@ def _refusal(broker: Services, body: TxnOffsetCommitRequest, version: int) -> Er
 
 
 def _answer(broker: Services, request: Request, error: ErrorCode) -> TxnOffsetCommitResponse:
-    """Commit the offsets unless there is an `error`. Partitions that do not exist get an error of their own."""
+    return _validate(broker, request, error)[0]
+
+
+def _validate(
+    broker: Services, request: Request, error: ErrorCode
+) -> tuple[TxnOffsetCommitResponse, dict[TopicPartition, CommittedOffset], list[TxnOffsetCommitResponsePartition]]:
+    """Return a response with `error`, the offsets to write, and their results. Invalid partitions get an error of their own."""
     body = cast("TxnOffsetCommitRequest", request.body)
     offsets = broker.groups.offsets
     response = TxnOffsetCommitResponse()
@@ -130,11 +160,7 @@ def _answer(broker: Services, request: Request, error: ErrorCode) -> TxnOffsetCo
                     None,
                     known.topic_id,
                 )
-    if not error:
-        refused = offsets.commit(body.group_id, commits, (body.producer_id, body.producer_epoch))
-        for result in results:
-            result.error_code = refused
-    return response
+    return response, commits, results
 
 
 def _for_client(error: ErrorCode, version: int) -> ErrorCode:

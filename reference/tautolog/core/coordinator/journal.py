@@ -11,6 +11,7 @@ requests for it, and `write` all records.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeAlias
@@ -24,6 +25,7 @@ from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.leader import leadership
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.produce.unconfirmed import UnconfirmedWrite
 from tautolog.core.partition.purgatory import Committed
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.runtime.disk_reads import awaiting_disk
@@ -95,11 +97,33 @@ Load: TypeAlias = Callable[[int, Replay], Work]
 Unload: TypeAlias = Callable[[int | None], Work]
 
 
+class _LastWrites:
+    """Where the records of each id end in a log, as far as they may be uncommitted."""
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+        self._loaded_to = log.end_offset
+        self._ends: OrderedDict[str, int] = OrderedDict()
+
+    def written(self, name: str) -> None:
+        ends = self._ends
+        ends[name] = self._log.end_offset
+        ends.move_to_end(name)
+        while ends and next(iter(ends.values())) <= self._log.high_watermark:
+            ends.popitem(last=False)
+
+    def end_of(self, name: str) -> int:
+        return self._ends.get(name, self._loaded_to)
+
+
 class Journal:
     """The partitions of the internal topic `topic` on this broker.
 
     When this broker becomes the leader of a partition, `load` gets the records. When another broker does, `unload` is
     called with the partition, or with None if the topic was deleted. An `unload` may be interrupted and called again.
+
+    With `independent`, the state of an id follows from its own records alone. Then nobody waits for the later records of other ids. On
+    a busy and slow disk, each retry would find new ones, and time out again.
     """
 
     def __init__(
@@ -112,6 +136,7 @@ class Journal:
         topic: str,
         load: Load,
         unload: Unload,
+        independent: bool = False,
     ) -> None:
         self._runtime = runtime
         self._metadata = metadata
@@ -122,6 +147,8 @@ class Journal:
         self._unload = unload
         self._problems: dict[int, str] = {}  # the last one that was reported for each partition
         self._refused = False
+        self._independent = independent
+        self._last_writes: dict[int, _LastWrites] = {}
         self._sources: dict[int, Log] = {}
         self._in_memory: set[int] = set()  # partitions of which the coordinator may have a state
         self._pending: dict[int, Job | Timer] = {}
@@ -140,7 +167,7 @@ class Journal:
         if any(topic.name == self._topic for topic in changes.deleted):
             for pending in self._pending.values():
                 pending.cancel()
-            for known in (self._pending, self._sources, self._in_memory, self.epochs, self.unread):
+            for known in (self._pending, self._sources, self._last_writes, self._in_memory, self.epochs, self.unread):
                 known.clear()
             finish(self._unload(None))  # because a new topic with this name may have other partitions
         topic = self._metadata.image.topics.get(self._topic)
@@ -189,8 +216,10 @@ class Journal:
         partition = self._replicas.get(self._topic, index)
         if partition is not None and partition.leads:
             self._sources[index], self.epochs[index], self.unread[index] = partition.log, partition.leader_epoch, None
+            if self._independent:
+                self._last_writes[index] = _LastWrites(partition.log)
         else:
-            for known in (self._sources, self.epochs, self.unread, self._problems):
+            for known in (self._sources, self._last_writes, self.epochs, self.unread, self._problems):
                 known.pop(index, None)
         if after_ms is not None:
             self._pending[index] = self._runtime.after(after_ms, partial(self._hand_over, index))
@@ -291,22 +320,41 @@ class Journal:
         A `FINAL` refusal also waits until the followers have confirmed that this broker is still the coordinator. `final` says that a part
         of the answer has one.
         """
-        partitions = dict.fromkeys(map(self.partition, names))
-        final = final or getattr(answer, "error_code", 0) in FINAL
-        self._reply([partition for partition in partitions if partition is not None], token, answer, final=final)
+        ends: dict[Partition, int] = {}
+        for name in names:
+            if (partition := self.partition(name)) is not None:
+                ends[partition] = max(ends.get(partition, 0), self._awaited_end(partition, name))
+        self._reply(list(ends.items()), token, answer, final=final or getattr(answer, "error_code", 0) in FINAL)
 
-    def _reply(self, partitions: list[Partition], token: Token, answer: Message, *, final: bool) -> None:
-        for number, partition in enumerate(partitions, 1):
+    def reply_after(self, partition: Partition, write: UnconfirmedWrite, token: Token, answer: Message) -> None:
+        """Answer a request when one write is committed. After a timeout, the partition remembers the write for the retry."""
+
+        def committed(error: ErrorCode) -> None:
+            if not error:
+                partition.unconfirmed.confirm(write)
+            self._committed([], token, answer, error, final=False)
+
+        self._wait(partition, write.end_offset, committed)
+
+    def _awaited_end(self, partition: Partition, name: str) -> int:
+        """The offset below which all records must be committed before anybody may learn the state of an id."""
+        last_writes = self._last_writes.get(partition.index)
+        if last_writes is None or not self._follows(partition.index):
+            return partition.log.local.end_offset
+        return last_writes.end_of(name)
+
+    def _reply(self, ends: list[tuple[Partition, int]], token: Token, answer: Message, *, final: bool) -> None:
+        for number, (partition, end_offset) in enumerate(ends, 1):
             confirm = final and leadership.has_followers(partition)
-            if confirm or partition.high_watermark < partition.log.local.end_offset:
-                then = partial(self._committed, partitions[number:], token, answer, final=final)
-                self._wait(partition, then, confirm=confirm)
+            if confirm or partition.high_watermark < end_offset:
+                then = partial(self._committed, ends[number:], token, answer, final=final)
+                self._wait(partition, end_offset, then, confirm=confirm)
                 return
         self._runtime.reply(token, answer)
 
-    def _wait(self, partition: Partition, then: Committed, *, confirm: bool = False) -> None:
-        """Call `then` when all records are committed, or with an error after `offsets.commit.timeout.ms`."""
-        waiting, end_offset = [then], partition.log.local.end_offset
+    def _wait(self, partition: Partition, end_offset: int, then: Committed, *, confirm: bool = False) -> None:
+        """Call `then` when the records below an offset are committed, or with an error after `offsets.commit.timeout.ms`."""
+        waiting = [then]
 
         def done(error: ErrorCode) -> None:
             timer.cancel()
@@ -327,7 +375,7 @@ class Journal:
             confirmed(ErrorCode.NONE)
 
     def _committed(
-        self, partitions: list[Partition], token: Token, answer: Message, error: ErrorCode, *, final: bool
+        self, ends: list[tuple[Partition, int]], token: Token, answer: Message, error: ErrorCode, *, final: bool
     ) -> None:
         """The records of one partition are committed.
 
@@ -337,7 +385,7 @@ class Journal:
             refuse(answer, ErrorCode.NOT_COORDINATOR)
             self._runtime.reply(token, answer)
         else:
-            self._reply(partitions, token, answer, final=final)
+            self._reply(ends, token, answer, final=final)
 
     # -- writing
 
@@ -374,6 +422,8 @@ class Journal:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         self._refused = False
         self._problems.pop(partition.index, None)
+        if self._independent:
+            self._last_writes[partition.index].written(name)
         return ErrorCode.NONE
 
     def _too_large(self, partition: Partition, name: str) -> ErrorCode:
@@ -436,7 +486,7 @@ class Journal:
 
         partition = self.partition(name)
         if partition is not None and partition.high_watermark < partition.log.end_offset:
-            self._wait(partition, later)
+            self._wait(partition, partition.log.end_offset, later)
         else:
             then(self.check(name))
 

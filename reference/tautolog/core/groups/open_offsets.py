@@ -46,6 +46,11 @@ class OpenOffsets:
         """The offsets of a group that open transactions have committed."""
         return self._of_group.get(group_id, ())
 
+    def is_latest(self, key: OffsetKey, index: int, producer_id: int) -> bool:
+        """Whether the last commit of an offset in the log belongs to the open transaction of this producer."""
+        places = {holder: self._open[holder[0]][holder[1]][key][0] for holder in self._holders.get(key, ())}
+        return (index, producer_id) in places and places[index, producer_id] == max(places.values())
+
     def end(self, index: int, producer_id: int, *, committed: bool) -> dict[OffsetKey, CommittedOffset]:
         """Remove the offsets of a transaction that has ended, and return those that are valid now."""
         ended = self._open.get(index, {}).pop(producer_id, {})

@@ -30,6 +30,7 @@ from tautolog.core.metadata import image
 from tautolog.core.metadata.doubts import NO_DOUBTS, Doubts
 from tautolog.core.partition.produce.flushes import Flushes, SyncOrder, wants_flushes
 from tautolog.core.partition.produce.joining import Following, join
+from tautolog.core.partition.produce.unconfirmed import UnconfirmedWrite, UnconfirmedWrites
 from tautolog.core.partition.produce.validation import Checked, InvalidBatch, check_quickly, reading
 from tautolog.core.partition.purgatory import Committed, Purgatory, WaitingConsumer
 from tautolog.core.partition.results import Appended, ReadCache
@@ -104,6 +105,7 @@ class Partition:
     """The followers that fetch this partition, by node id."""
     requested_start_offset: int = -1
     """What DeleteRecords has asked of a tiered partition, whose start offset only the controller can raise."""
+    unconfirmed: UnconfirmedWrites = attrs.Factory(UnconfirmedWrites)
 
     # as a follower
     truncating: bool = False
@@ -216,6 +218,7 @@ class Partition:
     def _step_down(self) -> None:
         """Drop all that was valid only in the leader epoch that has ended."""
         self.in_sync, self.requested_start_offset = None, -1
+        self.unconfirmed.clear()
         for session in list(self.sessions.values()):
             session.forget(self)
         self.purgatory.abort_all()
@@ -350,24 +353,27 @@ class Partition:
         *,
         new_epoch: bool,
         without: frozenset[Protection],
-    ) -> ErrorCode:
+    ) -> UnconfirmedWrite | ErrorCode:
         """Write the marker that ends the open transaction of a producer (`write_commit_marker` and `write_abort_marker` in the model).
 
         With `new_epoch`, the transaction had an earlier epoch than its marker (KIP-890). Then a marker that comes again
-        is recognised.
+        is recognised. Return the write whose commit the response must wait for, or an error.
         """
-        refusal = self.log.local.producers.check_marker(
-            producer_id, epoch, marker, new_epoch=new_epoch, without=without
-        )
-        if refusal is not None:
+        producers = self.log.local.producers
+        refusal = producers.check_marker(producer_id, epoch, marker, new_epoch=new_epoch, without=without)
+        if refusal:
             return refusal
-        data = build_end_marker(marker, timestamp=now.wall_ms, producer_id=producer_id, producer_epoch=epoch)
-        try:
-            self._append_built(data, now)
-        except StorageError as error:
-            self._storage_failed(error)
-            return ErrorCode.KAFKA_STORAGE_ERROR
-        return ErrorCode.NONE
+        first_attempt = self.unconfirmed.find(producer_id, (epoch, marker))
+        if first_attempt is not None and not producers.in_transaction(producer_id, epoch):
+            return first_attempt
+        if refusal is None:
+            data = build_end_marker(marker, timestamp=now.wall_ms, producer_id=producer_id, producer_epoch=epoch)
+            try:
+                self._append_built(data, now)
+            except StorageError as error:
+                self._storage_failed(error)
+                return ErrorCode.KAFKA_STORAGE_ERROR
+        return self.unconfirmed.add(producer_id, (epoch, marker), self.log.end_offset)
 
     def _append_built(self, data: bytearray, now: Instant, *, hold: bool = False) -> int:
         batch = parse(data)
@@ -604,6 +610,7 @@ class Partition:
         """Continue with a log that was reloaded from the same files. Followers and waiting requests stay."""
         require(log.folder == self.log.folder, "a partition keeps its folder", self, log.folder)
         old_end_offset, self.log = self.log.end_offset, log
+        self.unconfirmed.clear()
         self.was_in_sync = self.was_in_sync and log.end_offset >= old_end_offset
         if self.flushes is not None:
             self.flushes.appended(old_end_offset, log.end_offset, log.config)

@@ -2,7 +2,8 @@
 
 A dead letter has headers that name its record. It has the key and the value only if the group wants copies. The broker writes it
 with `acks=all`, as a producer does. If the configs do not allow a dead letter, the broker reports an error, and the record gets none.
-After any other failure, the caller must try again. So a record can get two dead letters.
+After any other failure, the caller must try again. So a record can get two dead letters. The request has a long timeout, because
+on a slow disk each retry would otherwise write them again.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
-from tautolog.core.channel import BrokerChannel
+from tautolog.core.channel import TIMEOUT_MS, BrokerChannel
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
@@ -38,7 +39,7 @@ CHANGES = Part.SHARE
 
 CHANNEL: Final = "dead-letters"
 PRODUCE: Final = api_keys.PRODUCE, (13, 13)
-TIMEOUT_MS: Final = 5000
+USUAL_MS: Final = 5000
 MOST_BYTES: Final = 1 << 20
 """One request has the dead letters for about this many bytes of records."""
 MOST_UNREADABLE: Final = 10_000
@@ -197,7 +198,7 @@ class DeadLetters:
         topic = self._metadata.image.topics[name]
         data = TopicProduceData(name, topic.topic_id, [PartitionProduceData(index, build(letters))])
         body = ProduceRequest(None, -1, TIMEOUT_MS, [data])
-        self._channel.send(topic.partitions[index].leader, CHANNEL, *PRODUCE, body, answered, timeout_ms=TIMEOUT_MS)
+        self._channel.send_slow(topic.partitions[index].leader, CHANNEL, *PRODUCE, body, answered, usual_ms=USUAL_MS)
 
 
 def _records(

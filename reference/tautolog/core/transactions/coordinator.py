@@ -87,7 +87,14 @@ class TransactionCoordinator:
         self._started = False
         self._expiry: Job | None = None
         self.journal = Journal(
-            runtime, metadata, config, replicas, topic=TRANSACTIONS_TOPIC, load=self._load, unload=self._unload
+            runtime,
+            metadata,
+            config,
+            replicas,
+            topic=TRANSACTIONS_TOPIC,
+            load=self._load,
+            unload=self._unload,
+            independent=True,
         )
         self.transactions: Partitioned[str, Transaction] = Partitioned(self.journal.partitions)
 

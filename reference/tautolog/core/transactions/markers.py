@@ -92,7 +92,9 @@ class Markers:
         ending.answers = len(by_leader)
         for leader, topics in by_leader.items():
             body = self._request(ending, topics)
-            self._channel.send(leader, CHANNEL, *WRITE, body, partial(self._written, ending), timeout_ms=TIMEOUT_MS)
+            self._channel.send_repeatable(
+                leader, CHANNEL, *WRITE, body, partial(self._written, ending), usual_ms=TIMEOUT_MS
+            )
 
     def _request(self, ending: _Ending, topics: dict[str, list[int]]) -> WriteTxnMarkersRequest:
         transaction = ending.transaction

@@ -131,13 +131,13 @@ class Verification:
                 )
             ]
         )
-        self._channel.send(
+        self._channel.send_repeatable(
             leader,
             CHANNEL,
             *ADD_PARTITIONS,
             body,
             partial(self._guarded, self._answered, question, then),
-            timeout_ms=TIMEOUT_MS,
+            usual_ms=TIMEOUT_MS,
         )
 
     def _leader_epochs(self, question: Question) -> list[int]:
