@@ -387,13 +387,17 @@ class Lookups(Rule):
 
     @staticmethod
     def _check_epochs(node: Node, body: OffsetForLeaderEpochRequest, answer: OffsetForLeaderEpochResponse) -> None:
-        wanted = {(topic.topic, part.partition): part for topic in body.topics for part in topic.partitions}
+        # A group coordinator may ask for several epochs of one partition. Their results have the same order.
+        wanted: dict[tuple[str, int], list[Any]] = {}
+        for requested in body.topics:
+            for query in requested.partitions:
+                wanted.setdefault((requested.topic, query.partition), []).append(query)
         for topic in answer.topics:
             for part in topic.partitions:
+                asked = wanted[topic.topic, part.partition].pop(0)
                 replica = node.replica(topic.topic, part.partition)
                 if replica is None or part.error_code:
                     continue
-                asked = wanted[topic.topic, part.partition]
                 epoch = asked.leader_epoch
                 if not replica.leads or asked.current_leader_epoch not in {-1, replica.leader_epoch}:
                     text = f"OffsetForLeaderEpoch of epoch {asked.current_leader_epoch} is served by a broker"
