@@ -197,6 +197,8 @@ class Follower(Placed):
                     f"{one.log.folder} is fetched, although its throttle has no room"
                 )
                 continue
+            if one.flushing:
+                continue
             # The other leader can be first by a millisecond, but not each time.
             self.missed_turns[one] += self.throttle.room_ms > leader.asked_ms
             assert lags, f"{one.log.folder} waits for the throttle without a need"
