@@ -7,6 +7,9 @@ influence the CPU time less.
 The rows with PostgreSQL use a server of their own on this machine, which syncs each commit. With "inbox", the handler inserts one row
 for each message. The CPU time is that of the worker alone. The row with ids reads a second topic, whose messages have the header
 `tautolog.id`, as those of `worker.send` do. The row of the outbox measures a worker that finds all records in its outbox.
+
+In the rows with `id=` and with `SET NX`, every fifth message is a duplicate with another key. They count all messages, and check that each id is
+handled once.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from typing import Any
 
 import attrs
 import psycopg
+import redis.asyncio
 import uvloop
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
@@ -34,9 +38,9 @@ from tautolog.worker.routes.copying import COLLECT_AFTER, worker_for
 from tautolog.worker.routes.file import parse
 from tautolog.worker.store import open_store
 
-PARTITIONS, KEYS = 4, 1000
-TENTH, WITH_IDS = "bench-tenth", "bench-ids"
-"""Single handlers with the inbox get a tenth of the messages. In topics of their own, they pay for fetching no others."""
+PARTITIONS, KEYS, ID_BYTES = 4, 1000, 36
+TENTH, WITH_IDS, WITH_COPIES = "bench-tenth", "bench-ids", "bench-duplicates"
+"""Single handlers with the inbox or with `id=` get a tenth of the messages. In topics of their own, they pay for fetching no others."""
 EFFECTS, INSERT = "CREATE TABLE effects (key bytea, value bytea)", "INSERT INTO effects VALUES (%s, %s)"
 Speed = tuple[float, float]
 """Messages a second of real time, and of processor time."""
@@ -96,6 +100,76 @@ def ours(store: str, batch: int | None = None) -> Callable[..., Coroutine[Any, A
             return watch.speed()
 
     return measure
+
+
+def id_of(number: int) -> int:
+    """The id of this message. Half of the duplicates come just after their original, and the others much later."""
+    return {2: number - 1, 7: number // 20 * 10}.get(number % 10, number)
+
+
+class Deduplicated:
+    """Measures the time until each id of the topic with duplicates is handled."""
+
+    def __init__(self, messages: int) -> None:
+        self._missing = set(map(id_of, range(messages // 10)))
+        self._watch = Watch(messages // 10)
+        self._repeated = 0
+
+    def handle(self, value: bytes) -> bool:
+        """Return whether this was the last id."""
+        self._watch.count(0)
+        self._repeated += int(value[:ID_BYTES]) not in self._missing
+        self._missing.discard(int(value[:ID_BYTES]))
+        return not self._missing
+
+    def speed(self) -> Speed:
+        assert not self._repeated, f"{self._repeated} duplicates were handled"
+        return self._watch.speed()
+
+
+async def bare_set_nx(url: str, bootstrap: str, _: str, group: str, messages: int) -> Speed:
+    """The usual loop with one `SET NX` before each message. Unlike the worker, it loses a message if it crashes in the handler."""
+    ids = Deduplicated(messages)
+    consumer = AIOKafkaConsumer(WITH_COPIES, bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest")
+    async with consumer, redis.asyncio.from_url(url) as store:
+        async for record in consumer:
+            is_new = await store.set(group.encode() + record.value[:ID_BYTES], 1, nx=True, ex=3600)
+            if is_new and ids.handle(record.value):
+                break
+        await consumer.commit()
+        return ids.speed()
+
+
+def with_ids(
+    store: Callable[[], str], batch: int | None = None, **options: Any
+) -> Callable[..., Coroutine[Any, Any, Speed]]:
+    """Return the load for a worker that drops duplicates with `id=`."""
+
+    async def measure(bootstrap: str, _: str, group: str, messages: int) -> Speed:
+        with tempfile.TemporaryDirectory() as folder:
+            worker = Worker(group, bootstrap=bootstrap, store=store().format(folder=folder), **options)
+            ids = Deduplicated(messages)
+
+            @worker.on(WITH_COPIES, batch=batch, id=lambda message: message.value[:ID_BYTES].decode())
+            async def process(given: Any) -> None:
+                for message in given if batch else [given]:
+                    if ids.handle(message.value):
+                        worker.stop()
+
+            await worker.run(lambda _: None)
+            return ids.speed()
+
+    return measure
+
+
+def rows_with_ids(stores: dict[str, Callable[[], str]]) -> list[Row]:
+    loads = {(name.lower(), f"id=, {name}"): with_ids(store) for name, store in stores.items()}
+    if store := stores.get("Redis"):
+        loads["set-nx", "SET NX, aiokafka and redis-py alone"] = partial(bare_set_nx, store())
+        loads["serial", "id=, concurrency=1, Redis"] = with_ids(store, concurrency=1)
+        loads["lease", "id=, lease, Redis"] = with_ids(store, guarantee="lease")
+        loads["batches", "id=, batches of 500, Redis"] = with_ids(store, 500)
+    return [Row({f"dedup-{key}": title}, partial(run, load)) for (key, title), load in loads.items()]
 
 
 def inbox(server: postgresql_server.PostgresqlServer, kind: str) -> Callable[..., Coroutine[Any, Any, Speed]]:
@@ -249,6 +323,8 @@ def rows(redis: str | None, postgresql: postgresql_server.PostgresqlServer | Non
     for name, url in stores.items():
         found.append(Row({f"single-{name.lower()}": f"single handler, {name}"}, partial(run, ours(url))))
         found.append(Row({f"batches-{name.lower()}": f"batches of 500, {name}"}, partial(run, ours(url, 500))))
+    urls: dict[str, Callable[[], str]] = {name: partial(str, url) for name, url in stores.items()}
+    found += rows_with_ids(urls | ({"PostgreSQL": lambda: postgresql.schema().url} if postgresql else {}))
     kinds = {
         "single": "single handler",
         "ids": "single handler, messages with ids",
@@ -282,7 +358,9 @@ def main() -> None:
     chosen = parser.choose(rows(options.redis, postgresql), options.only)
     with scratch() as folder, ExitStack() as servers:
         broker = servers.enter_context(Served(folder, {"group.initial.rebalance.delay.ms": 0}, fsync="never"))
-        if postgresql and any(key.startswith(("inbox", "outbox")) for row in chosen for key in row.titles):
+        if postgresql and any(
+            key.startswith(("inbox", "outbox", "dedup-postgresql")) for row in chosen for key in row.titles
+        ):
             servers.enter_context(postgresql)
         fill(broker.bootstrap, options.messages)
         Table(options, ["messages/s", "per CPU second"]).describe(chosen, broker.bootstrap, options.messages)
@@ -296,7 +374,7 @@ def fill(bootstrap: str, messages: int) -> None:
     from confluent_kafka.admin import AdminClient, NewTopic
 
     admin = AdminClient({"bootstrap.servers": bootstrap})
-    for name in ("bench", TENTH, WITH_IDS, "copies", "idle"):
+    for name in ("bench", TENTH, WITH_IDS, WITH_COPIES, "copies", "idle"):
         admin.create_topics([NewTopic(name, PARTITIONS)])[name].result()
     producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 20, "queue.buffering.max.messages": messages})
     for number in range(messages):
@@ -304,6 +382,7 @@ def fill(bootstrap: str, messages: int) -> None:
     producer.flush()
     for number in range(messages // 10):
         producer.produce(TENTH, b"x" * 100, b"%d" % (number % KEYS))
+        producer.produce(WITH_COPIES, (b"%0*d" % (ID_BYTES, id_of(number))).ljust(100, b"x"), b"%d" % (number % KEYS))
         headers = [("tautolog.id", b"%032x-1" % number), ("tautolog.id.topic", WITH_IDS.encode())]
         producer.produce(WITH_IDS, b"x" * 100, b"%d" % (number % KEYS), headers=headers)
     producer.flush()

@@ -40,9 +40,9 @@ class Leases:
         now = asyncio.get_running_loop().time()
         return now - self._since.get(name, now) >= LEASE_SECONDS * SAFE_SHARE
 
-    async def take(self, names: Collection[str], *, force: bool = False) -> dict[str, int]:
+    async def take(self, names: Collection[str], *, force: bool = False, join: bool = False) -> dict[str, int]:
         """Take the free leases, and return their fencing tokens. With `force`, also take leases that another worker holds."""
-        granted, since = await self._store.timed_lease(names, self._owner, LEASE_SECONDS, force=force)
+        granted, since = await self._store.timed_lease(names, self._owner, LEASE_SECONDS, force=force, join=join)
         self._held |= granted
         self._since |= dict.fromkeys(granted, since)
         return granted
@@ -67,7 +67,7 @@ class Leases:
             await self._store.release(granted)
         return granted
 
-    async def release(self, names: Collection[str] | None = None, *, at_once: bool = True) -> None:
+    async def release(self, names: Collection[str] | None = None, *, at_once: bool = True, join: bool = False) -> None:
         """Release these leases, by default all: at once, or when they expire, because a handler may still be running."""
         held = {
             name: self._held.pop(name) for name in list(self._held if names is None else names) if name in self._held
@@ -75,7 +75,7 @@ class Leases:
         for name in held:
             self._since.pop(name, None)
         if held and at_once:
-            await self._store.release(held)
+            await self._store.release(held, join=join)
 
     async def hand_back(self, names: Collection[str]) -> None:
         """Release leases that another worker waits for. A renewal that is under way would take them again, so this comes after it."""

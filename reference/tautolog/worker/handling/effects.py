@@ -166,8 +166,9 @@ class Effects:
             raise AttemptFailed(error) from None
 
     async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
-        async with self._ids.claim(found, messages) as claim:
-            await self._run_claimed(job, claim, len(messages) - len(claim.messages))
+        await self._ids.run(
+            found, messages, lambda claim: self._run_claimed(job, claim, len(messages) - len(claim.messages))
+        )
 
     async def _run_claimed(self, job: Job, claim: Claim, skipped: int) -> None:
         if claim.messages:
@@ -178,7 +179,7 @@ class Effects:
     async def _call_and_commit(self, job: Job, claim: Claim) -> None:
         await self.deliver(job, await self.call(job, claim.messages), claim.messages)
         if claim.keys:
-            await self._store.save(Progress(ids=list(claim.keys)), {**job.partition.held, **claim.held})
+            await self._ids.save(claim, job.partition.held)
 
     async def _call_with(
         self, job: Job, messages: list[Message], transaction: object, outbox: Outbox | None = None

@@ -17,8 +17,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence, Sized
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Sized
 from contextvars import copy_context
 from hashlib import blake2b
 from typing import NamedTuple
@@ -43,6 +42,8 @@ from tautolog.worker.store.retrying import RetryingStore
 
 BUSY_SECONDS = 0.5
 """The interval at which a message checks whether another worker still processes its id."""
+MOST_JOINED_IDS = 16
+"""A larger batch makes its own calls, because it would gain little, and one long script blocks Redis."""
 _PLACE = re.compile(r"([\w-]{22}):\d+:\d+")
 _ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
 
@@ -78,21 +79,33 @@ class Ids:
         self._leases = leases
         self._reserved: dict[str, asyncio.Event] = {}
 
-    @asynccontextmanager
-    async def claim(self, found: Mapping[Message, Identity], messages: Sequence[Message]) -> AsyncIterator[Claim]:
-        """Reserve the ids, and yield the messages that are not finished. `found` is the result of `identify`."""
-        keys = dict.fromkeys(key for one in found.values() for key in one.keys)
+    async def run(
+        self, found: Mapping[Message, Identity], messages: Sequence[Message], run: Callable[[Claim], Awaitable[None]]
+    ) -> None:
+        """Reserve the ids, and run the messages that are not finished. `found` is the result of `identify`."""
+        keys = {key: None for identity in found.values() for key in identity.keys}
         finished = await self._reserve(keys)
         try:
-            held = await self._lease(keys)
-            seen = await self._store.seen([*keys, *(text for one in found.values() for text in one.ids)])
-            yield _unfinished(found, messages, seen, held)
+            held = await self._lease(self._leases, keys) if self._leases else {}
+            ids = [text for identity in found.values() for text in identity.ids]
+            seen = await self._store.seen([*keys, *ids], join=self._joins(keys))
+            await run(_unfinished(found, messages, seen, held))
         finally:
-            self._free(keys, finished)
-            if self._leases:
-                task = asyncio.current_task()
-                cancelled = task is not None and task.cancelling() > 0  # then its thread may still be running
-                await self._leases.release(keys, at_once=not cancelled)
+            try:
+                if self._leases:
+                    task = asyncio.current_task()
+                    cancelled = task is not None and task.cancelling() > 0  # then its thread may still be running
+                    await self._leases.release(keys, at_once=not cancelled, join=self._joins(keys))
+            finally:
+                self._free(keys, finished)  # only now, or the release could end the lease of a waiting copy
+
+    def save(self, claim: Claim, held: Mapping[str, int]) -> Awaitable[None]:
+        """Save the ids of a claim as finished. Raises `LeaseLost` for its own leases, and for those in `held`."""
+        return self._store.save_ids(claim.keys, {**held, **claim.held}, join=self._joins(claim.keys))
+
+    def _joins(self, keys: Sized) -> bool:
+        """Whether a call for these reserved keys is small, and other attempts exist that could share it."""
+        return len(keys) <= MOST_JOINED_IDS and len(keys) < len(self._reserved)
 
     async def run_claiming(
         self, found: Mapping[Message, Identity], messages: Sequence[Message], run: Callable[[Claim], Awaitable[None]]
@@ -142,11 +155,9 @@ class Ids:
         ):
             await self._store.release(held)
 
-    async def _lease(self, keys: Collection[str]) -> dict[str, int]:
-        if self._leases is None:
-            return {}
-        while len(held := await self._leases.take(keys)) < len(keys):
-            await self._leases.release(keys)
+    async def _lease(self, leases: Leases, keys: Collection[str]) -> dict[str, int]:
+        while len(held := await leases.take(keys, join=self._joins(keys))) < len(keys):
+            await leases.release(keys)
             await asyncio.sleep(BUSY_SECONDS)
         return held
 

@@ -352,11 +352,13 @@ class Store(ABC):
     Attributes:
         outbox: The outbox of an open store, or None if it has none.
         claims_ids: Whether `transaction` itself raises `IdsTaken`, so that its ids need neither `seen` nor leases.
+        connections: The number of calls that can run at the same time, or None if there is no limit.
 
     """
 
     outbox: StoredOutbox | None = None
     claims_ids = False
+    connections: int | None = None
 
     def __init__(self, group: str) -> None:
         self.group = group

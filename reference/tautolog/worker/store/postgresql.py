@@ -134,6 +134,8 @@ class Committed:
 class PostgresqlStore(Store):
     """A store in the primary server of a PostgreSQL database."""
 
+    connections = OWN_CONNECTIONS
+
     outbox: PostgresqlOutbox | None = None
 
     def __init__(self, group: str, url: str) -> None:

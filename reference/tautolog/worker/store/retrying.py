@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import cache, partial
+from itertools import chain
 from typing import Any, TypeVar
 
-from tautolog.worker.store.base import Known, Partition, Progress, Store, StoreUnavailable
+from tautolog.worker.store.base import Known, LeaseLost, Partition, Progress, Store, StoreUnavailable
+from tautolog.worker.store.joining import Connections, JoinedCall
 
 log = logging.getLogger("tautolog.worker")
 
@@ -18,7 +21,10 @@ PROBE, PROBE_SECONDS = "probe", 0.001
 
 
 class RetryingStore:
-    """The store of a worker. `available` is set while the store answers. The methods are those of `Store`."""
+    """The store of a worker. `available` is set while the store answers. The methods are those of `Store`.
+
+    With `join`, a call may share its round trip with those of other messages (`joining.py`). No two such calls may have the same name or id.
+    """
 
     def __init__(self, store: Store) -> None:
         self.available = asyncio.Event()
@@ -26,6 +32,11 @@ class RetryingStore:
         self.claims_ids = store.claims_ids
         self.outbox = store.outbox if store.outbox and store.outbox.writable else None
         self._store = store
+        connections = Connections(store.connections)
+        self._joined_seen = JoinedCall(connections, self._seen_all)
+        self._joined_save = JoinedCall(connections, self._save_all)
+        self._joined_release = JoinedCall(connections, self._release_all)
+        self._joined_lease = cache(lambda *terms: JoinedCall(connections, partial(self._lease_all, *terms)))
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
         """Return the state of each of these partitions."""
@@ -35,9 +46,17 @@ class RetryingStore:
         """Delete the state of a partition."""
         await self._repeat(lambda: self._store.forget(partition))
 
-    async def seen(self, ids: Collection[str]) -> set[str]:
+    async def seen(self, ids: Collection[str], *, join: bool = False) -> set[str]:
         """Return the ids whose messages are finished."""
-        return await self._repeat(lambda: self._store.seen(ids))
+        seen = self._joined_seen if join else self._store.seen
+        return (await self._repeat(lambda: seen(ids))).intersection(ids)
+
+    async def save_ids(self, ids: Collection[str], held: Mapping[str, int], *, join: bool) -> None:
+        """Save the ids of finished messages, as `save` does."""
+        if join:
+            with suppress(LeaseLost):  # it may be the lease of another caller
+                return await self._repeat(lambda: self._joined_save((ids, held)))
+        return await self.save(Progress(ids=list(ids)), held)
 
     async def save(self, progress: Progress, held: Mapping[str, int]) -> None:
         """Save progress. Raises `LeaseLost` if another worker has taken over one of the leases `held`."""
@@ -48,12 +67,15 @@ class RetryingStore:
         return (await self.timed_lease(names, owner, seconds, force=force))[0]
 
     async def timed_lease(
-        self, names: Collection[str], owner: str, seconds: float, *, force: bool = False
+        self, names: Collection[str], owner: str, seconds: float, *, force: bool = False, join: bool = False
     ) -> tuple[dict[str, int], float]:
         """Also return when the successful call began, by the clock of the event loop. No lease has begun earlier."""
 
         async def call() -> tuple[dict[str, int], float]:
             began = asyncio.get_running_loop().time()
+            if join and not force:
+                granted = await self._joined_lease(owner, seconds)(names)
+                return {name: granted[name] for name in names if name in granted}, began
             return await self._store.lease(names, owner, seconds, force=force), began
 
         return await self._repeat(call)
@@ -62,8 +84,9 @@ class RetryingStore:
         """Reserve each name for its owner. Return the names that other owners hold."""
         return await self._repeat(lambda: self._store.reserve(owners, seconds))
 
-    async def release(self, held: Mapping[str, int]) -> None:
-        await self._repeat(lambda: self._store.release(held))
+    async def release(self, held: Mapping[str, int], *, join: bool = False) -> None:
+        release = self._joined_release if join else self._store.release
+        await self._repeat(lambda: release(held))
 
     def transaction(self, progress: Progress, held: Mapping[str, int]) -> AbstractAsyncContextManager[Any]:
         """Begin a transaction. It is not repeated: call `wait` after `StoreUnavailable`."""
@@ -83,6 +106,24 @@ class RetryingStore:
             log.error("the store does not answer; no message is processed until it does: %s", error)
             self.available.clear()
         await asyncio.sleep(delay)
+
+    async def _seen_all(self, requests: list[Collection[str]]) -> set[str]:
+        return await self._store.seen([*chain(*requests)])
+
+    async def _save_all(self, requests: list[tuple[Collection[str], Mapping[str, int]]]) -> None:
+        progress, tokens = Progress(), dict[str, int]()
+        for ids, held in requests:
+            progress.ids += ids
+            for name, token in held.items():
+                if tokens.setdefault(name, token) != token:
+                    raise LeaseLost(f"the lease on {name} has a new token")
+        await self._store.save(progress, tokens)
+
+    async def _lease_all(self, owner: str, seconds: float, requests: list[Collection[str]]) -> dict[str, int]:
+        return await self._store.lease([*chain(*requests)], owner, seconds)
+
+    async def _release_all(self, requests: list[Mapping[str, int]]) -> None:
+        await self._store.release({name: token for held in requests for name, token in held.items()})
 
     async def _repeat(self, call: Callable[[], Awaitable[Result]]) -> Result:
         delay = FIRST_DELAY

@@ -82,6 +82,8 @@ Result = TypeVar("Result")
 class SqliteStore(Store):
     """A store in an SQLite file, with one connection that runs one call at a time."""
 
+    connections = 1
+
     outbox: SqliteOutbox
 
     def __init__(self, group: str, path: str, clock: Callable[[], float] = time.time) -> None:
