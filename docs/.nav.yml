@@ -19,6 +19,7 @@ nav:
       - how-to/come-from-celery-or-faststream.md
       - how-to/choose-a-guarantee.md
       - how-to/use-postgresql.md
+      - how-to/use-the-inbox-with-postgresql.md
       - how-to/send-from-a-worker.md
       - how-to/delay-messages.md
       - how-to/route-records.md

@@ -118,7 +118,8 @@ def _entry(path: str, *, created: bool = True) -> Iterator[str]:
 def _definition(found: Any) -> ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef:
     """The source of a class or function. It has the annotations as they are written, without the names of modules."""
     kinds = (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
-    return next(one for one in _statements(found.__module__) if isinstance(one, kinds) and one.name == found.__name__)
+    nodes = reversed(_statements(found.__module__))  # a function follows its overloads
+    return next(node for node in nodes if isinstance(node, kinds) and node.name == found.__name__)
 
 
 def _statements(module: str) -> list[ast.stmt]:

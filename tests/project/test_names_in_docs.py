@@ -21,6 +21,7 @@ EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"][
 TARGETS = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE)
 HEADERS = {
     "tautolog.id",
+    "tautolog.id.record",
     "tautolog.attempt",
     "tautolog.timestamp",
     "tautolog.deliver_at",

@@ -43,6 +43,8 @@ ONLY_GROUP: Final = "tautolog.redriven.group"
 """The workers of other groups skip the message, because they have had it."""
 TIMESTAMP: Final = "tautolog.timestamp"
 """A worker with `expires_after=` counts the age of a redriven message from this time."""
+RECORD: Final = "tautolog.id.record"
+"""With this header, `once` recognises a redriven message whose block has already been committed."""
 DIGEST: Final = f"{ABOUT}sha256"
 """A stub has the hash of the key and the value of its message."""
 DESCRIBE_CONFIGS: Final = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
@@ -102,8 +104,7 @@ class Sources:
         own_id = given.get(ID) if given.get(ID_TOPIC) in {None, letter.source.encode()} else None
         identity = letter.header(ID) or own_id or f"{topic.id}:{letter.partition}:{letter.offset}".encode()
         ours = {ID: identity, ID_TOPIC: letter.source.encode(), REDRIVEN: letter.place.encode()}
-        if timestamp := letter.header(TIMESTAMP):
-            ours[TIMESTAMP] = timestamp
+        ours |= {name: value for name in (TIMESTAMP, RECORD) if (value := letter.header(name))}
         if not self._all_groups and (group := letter.header(f"{ABOUT}group")):
             ours[ONLY_GROUP] = group
         dropped = {*ours, ONLY_GROUP, OMITTED, ORIGINAL}

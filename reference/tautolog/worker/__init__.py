@@ -14,6 +14,7 @@ except ImportError:
 
 from tautolog.common.text import escape_record
 from tautolog.worker.errors import Reject, Retry, SendError, UsageError, WorkerError
+from tautolog.worker.idempotency.interface import once
 from tautolog.worker.message import Message
 from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.testing import AsyncTestClient, TestClient
@@ -30,6 +31,7 @@ __all__ = [
     "UsageError",
     "Worker",
     "WorkerError",
+    "once",
 ]
 
 logging.getLogger("tautolog.worker").addFilter(escape_record)  # the text of a message must not forge a line of the log

@@ -23,6 +23,7 @@ else:
 
 Headers = tuple[tuple[str, bytes], ...]
 """Names and values in the order of the record. A name may occur twice."""
+DELIVER_AT = "tautolog.deliver_at"
 GROUP_HEADER = "tautolog.redriven.group"
 """`tautolog dead-letters redrive` names the only group that may process a message. A record that a handler sends is another message."""
 _TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
@@ -69,17 +70,26 @@ class Outbox(Revocable):
 
     # `owner` is the `Outgoing` of the worker. With the `transaction` of a store, the records are the entries of its journal.
 
-    messages: Sequence[Message] = ()
-    is_overtaken = False  # a later record with the key of one of these has gone another way, and the log has said so
+    _messages: Sequence[Message] = ()
+    _is_overtaken = False  # a later record with the key of one of these has gone another way, and the log has said so
     threads: dict[Any, None] | None = (
         None  # the futures of the attempt's threads that have not ended (`handling/attempt_threads.py`)
     )
 
-    def __init__(self, owner: object = None, transaction: Revocable | None = None) -> None:
+    def __init__(self, owner: Any = None, transaction: Revocable | None = None) -> None:
         self.records: list[Record | Any] = [] if transaction is None else transaction.journal.entries
         self.transaction = transaction
         self.owner = owner
         self.open = True
+
+    @property
+    def _group(self) -> str:
+        return str(self.owner.group)
+
+    @cached_property
+    def _steps(self) -> set[tuple[Message, str]]:
+        """The `once` blocks that are open or committed."""
+        return set()
 
     def seal(self) -> None:
         self.open = False
@@ -91,6 +101,8 @@ class Outbox(Revocable):
     def add(self, record: Record, *, explicit: bool = False) -> bool:
         """Add a record, and return whether the attempt has taken it. `explicit` says that the call has named the transaction."""
         if self.open:
+            if (block := CURRENT_BLOCK.get()) is not None:
+                block.check_plain_send(record.topic)
             self.trace(record)
             self.records.append(record)
             if self.transaction is not None:
@@ -118,6 +130,8 @@ class Outbox(Revocable):
 
 CURRENT_ATTEMPT: ContextVar[Outbox | None] = ContextVar("tautolog.worker.attempt", default=None)
 """The outbox of the attempt, in its handler and in the tasks that the handler starts."""
+CURRENT_BLOCK: ContextVar[Any] = ContextVar("tautolog.worker.once", default=None)
+"""The innermost `once` block (`idempotency/block.py`). Other tasks of the attempt are not in it."""
 
 
 def checked_record(
@@ -188,6 +202,7 @@ class Message(Generic[Data_co]):
     last_span: Headers = ()  # of the last failed attempt, for `spans.py`
     in_its_trace = False  # that span continues the trace of this message, and not of a batch
     _id: str | None = None
+    _id_from_user: str | None = None
     _leader_epoch = -1
 
     def __init__(
@@ -263,6 +278,16 @@ class Message(Generic[Data_co]):
 def bytes_of(message: Message) -> tuple[bytes | None, bytes | None]:
     """The key and the value of the record, whatever a deserializer or a handler has assigned."""
     return message._fetched[3:5]  # noqa: SLF001  # a function, because the methods of `Message` are public
+
+
+def fetched_headers(message: Message) -> Headers:
+    """The headers of the record, whatever a handler has assigned."""
+    return message._fetched[5]  # noqa: SLF001  # a function, because the methods of `Message` are public
+
+
+def id_from_user(message: Message) -> str | None:
+    """The result of the `id=` function. In `Message.id`, a header takes precedence over it."""
+    return message._id_from_user  # noqa: SLF001  # a function, because the methods of `Message` are public
 
 
 def leader_epoch_of(message: Message) -> int:

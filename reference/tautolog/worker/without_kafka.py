@@ -272,7 +272,7 @@ class WithoutKafka:
             resources.callback(vars(worker).update, outgoing=worker.outgoing, store=worker.store)
             worker.outgoing = Outgoing(lambda: cast("Sender", kafka), lambda: LEASE_SECONDS, self.now_ms)
             worker.outgoing.group, worker.store = worker.group, self._store
-            worker.outgoing.in_test = self._expect
+            worker.outgoing.in_test, worker.outgoing.relay_in_test = self._expect, self._relayed
             options = options_of(worker)
             logs.enable()
             running.check(options)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
+import psycopg
 import pytest
 from click.testing import CliRunner
 
 from support.wire.admin import Admin
 from support.workers import Environment, running, until
 from tautolog.cli.main import tautolog
-from tautolog.worker import Reject
+from tautolog.worker import Reject, once
 
 
 def test_message_redriven_twice_is_processed_once(broker, tmp_path):
@@ -44,6 +45,29 @@ def test_message_redriven_twice_is_processed_once(broker, tmp_path):
     tried = asyncio.run(scenario())
     assert len(tried) == 3, "two failures and one success"
     assert len(set(tried)) == 1
+
+
+def test_once_recognises_a_message_that_is_redriven_from_its_source(broker, postgresql):
+    env, url, seen = Environment(broker.bootstrap), postgresql.schema().url, []
+    worker = env.worker(store=url)
+
+    @worker.on(env.topic, dead_letter=f"failed-{env.topic}")  # with this name, a redrive copies the original's headers
+    def process(order):
+        with psycopg.connect(url) as connection, once(order, connection) as is_new:
+            seen.append(is_new)
+        raise Reject("the mail server is down")
+
+    async def scenario():
+        await env.create()
+        await env.send((b"k", b"order"))
+        async with running(worker):
+            await until(lambda: reached(env, 1))
+            command = ["dead-letters", "redrive", f"failed-{env.topic}", "--all", "--bootstrap", env.bootstrap]
+            await asyncio.to_thread(CliRunner().invoke, tautolog, command)
+            await until(lambda: reached(env, 2))
+
+    asyncio.run(scenario())
+    assert seen == [True, False]
 
 
 async def reached(env, offset):

@@ -131,6 +131,7 @@ def test_message_is_dead_lettered_after_the_last_retry(env):
     assert runs == [(0, 1), (0, 2), (0, 3), (1, 1)]
     assert (letter.key, letter.value) == (b"alice", b"\xff")
     headers = dict(letter.headers)
+    assert headers.pop("tautolog.id.record").startswith(headers["tautolog.id"] + b":0:")
     assert headers.pop("tautolog.id").endswith(b":0:0")
     assert headers == {
         "source": b"shop",

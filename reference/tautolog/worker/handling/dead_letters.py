@@ -27,7 +27,18 @@ from aiokafka.errors import (
 from tautolog.common.text import escaped
 from tautolog.worker.connections import kafka
 from tautolog.worker.errors import all_of
-from tautolog.worker.message import GROUP_HEADER, Headers, Message, Record, bytes_of, names, writable
+from tautolog.worker.message import (
+    DELIVER_AT,
+    GROUP_HEADER,
+    Headers,
+    Message,
+    Record,
+    bytes_of,
+    fetched_headers,
+    leader_epoch_of,
+    names,
+    writable,
+)
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.store import DeadLetter, Form
 
@@ -39,6 +50,8 @@ ID_TOPIC_HEADER = "tautolog.id.topic"
 REDRIVEN_HEADER = "tautolog.redriven"
 """`tautolog dead-letters redrive` adds these two headers: the topic for which the id was made, and the place of the
 dead letter."""
+RECORD_HEADER = "tautolog.id.record"
+"""The `record_id` of a message that has no id of its own, because a redriven record has a new leader epoch and a new timestamp."""
 TIMESTAMP_HEADER = "tautolog.timestamp"
 """With `expires_after=`, this header has the first timestamp of the message, because a redriven record has a new timestamp."""
 ORIGINAL_HEADER = "tautolog.original"
@@ -79,6 +92,7 @@ def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
     __dlq.errors.group billing
     __dlq.errors.delivery.count 6
     __dlq.errors.message no such customer
+    tautolog.id.record orders:2:7:-1:0
     """
     smallest = letter.form == Form.PLACE_ONLY
     about: dict[str, object] = {
@@ -90,6 +104,8 @@ def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
         f"{PREFIX}delivery.count": letter.attempts,
         f"{PREFIX}message": letter.reason[:SHORT_TEXT] if smallest else letter.reason,
     }
+    if (original := record_id(message)) != message.id:
+        about[RECORD_HEADER] = original
     if (message.first_timestamp or -1) > 0:
         about[TIMESTAMP_HEADER] = message.first_timestamp
     if letter.form != Form.WHOLE:
@@ -111,6 +127,18 @@ def is_for_another_group(message: Message, group: str) -> bool:
     found = dict(message.headers)
     ours = group.encode(errors="backslashreplace")
     return found.get(GROUP_HEADER, ours) != ours and found.get(ID_TOPIC_HEADER) == message.topic.encode()
+
+
+def record_id(message: Message) -> str:
+    """Like `Message.id`, but different for a new record at the same offset, which a broker writes after it has lost the first one."""
+    found = dict(fetched_headers(message))
+    if (original := (found.get(RECORD_HEADER) or b"").decode(errors="replace")).rsplit(":", 2)[0] == message.id:
+        return original
+    if message.id != message.place:
+        return message.id
+    # A delayed message loses its epoch in the wait topic, which a second delivery skips if the message is due by then.
+    epoch = -1 if DELIVER_AT in found else leader_epoch_of(message)
+    return f"{message.place}:{epoch}:{message.timestamp}"
 
 
 def fingerprint(message: Message) -> str:

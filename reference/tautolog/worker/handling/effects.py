@@ -112,7 +112,7 @@ class Effects:
     ) -> list[Record]:
         """Call the handler, and return its records. An attempt that the worker has cancelled has no result, even if the handler returns."""
         outbox = outbox or Outbox(self._outgoing)
-        outbox.messages = messages
+        outbox._messages = messages  # noqa: SLF001  # handlers see the other members of `Outbox`
         subscription, runner = job.partition.subscription, job.runner
         runner.attempt, runner.seconds, runner.hangs = outbox, None, False
         try:

@@ -197,6 +197,7 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
                 raise
         else:
             if text:
+                message._id_from_user = text  # noqa: SLF001  # the other attributes of `Message` are public
                 one.ids.append(text)
                 one.keys.append(key_of(_topic_id(partition, message), text))
         if message.origin and partition.held and not one.ids:  # a crash may have written it twice to the wait topic

@@ -125,8 +125,12 @@ class Answer(NamedTuple):
 class _ChildOutbox(Outbox):
     def __init__(self, group: str, topic: str) -> None:
         super().__init__()
-        self._group = group
+        self._group_of_parent = group
         self._topic = topic
+
+    @property
+    def _group(self) -> str:
+        return self._group_of_parent
 
     def is_for(self, outgoing: Outgoing) -> bool:
         """The import has made another `Worker`. It may lack the handler, or have a group with a random name."""
@@ -192,7 +196,7 @@ def _run(outbox: Outbox, handler: Callable[[Any], object], data: bytes) -> Answe
     CURRENT_ATTEMPT.set(outbox)
     try:
         request: Request = pickle.loads(data)  # noqa: S301  # as above
-        outbox.messages = request.messages
+        outbox._messages = request.messages  # noqa: SLF001  # handlers see the other members of `Outbox`
         for message in request.messages if request.transactional else ():
             message.transaction = outbox
         if request.span and tracing.tracer():

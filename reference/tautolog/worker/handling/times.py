@@ -16,12 +16,12 @@ from datetime import UTC, datetime, timedelta
 
 from tautolog.worker.handling.dead_letters import PREFIX, REDRIVEN_HEADER, TIMESTAMP_HEADER
 from tautolog.worker.handling.steps import NotNow, Unfit
+from tautolog.worker.message import DELIVER_AT as DELIVER_AT  # noqa: PLC0414  # it belongs with `EXPIRES_AT`
 from tautolog.worker.message import Message, names
 from tautolog.worker.subscription import Subscription
 
 log = logging.getLogger("tautolog.worker")
 
-DELIVER_AT = "tautolog.deliver_at"
 EXPIRES_AT = "tautolog.expires_at"
 SOURCE_HEADER = f"{PREFIX}topic"
 PLAUSIBLE_MS = range(10**12, 10**13)

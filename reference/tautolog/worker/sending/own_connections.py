@@ -1,4 +1,4 @@
-"""The connections and sessions of an application behind one interface, for `worker.send(…, transaction=…)`.
+"""The connections and sessions of an application behind one interface, for `worker.send(…, transaction=…)` and `once`.
 
 No library is imported here: an object of a library exists only if the application has done so.
 """
@@ -48,12 +48,14 @@ class Link(NamedTuple):
         except StopIteration as stop:
             return stop.value  # type: ignore[no-any-return]  # it has no type
 
-    async def run_async(self, steps: Steps[None]) -> None:
+    async def run_async(self, steps: Steps[Result]) -> Result:
         """`run` for an async library."""
-        with contextlib.suppress(StopIteration):
+        try:
             step = next(steps)
             while True:
                 step = steps.send(await self.ask(*step))
+        except StopIteration as stop:
+            return stop.value  # type: ignore[no-any-return]  # it has no type
 
 
 def link_of(given: Any) -> Link:
@@ -128,6 +130,12 @@ def write_first(settings: dict[str, Any]) -> bool:
     return is_new
 
 
+def sqlstate_of(error: BaseException) -> str | None:
+    """The error code of PostgreSQL in an error of any library."""
+    cause = error.__cause__ or error  # Django and SQLAlchemy wrap the error of the driver
+    return getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None)
+
+
 def is_instance(given: object, module: str, *names: str) -> bool:
     """`isinstance` for the classes of a module that may not be imported."""
     return module in sys.modules and isinstance(given, tuple(getattr(sys.modules[module], name) for name in names))
@@ -163,7 +171,7 @@ def _ask_sqlalchemy(connection: Any, statement: str, values: Sequence[object]) -
 
 def _has_rows(statement: str) -> bool:
     """To ask the cursor would end a pipeline's batch."""
-    return statement.startswith(("SELECT", "PRAGMA"))
+    return statement.startswith(("SELECT", "PRAGMA", "WITH"))
 
 
 def _numbered(statement: str, prefix: str) -> str:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER
 from tautolog.worker.handling.django_connections import is_django_test
-from tautolog.worker.message import CURRENT_ATTEMPT, Outbox, Record, names
+from tautolog.worker.message import CURRENT_ATTEMPT, CURRENT_BLOCK, Outbox, Record, names
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.sending import own_stores
 from tautolog.worker.sending.own_connections import (
@@ -27,6 +27,7 @@ from tautolog.worker.sending.own_connections import (
     engines_of,
     is_instance,
     link_of,
+    sqlstate_of,
 )
 from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.store.base import Revocable
@@ -105,6 +106,8 @@ class _Insertion(NamedTuple):
         if link.kind not in own_stores.TABLE:
             raise TypeError(f"transaction= is one of {link.kind}, but an outbox is in PostgreSQL or SQLite")
         is_test = self.outgoing.in_test is not None and self.store == "memory:"
+        if is_test and (block := CURRENT_BLOCK.get()) is not None:
+            block.unrelayed.append(entry_of(self.record).headers)
         if database := django_database(transaction):
             check_django(database)
             is_test |= is_django_test()  # its runner replaces each database by one that is not the store
@@ -120,6 +123,8 @@ class _Insertion(NamedTuple):
         group, outbox = self.outgoing.group, CURRENT_ATTEMPT.get()
         journal = getattr(getattr(link.driver, "attempt", link.driver), "journal", None)
         if outbox is not None and outbox.is_for(self.outgoing) and journal and journal.entries is outbox.records:
+            if (block := CURRENT_BLOCK.get()) is not None:
+                block.check_plain_send(self.record.topic)
             yield "SELECT 1", ()  # SQLAlchemy begins a transaction only with a statement, and commits none without one
             assert outbox.transaction is not None
             journal.entries.append(self.record)
@@ -150,12 +155,12 @@ class _Insertion(NamedTuple):
 
 def _warn_of_order(outbox: Outbox, record: Record) -> None:
     """This record cannot wait for those of the attempt, because it must leave even if the attempt fails."""
-    if (key := record.fields["key"]) is None or outbox.is_overtaken:
+    if (key := record.fields["key"]) is None or outbox._is_overtaken:  # noqa: SLF001  # handlers see the other members of `Outbox`
         return
     waiting = (entry for entry in outbox.records if isinstance(entry, Record))
     if any(earlier.topic == record.topic and earlier.fields["key"] == key for earlier in waiting):
-        outbox.is_overtaken = True
-        log.warning(OVERTAKES, names(outbox.messages), record.topic)
+        outbox._is_overtaken = True  # noqa: SLF001  # same
+        log.warning(OVERTAKES, names(outbox._messages), record.topic)  # noqa: SLF001  # same
 
 
 async def _awaited(link: Link, steps: Steps[None]) -> None:
@@ -172,10 +177,9 @@ def _explained(*, is_session: bool) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        cause = error.__cause__ or error  # Django and SQLAlchemy wrap the error of the driver
-        codes = {getattr(cause, "sqlstate", None), getattr(cause, "pgcode", None)}
-        if NO_SUCH_TABLE in codes or "no such table: tautolog_outbox" in str(cause):
+        code = sqlstate_of(error)
+        if code == NO_SUCH_TABLE or "no such table: tautolog_outbox" in str(error.__cause__ or error):
             raise SendError(own_stores.NO_TABLE) from error
-        if READ_ONLY in codes and is_session:
+        if code == READ_ONLY and is_session:
             raise SendError(f"the engine that the session has chosen is read-only, so {NO_ENGINE}") from error
         raise

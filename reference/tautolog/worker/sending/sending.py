@@ -28,7 +28,7 @@ from tautolog.worker.message import CURRENT_ATTEMPT, Message, Record, checked_re
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.sending import background
 from tautolog.worker.sending.delivering import Sender
-from tautolog.worker.store.outbox import Entry
+from tautolog.worker.store.outbox import Entry, Row
 
 log = logging.getLogger("tautolog.worker")
 
@@ -294,7 +294,8 @@ class Outgoing:
     `new_sender` is called once in each event loop. `timeout` returns the seconds that a caller outside of handlers waits.
     `clock_ms` returns the time from which delays count.
     By `group` and `topics`, a process of `pool.py` recognises its own copy of the worker.
-    A test client sets `in_test`, which gets a database of Django and the record that is about to be inserted there.
+    A test client sets `in_test`, which gets a database of Django and the record that is about to be inserted there. It also
+    sets `relay_in_test`, which gets the topic and the row of a record that `once` has committed.
     """
 
     only_in_runs: ClassVar[bool] = False
@@ -311,6 +312,7 @@ class Outgoing:
         self._timeout = timeout
         self.group = ""
         self.in_test: Callable[[Any, Entry], None] | None = None
+        self.relay_in_test: Callable[[str, Row], None] | None = None
         self.topics: Container[str] = ()
         self._loops: dict[asyncio.AbstractEventLoop, _InLoop] = {}
 
