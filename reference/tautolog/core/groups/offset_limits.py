@@ -81,11 +81,10 @@ class OffsetCheck(NamedTuple):
     committed: CommittedOffset
     result: OffsetFetchResponsePartitions
     resumes: bool
-    log_end: EpochQuery
-    limit: EpochQuery | None
-    """Asks where the surviving records end. Without it, the leader only confirms that it still leads."""
-    precedes_loss: bool
-    """Whether the commit is older than the loss. If not, `limit` applies only to an offset beyond `log_end`."""
+    limit: EpochQuery
+    """Asks where the surviving records end. With the current epoch, the leader only confirms that it still leads."""
+    log_end: EpochQuery | None
+    """Exists for a commit that may be late. It is limited only if it is beyond this end."""
 
 
 class OffsetLimits:
@@ -141,21 +140,25 @@ class OffsetLimits:
             return []
         own = self._replicas.get(topic, index)
         epoch = _limiting_epoch(state, committed)
-        precedes_loss = epoch is not None
-        if epoch is None and _lossy_epoch(state, committed.leader_epoch) is not None:
-            is_in_log = own is not None and committed.offset <= own.high_watermark
-            epoch = None if is_in_log else state.unclean_epochs[-1] - 1
+        may_be_late = (
+            epoch is None
+            and _lossy_epoch(state, committed.leader_epoch) is not None
+            and (own is None or committed.offset > own.high_watermark)
+        )
+        if may_be_late:
+            epoch = state.unclean_epochs[-1] - 1
         if epoch is None:
             is_in_sync = own is not None and (own.node_id in state.isr or own.node_id in state.elr)
             if is_in_sync or not resumes or committed.offset <= state.doubts.synced_end:
                 return []
+            epoch = state.leader_epoch
         elif own is not None and own.leads:
-            if precedes_loss or committed.offset > own.log_end_offset:
+            if not may_be_late or committed.offset > own.log_end_offset:
                 _lower(result, *end_offset_for_epoch(own, epoch))
             return []
         end_of = partial(EpochQuery, topic, index, state.leader, state.leader_epoch)
-        limit = None if epoch is None else end_of(epoch)
-        return [OffsetCheck(group_id, committed, result, resumes, end_of(state.leader_epoch), limit, precedes_loss)]
+        log_end = end_of(state.leader_epoch) if may_be_late else None
+        return [OffsetCheck(group_id, committed, result, resumes, end_of(epoch), log_end)]
 
     def ask(self, checks: list[OffsetCheck], then: Callable[[set[str]], None]) -> None:
         """Ask each leader once, and limit the offsets. `then` gets the groups that must try again. There must be a check."""
@@ -179,24 +182,26 @@ class OffsetLimits:
 
     def _apply(self, check: OffsetCheck, ends: Mapping[EpochQuery, EpochEndOffset]) -> bool:
         """Use the response of the leader, if there is one. Return False if the group must try again."""
-        log_end = ends[check.log_end]
-        if log_end.error_code in ({ErrorCode.NONE} if check.precedes_loss else _LEADS):
-            self._waiting_since.get(check.log_end.topic, {}).pop(check.log_end.partition, None)
-            if check.limit is not None and (check.precedes_loss or 0 <= log_end.end_offset < check.committed.offset):
-                _lower(check.result, ends[check.limit].leader_epoch, ends[check.limit].end_offset)
+        query, end = check.limit, ends[check.limit]
+        only_confirms = query.epoch == query.leader_epoch
+        if end.error_code in (_LEADS if only_confirms else {ErrorCode.NONE}):
+            self._waiting_since.get(query.topic, {}).pop(query.partition, None)
+            applies = check.log_end is None or 0 <= ends[check.log_end].end_offset < check.committed.offset
+            if applies and not only_confirms:
+                _lower(check.result, end.leader_epoch, end.end_offset)
             return True
         if not check.resumes:
             return True
         if check.result.committed_leader_epoch < 0:
             check.result.committed_leader_epoch = check.committed.log_epoch
         wait_ms = self._config.get_int(LEADER_WAIT)
-        if log_end.error_code == ErrorCode.FENCED_LEADER_EPOCH or self._may_be_lost(check):
+        if end.error_code == ErrorCode.FENCED_LEADER_EPOCH or self._may_be_lost(check):
             wait_ms = max(wait_ms, WAIT_MS)
-        return wait_ms == 0 or self._waited_ms(check.log_end) >= wait_ms
+        return wait_ms == 0 or self._waited_ms(query) >= wait_ms
 
     def _may_be_lost(self, check: OffsetCheck) -> bool:
         """Whether the metadata now shows an unclean election since the commit, or that the next election will be unclean."""
-        state = self._metadata.image.partition(check.log_end.topic, check.log_end.partition)
+        state = self._metadata.image.partition(check.limit.topic, check.limit.partition)
         if state is None:
             return False
         return _limiting_epoch(state, check.committed) is not None or not (state.isr or state.elr)
