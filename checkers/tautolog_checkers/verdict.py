@@ -6,9 +6,9 @@ limit, or had nothing to check, is `unknown`, never `holds`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum
-from typing import Any
+from typing import Any, NamedTuple
 
 import attrs
 
@@ -57,13 +57,27 @@ class Anomaly:
     guarantee: str = attrs.field(default="", eq=False)
 
 
+class Subject(NamedTuple):
+    """What an `allow` event of the history must name to permit an anomaly."""
+
+    offsets: Iterable[int] = ()
+    values: Sequence[Any] = ()
+    group: Any = None
+    generation: int = -1
+
+
 class Anomalies:
-    """Counts all anomalies and keeps the first `EXAMPLES` of each class."""
+    """Counts all anomalies and keeps the first `EXAMPLES` of each class.
 
-    __slots__ = ("by_key", "counts", "examples")
+    Those for which `is_allowed` is true are only in `counts` and `allowed_examples`.
+    """
 
-    def __init__(self) -> None:
+    __slots__ = ("_is_allowed", "allowed_examples", "by_key", "counts", "examples")
+
+    def __init__(self, is_allowed: Callable[[str, Any, Subject], bool] | None = None) -> None:
+        self._is_allowed = is_allowed
         self.counts: dict[str, int] = {}
+        self.allowed_examples: dict[str, list[Anomaly]] = {}
         self.examples: dict[str, list[Anomaly]] = {}
         self.by_key: dict[Any, set[str]] = {}
 
@@ -78,6 +92,7 @@ class Anomalies:
         offsets: Iterable[int | None] = (),
         records: Iterable[Any] = (),
         guarantee: str = "",
+        subject: Subject | None = None,
     ) -> None:
         """Count an anomaly.
 
@@ -91,17 +106,19 @@ class Anomalies:
             offsets: the offsets that the text is about.
             records: the values that the text is about, if the check does not know their offsets.
             guarantee: the broken guarantee, if the history names one.
+            subject: what the anomaly affects, if `offsets` and `records` do not say it.
 
         """
         self.counts[name] = self.counts.get(name, 0) + times
-        if key is not None:
+        known, records = tuple(offset for offset in offsets if offset is not None), tuple(records)
+        is_allowed = self._is_allowed is not None and self._is_allowed(name, key, subject or Subject(known, records))
+        if key is not None and not is_allowed:
             self.by_key.setdefault(key, set()).add(name)
-        examples = self.examples.setdefault(name, [])
+        examples = (self.allowed_examples if is_allowed else self.examples).setdefault(name, [])
         if len(examples) < EXAMPLES:
-            known = tuple(offset for offset in offsets if offset is not None)
             sentence = text.format(*map(spelled, values))
             unique = tuple(dict.fromkeys(operations))
-            examples.append(Anomaly(name, key, unique, sentence, known, tuple(records), guarantee))
+            examples.append(Anomaly(name, key, unique, sentence, known, records, guarantee))
 
 
 @attrs.frozen

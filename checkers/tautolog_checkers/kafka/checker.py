@@ -6,8 +6,11 @@ import time
 from types import ModuleType
 from typing import Any
 
+import attrs
+
 from tautolog_checkers.gc_pause import gc_paused
 from tautolog_checkers.history.events import History
+from tautolog_checkers.kafka.allowances import Allowances
 from tautolog_checkers.kafka.checks import (
     aborted_read,
     anti_dependencies,
@@ -87,10 +90,11 @@ def check_kafka(
 
     """
     began = time.perf_counter()
-    found = Anomalies()
     limit = ""
     with gc_paused():
         kafka = KafkaHistory(history, rules, ww_edges=ww_edges)
+        allowing = [] if rules else kafka.system_events("allow")  # they belong to the history's own rules
+        found = Anomalies(Allowances(allowing, history.problems).cover if allowing else None)
         checking = time.perf_counter()
         try:
             kafka.build_partitions()
@@ -101,7 +105,7 @@ def check_kafka(
         except LimitReached as reached:
             limit = str(reached)
     anomalies = {name: found.counts[name] for name in CLASSES if name in found.counts}
-    forbidden = tuple(name for name in anomalies if name in kafka.rules.forbidden)
+    forbidden = tuple(name for name in anomalies if name in kafka.rules.forbidden and name in found.examples)
     opening = min(forbidden, key=lambda name: name in SYMPTOMS, default=None)
     cause = None if opening is None else found.examples[opening][0]
     outcome, reason = _decide(kafka, cause, limit)
@@ -111,10 +115,10 @@ def check_kafka(
         cause=cause,
         model="kafka",
         algorithm="one pass per guarantee",
-        rules=kafka.rules.describe(anomalies),
+        rules=attrs.evolve(kafka.rules, forbidden=frozenset(forbidden)).describe(anomalies),
         anomalies=anomalies,
         forbidden=forbidden,
-        examples={name: found.examples[name] for name in anomalies},
+        examples={name: found.examples.get(name) or found.allowed_examples[name] for name in anomalies},
         partitions=_partitions(kafka, found, complete=not limit),
         witness=() if cause is None else cause.operations,
         operations=kafka.operations,

@@ -6,8 +6,11 @@ from pathlib import Path
 import pytest
 
 from tautolog_checkers import Outcome, check_history
+from tautolog_checkers.history.problems import HistoryError
 from tautolog_checkers.kafka.checks import anti_dependencies
 from tautolog_checkers.kafka.rules import CLASSES, RulesError, named_rules
+
+REWINDS = ["nonmonotonic-poll", "committed-offset-regression", "consumed-twice"]
 
 
 class History:
@@ -40,6 +43,42 @@ def test_changed_value_is_corrupt_payload_not_phantom_read():
     assert counts["corrupt-payload"] == 1
     assert "phantom-read" not in counts
     assert history.outcome("default") is Outcome.VIOLATED
+
+
+def rewound_group(**allowed):
+    """`billing` commits offset 2 of `x`, gets back 0, and reads both records again."""
+    history = History().send(0, "x", 0, "a").send(0, "x", 1, "b")
+    history.poll(1, {"x": [[0, "a"], [1, "b"]]}, group="billing").do(1, "commit", {"x": 2}, group="billing")
+    history.do(1, "committed", {"x": 0}, group="billing").poll(1, {"x": [[0, "a"], [1, "b"]]}, group="billing")
+    allowed = {"classes": REWINDS, "group": "billing", "key": "x", "offsets": [0, 1]} | allowed
+    for f, value in (("rules", f"default,forbid={'+'.join(REWINDS)}"), ("allow", allowed)):
+        history.events.append(
+            {"index": len(history.events), "process": "cluster", "type": "info", "f": f, "value": value}
+        )
+    return history.events
+
+
+def test_allow_event_permits_what_it_names_unless_other_rules_are_chosen():
+    verdict = check_history(rewound_group())
+    assert verdict.holds
+    assert list(verdict.anomalies) == list(verdict.examples) == REWINDS
+    assert not check_history(rewound_group(), "simulation").holds
+
+
+@pytest.mark.parametrize("other", [{"group": "audit"}, {"key": "y"}, {"offsets": [1, 1]}, {"classes": ["unseen"]}])
+def test_allow_event_permits_nothing_else(other):
+    assert list(check_history(rewound_group(**other)).forbidden) == REWINDS
+
+
+def test_reason_names_an_anomaly_that_is_not_allowed():
+    verdict = check_history(rewound_group(offsets=[0, 0]))
+    assert [anomaly.offsets for anomaly in verdict.examples["consumed-twice"]] == [(1,)]
+
+
+@pytest.mark.parametrize("wrong", [{"classes": ["typo"]}, {"offsets": 3}, {"groups": "billing"}])
+def test_malformed_allow_event_is_refused(wrong):
+    with pytest.raises(HistoryError, match="classes"):
+        check_history(rewound_group(**wrong))
 
 
 def test_unexplained_offset_gap():

@@ -21,7 +21,7 @@ from tautolog_checkers.kafka.checks.fencing import Committed, commits_of
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.transactions import Transaction
 from tautolog_checkers.kafka.worker_events import WorkerEvent
-from tautolog_checkers.verdict import Anomalies
+from tautolog_checkers.verdict import Anomalies, Subject
 
 ANOMALY = "consumed-twice"
 
@@ -54,7 +54,7 @@ def _processed(events: list[WorkerEvent], processed: list[WorkerEvent], anomalie
             reported.add(record)
             anomalies.add(
                 ANOMALY, key, (before.index, entry.index), "offset {} of {} was committed and then processed again",
-                offset, key, offsets=(offset,),
+                offset, key, offsets=(offset,), subject=Subject((record[2],), group=entry.group),
             )  # fmt: skip
 
 
@@ -131,6 +131,7 @@ def _polled(history: KafkaHistory, anomalies: Anomalies) -> None:
                 anomalies.add(
                     ANOMALY, key, (before.index, reader.index), "offset {} of {} was consumed {}", offset, key,
                     "by two transactions" if both else "again after it had been committed", offsets=(offset,),
+                    subject=Subject((offset,), tuple(log.claimed(offset)), group),
                 )  # fmt: skip
 
 

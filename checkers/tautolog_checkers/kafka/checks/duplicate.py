@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.verdict import Anomalies
+from tautolog_checkers.verdict import Anomalies, Subject
 
 ANOMALY = "duplicate"
 
@@ -27,5 +27,6 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 writer = log.writers.get(value)
                 operations = () if writer is None else (writer.index,)
                 anomalies.add(
-                    ANOMALY, key, operations, "{} is at the offsets {} of {}", value, places, key, offsets=places
-                )
+                    ANOMALY, key, operations, "{} is at the offsets {} of {}", value, places, key, offsets=places,
+                    subject=Subject(places, (value,)),
+                )  # fmt: skip

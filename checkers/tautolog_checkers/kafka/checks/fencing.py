@@ -18,7 +18,7 @@ from tautolog_checkers.history.events import FAIL, OK
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.transactions import Transaction
 from tautolog_checkers.kafka.worker_events import NEVER, WorkerEvent, producer_of
-from tautolog_checkers.verdict import Anomalies
+from tautolog_checkers.verdict import Anomalies, Subject
 
 OWNERS = "two-owners"
 WRITE = "zombie-write"
@@ -51,6 +51,7 @@ def _owners(events: list[WorkerEvent], anomalies: Anomalies) -> None:
                 anomalies.add(
                     OWNERS, key, (first.index, entry.index), "{} and {} both own {} in generation {}",
                     first.member, entry.member, key, entry.generation,
+                    subject=Subject(group=entry.group, generation=entry.generation),
                 )  # fmt: skip
 
 
@@ -85,7 +86,7 @@ def _commits(events: list[WorkerEvent], zombies: set[int], anomalies: Anomalies)
             zombies.add(entry.index)
             anomalies.add(
                 COMMIT, None, (later[1], entry.index), "generation {} committed after generation {} had begun",
-                entry.generation, later[0],
+                entry.generation, later[0], subject=Subject(group=entry.group, generation=later[0]),
             )  # fmt: skip
         newest.note(entry.group, entry.ret, entry.generation, entry.index)
 
@@ -101,7 +102,7 @@ def _committed(events: list[WorkerEvent], anomalies: Anomalies) -> None:
             if last is not None and offset is not None and offset < last[1] and offset not in possible:
                 anomalies.add(
                     BACK, key, (last[0].index, entry.index), "{} was committed for {}, but a later request returned {}", last[1], key, offset,
-                    offsets=(last[1], offset),
+                    offsets=(last[1], offset), subject=Subject(range(offset, last[1]), group=entry.group),
                 )  # fmt: skip
 
 

@@ -18,7 +18,7 @@ from tautolog_checkers.kafka.checks.consumed_twice import group_readers
 from tautolog_checkers.kafka.checks.fencing import commits_of
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.transactions import Transaction
-from tautolog_checkers.verdict import Anomalies
+from tautolog_checkers.verdict import Anomalies, Subject
 
 VANISHED, UNREAD = "vanished", "committed-unread"
 
@@ -69,8 +69,9 @@ def _vanished(history: KafkaHistory, final: Contents, anomalies: Anomalies) -> N
         if offset not in found or found[offset] != value:
             text = f"{{}} was {how} at offset {{}} of {{}}, but the last read found {'{}' if offset in found else 'nothing'} there"
             anomalies.add(
-                VANISHED, key, (operation.index,), text, value, offset, key, found.get(offset), offsets=(offset,)
-            )
+                VANISHED, key, (operation.index,), text, value, offset, key, found.get(offset), offsets=(offset,),
+                subject=Subject((offset,), (value,)),
+            )  # fmt: skip
 
 
 def _committed_unread(history: KafkaHistory, final: Contents, anomalies: Anomalies) -> None:
@@ -94,5 +95,5 @@ def _committed_unread(history: KafkaHistory, final: Contents, anomalies: Anomali
                 if offset not in read:
                     anomalies.add(
                         UNREAD, key, (commit.index,), "group {} committed {} of {}, but no member had polled offset {}",
-                        group, committed, key, offset, offsets=(offset,),
+                        group, committed, key, offset, offsets=(offset,), subject=Subject((offset,), group=group),
                     )  # fmt: skip

@@ -7,8 +7,9 @@ left out. Counted per pair of neighbours, also in operations that failed.
 
 from __future__ import annotations
 
+from tautolog_checkers.kafka.checks.poll_order import jumped
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.verdict import Anomalies
+from tautolog_checkers.verdict import Anomalies, Subject
 
 SKIP = "int-poll-skip"
 BACK = "int-nonmonotonic-poll"
@@ -28,4 +29,5 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                     anomalies.add(
                         SKIP if new > old else BACK, key, (operation.index,), "one operation polled {} of {} after {}",
                         values[number], key, values[number - 1], records=(values[number], values[number - 1]),
+                        subject=Subject(jumped(logs[key], old, new), values[number - 1 : number + 1]),
                     )  # fmt: skip

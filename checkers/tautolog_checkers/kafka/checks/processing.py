@@ -25,7 +25,7 @@ from tautolog_checkers.history.events import INFO, INVOKE, OK, is_client
 from tautolog_checkers.kafka.checks.consumed_twice import commits_polled, group_readers, reporting_groups
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.worker_events import WorkerEvent
-from tautolog_checkers.verdict import Anomalies
+from tautolog_checkers.verdict import Anomalies, Subject
 
 UNPROCESSED = "unprocessed"
 BOTH = "processed-and-dead-lettered"
@@ -79,7 +79,10 @@ def _unprocessed(
             for offset, value, index in acknowledged.get(key, ()):
                 if (group, key, offset) not in handled:
                     text = "{} at offset {} of {} was acknowledged but not processed" + " by {}" * (group is not None)
-                    anomalies.add(UNPROCESSED, key, (index,), text, value, offset, key, group, offsets=(offset,))
+                    anomalies.add(
+                        UNPROCESSED, key, (index,), text, value, offset, key, group, offsets=(offset,),
+                        subject=Subject((offset,), (value,), group),
+                    )  # fmt: skip
 
 
 def _in_transactions(history: KafkaHistory) -> tuple[set[Record], set[Any]]:

@@ -17,7 +17,7 @@ from typing import Any
 from tautolog_checkers.history.events import FAIL, INFO, OK
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.worker_events import WorkerEvent
-from tautolog_checkers.verdict import Anomalies
+from tautolog_checkers.verdict import Anomalies, Subject
 
 REDELIVERED, BEYOND_LIMIT, UNFINISHED = "redelivered", "beyond-delivery-limit", "unfinished"
 
@@ -44,13 +44,17 @@ def _deliveries(history: KafkaHistory, fetch: WorkerEvent, finishing: Finishing,
         for answer in finishing.get((fetch.group, key, offset), ()):
             if answer.ret < fetch.call and answer.broker == fetch.broker:
                 text = "offset {} of {} was delivered again after its acknowledgement was confirmed"
-                anomalies.add(REDELIVERED, key, (answer.index, fetch.index), text, offset, key, offsets=(offset,))
+                anomalies.add(
+                    REDELIVERED, key, (answer.index, fetch.index), text, offset, key, offsets=(offset,),
+                    subject=Subject((offset,), group=fetch.group),
+                )  # fmt: skip
                 break
         if fetch.delivery_limit is not None and count > fetch.delivery_limit:
             text = "offset {} of {} was delivered {} times, but the limit is {}"
             anomalies.add(
-                BEYOND_LIMIT, key, (fetch.index,), text, offset, key, count, fetch.delivery_limit, offsets=(offset,)
-            )
+                BEYOND_LIMIT, key, (fetch.index,), text, offset, key, count, fetch.delivery_limit, offsets=(offset,),
+                subject=Subject((offset,), group=fetch.group),
+            )  # fmt: skip
         log = history.partitions.get(key)
         if log is not None and offset in log.slots and value not in log.claimed(offset):
             text = "{} was delivered from offset {} of {}, which has {}"
