@@ -1,13 +1,14 @@
 """Checks the runs in which the power of one broker or of all fails with `--fsync interval`, which is the default of `tautolog serve`.
 
-Such a cluster may lose recent records, and gives their offsets out again. The checkers of histories would report that in a dozen ways. So if
-committed records are lost, and only then, these checks replace those classes. They read the history and the record of the disks'
-losses, and know nothing of the order in which a broker syncs.
+Such a cluster may lose recent records, and gives their offsets out again. The checkers of histories would report that in a dozen ways. So
+`allowances.py` permits those anomalies for the lost records, and these checks take their place. They read the history and the record of the
+disks' losses, and know nothing of the order in which a broker syncs.
 
 * A new leader lacks only committed batches that a power cut has taken.
 * The last read has each other acknowledged record, and none twice.
 * Each transaction is whole or absent, with its offsets. If one hangs, the run does not converge.
-* A group has got each record below its committed offset, also one that has the offset of a lost record.
+* A group has got each record below its committed offset, also one that has the offset of a lost record. `unchecked_offsets.py` has the
+  two exceptions.
 
 A consumer that runs on during the loss must compare leader epochs itself, and the simulated ones do not. So they lose their power
 together with the records, and their groups resume from the committed offsets. Producers and the members of share groups run on.
@@ -21,9 +22,12 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from tautolog.campaign import sharing
-from tautolog.campaign.applications import COPIERS, FILLER, ReadingApplication, key_of
+from tautolog.campaign.allowances import OF_REWINDS, allow, values_of
+from tautolog.campaign.applications import COPIERS, ReadingApplication, key_of
 from tautolog.campaign.participants import Participants
-from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
+from tautolog.campaign.unchecked_offsets import GroupOffset, LostBatch, UncheckedOffsets
+from tautolog.core.metadata.names import SHARE_STATE_TOPIC
+from tautolog.core.share.records import Key, decode_key
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Observer, Replica, Rule
 from tautolog.invariants.refinement.share import ShareTrace
@@ -32,23 +36,6 @@ from tautolog.sim.faults import Fault
 from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.losses import Cause, Loss
 
-_OF_RECORDS: Final = (
-    "inconsistent-offsets", "duplicate", "lost-write", "unseen", "vanished", "committed-unread", "committed-offset-regression",
-    "poll-skip", "int-poll-skip", "nonmonotonic-poll", "int-nonmonotonic-poll", "nonmonotonic-send", "int-nonmonotonic-send",
-    "consumed-twice", "unprocessed",
-)  # fmt: skip
-"""The classes of anomalies by which a history shows that a topic of the workload has lost records."""
-_OF_COORDINATORS: Final = {
-    OFFSETS_TOPIC: (
-        "committed-offset-regression",
-        "consumed-twice",
-        "nonmonotonic-poll",
-        "two-owners",
-        "zombie-commit",
-    ),
-    SHARE_STATE_TOPIC: ("redelivered", "beyond-delivery-limit"),
-}
-"""The same for internal topics. No loss in the log of the transactions may show."""
 _MOST_DOWN_MS: Final = 2500
 """A consumer may stay away for so long that its partitions have grown beyond their old ends."""
 
@@ -63,14 +50,18 @@ class Blackouts(Rule):
         self._shared = participants.shared
         self._world = participants.world
         self._lost_values: set[int] = set()
-        self.first_loss_ns: dict[str, int] = {}
-        """For each topic that has lost committed records, the time of its first loss."""
+        self._lost: list[LostBatch] = []
+        self._cut_ns = 0
+        self._unchecked: list[tuple[GroupOffset, range]] = []
+        self.share_loss_ns: dict[Key, int] = {}
+        """For each share-partition that has lost a stored state, the time of its first loss."""
         for broker in participants.brokers:
             broker.disk.losses.observers.append(self._restart_consumers)
 
     def _restart_consumers(self, losses: list[Loss]) -> None:
         folders = tuple(f"{key_of(*partition)}@" for partition in self._shared.partitions())
         if any(loss.destroyed and loss.folder.startswith(folders) for loss in losses):
+            self._cut_ns = self._world.now_ns
             stream = self._world.choices.stream("character/consumers-return")
             for process in self._participants.clients:
                 if isinstance(process.node, ReadingApplication):
@@ -90,29 +81,50 @@ class Blackouts(Rule):
         self._shared.recorder.note(
             "cluster", "lost-in-power-cut", {"key": replica.name, "offsets": [entry.base, entry.end - 1]}
         )
-        self.first_loss_ns.setdefault(topic, self._world.now_ns)
-        for record in entry.records if topic in self._shared.topics else ():
-            self._shared.lost_ns[(topic, index), record.offset] = self._world.now_ns
-            if not entry.batch.is_control:
-                self._lost_values.add(int(record.value.split()[0]) if record.value else FILLER)
-
-    def rules(self, usual: str) -> str:
-        """The rules of the checkers: the usual ones, without the classes that the losses of this run explain."""
-        allowed: set[str] = set()
-        for topic in self.first_loss_ns:
-            allowed.update(_OF_RECORDS if topic in self._shared.topics else _OF_COORDINATORS.get(topic, ()))
-        if self._participants.share_members and sharing.TOPIC in self.first_loss_ns:
-            allowed |= {"unfinished", "corrupt-payload"}  # these take the lost record for the one at its offset
-        return f"{usual},allow={'+'.join(sorted(allowed))}" if allowed else usual
+        if topic in self._shared.topics:
+            offsets = range(entry.base, entry.end)
+            self._lost.append(LostBatch((topic, index), offsets, replica.leader_epoch, self._cut_ns))
+            self._shared.lost_ns.update({((topic, index), offset): self._world.now_ns for offset in offsets})
+            self._lost_values.update(values_of(entry))
+        for record in entry.records if topic == SHARE_STATE_TOPIC else ():
+            if record.key:
+                self.share_loss_ns.setdefault(decode_key(record.key), self._world.now_ns)
 
     def broken(self, share: ShareTrace) -> Iterator[CheckFailed]:
         """Compare the last read with what the clients have sent and got."""
         events = [json.loads(line) for line in self._shared.recorder.history().splitlines()]
         visible = Counter(value for records in self._shared.read.values() for value in records.values())
+        groups = {event["process"]: event["group"] for event in events if "group" in event}
+        self._unchecked = list(self.observer.rule(UncheckedOffsets).beyond(self._lost, events))
+        resets = list(self._resets(events, groups))
+        for reset in resets:
+            allow(
+                self._shared, OF_REWINDS, group=reset.group, key=key_of(*reset.partition), offsets=[0, reset.offset - 1]
+            )
         yield from self._of_writes(events, visible)
-        yield from self._of_groups(events)
-        yield from self._of_copies(visible)
+        yield from self._of_groups(events, groups)
+        yield from self._of_copies(visible, [reset for reset in resets if reset.group == COPIERS])
         yield from self._of_share_group(share)
+
+    def _resets(self, events: list[Any], groups: dict[int, str]) -> Iterator[GroupOffset]:
+        """Yield an unchecked offset for each time that a member has found it out of range, and has gone back to the start."""
+        for event in (event for event in events if event["f"] == "trouble"):
+            place = groups.get(event["value"]["process"]), event["value"]["key"]
+            causes = [
+                unchecked
+                for unchecked, _ in self._unchecked
+                if (unchecked.group, key_of(*unchecked.partition)) == place and unchecked.time_ns <= event["time"]
+            ]
+            if causes:
+                yield max(causes, key=lambda unchecked: unchecked.offset)
+
+    def _may_skip(self, group: str, partition: TopicPartition, offset: int, time_ns: int) -> bool:
+        return any(
+            (unchecked.group, unchecked.partition) == (group, partition)
+            and offset in lost
+            and unchecked.time_ns <= time_ns
+            for unchecked, lost in self._unchecked
+        )
 
     def _of_writes(self, events: list[Any], visible: Counter[int]) -> Iterator[CheckFailed]:
         for event in (event for event in events if event["f"] in {"send", "txn"}):
@@ -129,26 +141,32 @@ class Blackouts(Rule):
         if twice := [value for value, count in visible.items() if count > 1]:
             yield CheckFailed(1, f"the last read has the values {twice} more than once", Guarantee.IDEMPOTENCE)
 
-    def _of_copies(self, visible: Counter[int]) -> Iterator[CheckFailed]:
+    def _of_copies(self, visible: Counter[int], resets: list[GroupOffset]) -> Iterator[CheckFailed]:
         """Offsets without their records leave no copy, and records without their offsets leave two. A copy can outlive its input."""
         copies = Counter(source for value, source in self._shared.copies.items() if value in visible)
         for partition, records in self._shared.read.items():
             committed = self._shared.committed.get((COPIERS, partition), 0)
             for offset in (offset for offset in records if offset < committed):
                 count = copies[key_of(*partition), offset]
-                if count != 1 and not (count and (partition, offset) in self._shared.lost_ns):
+                least = 0 if self._may_skip(COPIERS, partition, offset, self._world.now_ns) else 1
+                inputs = 1 + sum(lost.partition == partition and offset in lost.offsets for lost in self._lost)
+                repeats = sum(reset.partition == partition and offset < reset.offset for reset in resets)
+                if not least <= count <= inputs + repeats:
                     text = f"the record at offset {offset} of {key_of(*partition)} has {count} committed copies"
                     yield CheckFailed(1, text, Guarantee.ATOMIC_TRANSACTIONS)
 
-    def _of_groups(self, events: list[Any]) -> Iterator[CheckFailed]:
+    def _of_groups(self, events: list[Any], groups: dict[int, str]) -> Iterator[CheckFailed]:
         """An offset beyond the end is wrong as soon as a member gets it, although a reset to the earliest offset may hide that."""
-        groups = {event["process"]: event["group"] for event in events if "group" in event}
         partitions = {key_of(*partition): partition for partition in self._shared.partitions()}
         polled: defaultdict[str | None, set[int]] = defaultdict(set)
 
-        def skipped(group: str, partition: TopicPartition, committed: int) -> Iterator[CheckFailed]:
+        def skipped(group: str, partition: TopicPartition, committed: int, time_ns: int) -> Iterator[CheckFailed]:
+            # A member that resumes before a power cut is past the records that it takes, and not past their successors.
+            later = [lost.offsets for lost in self._lost if lost.partition == partition and lost.cut_ns >= time_ns]
             for offset, value in self._shared.read[partition].items():
-                if offset < committed and value not in polled[group]:
+                if offset >= committed or value in polled[group] or any(offset in offsets for offsets in later):
+                    continue
+                if not self._may_skip(group, partition, offset, time_ns):
                     text = f"group {group} resumes {key_of(*partition)} at offset {committed}"
                     yield CheckFailed(
                         1, f"{text}, and skips the value {value} at offset {offset}", Guarantee.NO_SKIPPED_RECORDS
@@ -160,9 +178,9 @@ class Blackouts(Rule):
                     polled[groups.get(event["process"])].update(value for _, value in records)
             elif event["f"] == "committed":
                 for key, committed in event["value"].items():
-                    yield from skipped(event["group"], partitions[key], committed or 0)
+                    yield from skipped(event["group"], partitions[key], committed or 0, event["time"])
         for (group, partition), committed in self._shared.committed.items():
-            yield from skipped(group, partition, committed)
+            yield from skipped(group, partition, committed, self._world.now_ns)
 
     def _of_share_group(self, share: ShareTrace) -> Iterator[CheckFailed]:
         """The history cannot show this, because a delivery counts even if its response is lost."""

@@ -18,6 +18,7 @@ import attrs
 
 from tautolog import __version__
 from tautolog.campaign import endless_steps, sharing
+from tautolog.campaign.allowances import ExpiryAllowances, LossAllowances
 from tautolog.campaign.applications import SharedState
 from tautolog.campaign.blackouts import Blackouts
 from tautolog.campaign.ending import Ending
@@ -31,15 +32,15 @@ from tautolog.campaign.swarm import settings, shipped
 from tautolog.campaign.swarm.clients import Swarm, rules_of
 from tautolog.campaign.swarm.ending import SwarmEnding
 from tautolog.campaign.swarm.faults import prepare_world
-from tautolog.campaign.swarm.features import Focus, Mix, draw_mix
+from tautolog.campaign.swarm.features import Feature, Focus, Mix, draw_mix
 from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.swarm.operators.topics import NO_BROKERS
 from tautolog.campaign.swarm.pairs import planned_mix
 from tautolog.campaign.swarm.tolerance import Tolerance
+from tautolog.campaign.unchecked_offsets import UncheckedOffsets
 from tautolog.campaign.workload import Workload
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.ports import Instant
@@ -50,6 +51,7 @@ from tautolog.invariants import Check, Heard, Running, loading, steps
 from tautolog.invariants.basic import BasicChecks
 from tautolog.invariants.choice import Checks, Seldom
 from tautolog.invariants.log.tiering import RemoteObjects
+from tautolog.invariants.observer import Observer, Rule
 from tautolog.invariants.refinement.lines import files_of, why_shortened
 from tautolog.invariants.refinement.remote_storage import RemoteStorageTrace
 from tautolog.invariants.refinement.share import ShareTrace
@@ -257,7 +259,12 @@ class Run:
         if self.mix is None:  # such a run is many times longer, and would spend most of its time in loads
             loads = [Seldom(check, max(self.profile.seconds // 5, 1)) for check in loads]
         servers = Connections(self.participants.brokers)
-        more = [partial(Blackouts, participants=self.participants, inject=self._inject)] if self._has_blackouts else []
+        more: list[Callable[[Observer], Rule]] = []
+        if self._has_blackouts:
+            more.append(partial(Blackouts, participants=self.participants, inject=self._inject))
+            more += [partial(LossAllowances, shared=self.shared), partial(UncheckedOffsets, world=self.world)]
+        if self.mix is not None and Feature.GROUP_EXPIRY in self.mix:
+            more.append(partial(ExpiryAllowances, shared=self.shared))
         self._observer = steps.observer(self.fsync, self.world, Interruptions, *more)
         return [self._observer, *loads, RemoteObjects(self.world.store), servers]
 
@@ -308,10 +315,9 @@ class Run:
         rules = TRANSACTION_RULES if self.profile.transactions else RULES
         if self.mix is not None:
             about |= {**self.mix.as_json(), "configs": self.mix.settings, "limits": settings.tiny(self.world.limits)}
-            rules = HEALING_RULES if self._healing else rules_of(self.mix)
+            rules = HEALING_RULES if self._healing else rules_of(self.mix, sees_expiry=self.checks is Checks.ALL)
         self.recorder.note("cluster", "run", about)
-        if not self._has_blackouts:
-            self.recorder.note("cluster", "rules", rules)
+        self.recorder.note("cluster", "rules", rules)
         try:
             self._set_up()
             if len(self.brokers) > 1 or self.checks is Checks.ALL:
@@ -327,8 +333,6 @@ class Run:
             error = failure.__cause__
             named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
             self.recorder.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
-        if self._has_blackouts:  # they depend on what was lost
-            self.recorder.note("cluster", "rules", self._observer.rule(Blackouts).rules(rules))
         self.world.freeze()
         self.recorder.close()
         return self._check()
@@ -415,9 +419,9 @@ class Run:
         """Each run checks single records with the models `share` and `remote-storage`."""
         try:
             read = {index: offsets for (topic, index), offsets in self.shared.read.items() if topic == sharing.TOPIC}
-            losses = self._observer.rule(Blackouts).first_loss_ns if self._has_blackouts else {}
-            if SHARE_STATE_TOPIC in losses:
-                self._share.end_at(losses[SHARE_STATE_TOPIC])
+            losses = self._observer.rule(Blackouts).share_loss_ns if self._has_blackouts else {}
+            for key, time_ns in losses.items():
+                self._share.end_at(key, time_ns)
             self._share.check(read if self.mix is not None and self.mix.transactions else None)
             self._remote.check()
         except CheckFailed as error:

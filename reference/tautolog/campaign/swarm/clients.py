@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from tautolog.campaign import sharing
+from tautolog.campaign.allowances import OF_REWINDS
 from tautolog.campaign.applications import (
     COPIERS,
     Application,
@@ -63,15 +64,14 @@ GROUPS: Final = (*_GROUPS.values(), COPIERS, sharing.GROUP)
 _RACKS: Final = ("east", "west", "north")
 
 
-def rules_of(mix: Mix) -> str:
+def rules_of(mix: Mix, *, sees_expiry: bool) -> str:
     """The rules of the checkers for a mix. They allow only what Kafka allows with these features."""
     rules = "simulated-transactions" if mix.transactions else "simulation"
-    # a group that has lost its offsets begins again; a check in the brokers says whether it was allowed to lose them
-    return (
-        f"{rules},allow=committed-offset-regression+consumed-twice+nonmonotonic-poll"
-        if Feature.GROUP_EXPIRY in mix
-        else rules
-    )
+    if (
+        Feature.GROUP_EXPIRY in mix and not sees_expiry
+    ):  # only the checks inside the brokers can name the expired offsets
+        return f"{rules},allow={'+'.join(OF_REWINDS)}"
+    return rules
 
 
 def _in_rack(make_broker: Callable[..., Broker], *arguments: Any, **options: Any) -> Broker:

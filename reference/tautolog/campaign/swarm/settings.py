@@ -92,6 +92,7 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
         values["log.roll.ms"] = [timeout, timeout // 2]
     if mix.focus is Focus.BLACKOUT:  # each further sync leaves less to lose
         values["min.insync.replicas"] = [min(2, mix.replicas), 1]
+        values["offsets.leader.wait.ms"] = [0, 0, 15_000]
         values["log.flush.interval.messages"] = [NEVER]
         values["log.flush.offset.checkpoint.interval.ms"] = [60_000] * 3 + [2 * mix.timeout_ms]
         if not mix.features & {Feature.COMPACTION, Feature.TIERED_STORAGE}:

@@ -9,7 +9,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
@@ -94,13 +94,19 @@ class CommittedOffsets(Rule):
                     if not part.error_code and key in wanted and not _is_repeated(node, body, *key, wanted[key]):
                         _compare(node, body.group_id, *key, wanted[key], "a commit confirms")
             return
-        for group in answer.groups if asked.version >= _GROUPS_SINCE else [answer]:
-            group_id = getattr(group, "group_id", body.group_id)
-            for topic in () if group.error_code else group.topics:
-                for part in topic.partitions:
-                    if not part.error_code:
-                        place = node, group_id, _topic(node, topic), part.partition_index
-                        _compare(*place, part.committed_offset, "OffsetFetch gets", stable=body.require_stable)
+        for fetched in fetched_offsets(node, asked, answer):
+            _compare(node, *fetched, "OffsetFetch gets", stable=body.require_stable)
+
+
+def fetched_offsets(node: Node, asked: Asked, answer: Any) -> Iterator[tuple[str, Topic, int, int]]:
+    """Yield the group, the topic, the partition and the offset of each result of OffsetFetch that has no error."""
+    for group in answer.groups if asked.version >= _GROUPS_SINCE else [answer]:
+        group_id = getattr(group, "group_id", asked.body.group_id)
+        for named in () if group.error_code else group.topics:
+            topic = _topic(node, named)
+            for part in named.partitions:
+                if topic is not None and not part.error_code:
+                    yield group_id, topic, part.partition_index, part.committed_offset
 
 
 def _version(node: Node) -> list[int]:
@@ -132,7 +138,7 @@ def _is_repeated(node: Node, body: OffsetCommitRequest, topic: Topic | None, ind
                 next_commit = None if has_it else next_commit
             elif record.key == key and record.value is not None and not has_it and next_commit is None:
                 next_commit = entry.base
-    left_at = None if next_commit is None else _stored(replica, key, next_commit)[0]
+    left_at = None if next_commit is None else stored_offset(replica, key, next_commit)[0]
     return replica.committed.compacted or (left_at is not None and left_at.offset == offset)
 
 
@@ -142,7 +148,7 @@ def _compare(
     replica = coordinator_log(node, OFFSETS_TOPIC, group_id)
     if replica is None or topic is None:
         return
-    stored, pending = _stored(replica, offset_key(group_id, topic.name, index))
+    stored, pending = stored_offset(replica, offset_key(group_id, topic.name, index))
     right = -1 if stored is None or (any(stored.topic_id) and stored.topic_id != topic.topic_id) else stored.offset
     text = f"group {group_id}: {what} offset {offset} of {topic.name}-{index}"
     if stable and pending:
@@ -157,7 +163,7 @@ def _is_lost(node: Node, topic: Topic, index: int, start: int, end: int) -> bool
     return start < end and any(entry.base == start for entry in node.observer.rule(LostRecords).lost.get(history, ()))
 
 
-def _stored(replica: Replica, key: bytes, end: float = math.inf) -> tuple[CommittedOffset | None, bool]:
+def stored_offset(replica: Replica, key: bytes, end: float = math.inf) -> tuple[CommittedOffset | None, bool]:
     """The valid offset with this key when the log ended at `end`, and whether an open transaction had a later one."""
     pending = False
     for entry in reversed(replica.entries):

@@ -181,10 +181,10 @@ class ShareTrace:
                 if rejected := _rejected(terms, offset):
                     raise rejected
 
-    def end_at(self, time_ns: int) -> None:
-        """Forget the terms after a power cut that has taken stored states, because the model loses none."""
-        for terms in self._terms.values():
-            terms[:] = [term for term in terms if term.began_ns < time_ns]
+    def end_at(self, key: Key, time_ns: int) -> None:
+        """Forget the terms of a share-partition after a power cut has taken its stored state, because the model loses none."""
+        if key in self._terms:
+            self._terms[key] = [term for term in self._terms[key] if term.began_ns < time_ns]
 
     def has_acquired(self, partition: int, offset: int, since_ns: int) -> bool:
         """Whether a member has acquired the record at an offset since a time."""
