@@ -10,11 +10,12 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from avro.compatibility import ReaderWriterCompatibilityChecker, SchemaCompatibilityType
+from avro.compatibility import SchemaCompatibilityType
 from avro.constants import NAMED_TYPES, PRIMITIVE_TYPES
 from avro.errors import AvroException
 from avro.schema import Schema, parse
 
+from tautolog.registry.avro_compatibility import Checker
 from tautolog.registry.errors import CannotCheck, Code, Refused
 
 _FAILURES: Final = (AvroException, ValueError, TypeError, LookupError, AttributeError, RecursionError)
@@ -26,11 +27,10 @@ def validate(text: str, canonical: str) -> None:
         for kind in _definitions(json.loads(text)):
             _validate_definition(kind)
         document = json.loads(canonical)
-        defined = set()
+        defined: dict[str, Any] = {}
         for kind in _definitions(document):
-            if kind["name"] in defined or kind["name"] in PRIMITIVE_TYPES:
+            if defined.setdefault(kind["name"], kind) != kind or kind["name"] in PRIMITIVE_TYPES:
                 raise ValueError(f"the name {kind['name']} is already in use")  # it gets the same prefix as the others
-            defined.add(kind["name"])
         _parse(document, {})
     except _FAILURES as error:
         reason: BaseException = error
@@ -41,7 +41,7 @@ def validate(text: str, canonical: str) -> None:
 
 def read_problem(reader: list[str], writer: list[str]) -> str | None:
     """Say why `reader` cannot read the data of `writer`. Each is a schema followed by its references. Raises `CannotCheck`."""
-    checker = ReaderWriterCompatibilityChecker()  # type: ignore[no-untyped-call]  # the package lacks this annotation
+    checker = Checker()  # type: ignore[no-untyped-call]  # the package lacks this annotation
     try:
         result = checker.get_compatibility(_resolved(reader), _resolved(writer))
     except _FAILURES as error:
