@@ -13,8 +13,9 @@ from ipaddress import ip_address
 from typing import Any, Final
 
 _ATTEMPTS: Final = 20
-_UNAVAILABLE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT)
-"""A name may have addresses that this machine lacks, such as ::1 in a container without IPv6."""
+_UNAVAILABLE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT, errno.EINVAL)
+"""A name may have addresses that this machine lacks, such as ::1 in a container without IPv6. Linux reports EINVAL for a link-local
+address without an interface."""
 
 
 def bind(host: str, port: int) -> list[socket.socket]:

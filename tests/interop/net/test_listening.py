@@ -70,6 +70,13 @@ def test_repeated_address_and_one_that_the_machine_lacks_are_skipped(monkeypatch
         assert bound.getsockname()[0] == "127.0.0.1"
 
 
+def test_link_local_address_without_an_interface_is_skipped(monkeypatch):
+    resolve_to(monkeypatch, "fe80::1", "127.0.0.1")
+    (bound,) = bind("laptop", 0)
+    with bound:
+        assert bound.getsockname()[0] == "127.0.0.1"
+
+
 def send(stack, server, data):
     link = stack.enter_context(socket.create_connection(("127.0.0.1", server.server_port), TIMEOUT_S))
     link.sendall(data)

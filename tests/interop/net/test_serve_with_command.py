@@ -9,9 +9,18 @@ import sys
 import pytest
 
 from support.served import Program, is_alive, wait_for
+from tautolog.local.ports import free_port
 from tautolog.local.python import TAUTOLOG
 
 SERVE = [*TAUTOLOG, "serve", "--dev"]
+LOGIN = """
+import os, signal, sys
+output = os.dup(1)
+os.login_tty(0)
+os.dup2(output, 1)
+signal.signal(signal.SIGINT, signal.SIG_DFL)  # tests that run in the background ignore it
+os.execv(sys.argv[1], sys.argv[1:])
+"""
 AWAITS_SIGNALS = """
 import os, signal, socket, sys
 awaited = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
@@ -60,10 +69,7 @@ def test_failure_has_its_exit_code(words, code, message, tmp_path):
 @pytest.mark.parametrize("has_terminal", [False, True])
 def test_command_gets_each_signal_once_and_still_has_its_broker(has_terminal, tmp_path):
     keyboard, terminal = pty.openpty()
-    login = (
-        "import os, sys; output = os.dup(1); os.login_tty(0); os.dup2(output, 1); os.execv(sys.argv[1], sys.argv[1:])"
-    )
-    command = [*[sys.executable, "-c", login] * has_terminal, *SERVE, "--", sys.executable, "-c", AWAITS_SIGNALS]
+    command = [*[sys.executable, "-c", LOGIN] * has_terminal, *SERVE, "--", sys.executable, "-c", AWAITS_SIGNALS]
     with Program(command, stdin=terminal, stdout=subprocess.PIPE, start_new_session=not has_terminal) as serve:
         serve.stdout.readline()
         if has_terminal:
@@ -105,3 +111,30 @@ def test_dashes_without_a_command_serve_as_usual():
         assert b"127.0.0.1" in serve.stdout.readline()
         serve.terminate()
         assert b"no command follows" in serve.communicate()[1]
+
+
+def test_each_real_server_that_the_command_inherits_is_named(monkeypatch):
+    port = free_port()
+    real = {
+        "KAFKA_BROKERS": f"staging.invalid:{port}",
+        "KAFKA_SERVERS": f"staging.invalid:{port},localhost:{port}",
+        "SCHEMA_REGISTRY_URL": "https://staging.invalid",
+    }
+    harmless = {"KAFKA_URL": f"PLAINTEXT://localhost:{port}", "KAFKA_ADDR": "staging.invalid:9092"}
+    for name, value in (real | harmless).items():
+        monkeypatch.setenv(name, value)
+    done = run(f"--listen=127.0.0.1:{port}", "--", "env", "KAFKA_ADDR={bootstrap}", "true")
+    assert done.returncode == 0, done.stderr
+    assert [name for name in real | harmless if f"env {name}=" in done.stderr] == list(real)
+
+
+def test_ctrl_c_that_ends_the_command_also_ends_the_calling_script(tmp_path):
+    keyboard, terminal = pty.openpty()
+    script = ["/bin/bash", "-c", '"$@"; echo next', "--", *SERVE, "--", "cat"]
+    with Program([sys.executable, "-c", LOGIN, *script], stdin=terminal, stdout=subprocess.PIPE) as bash:
+        os.write(keyboard, b"runs\n")
+        assert bash.stdout.readline() == b"runs\n"
+        os.write(keyboard, b"\x03")
+        assert (bash.stdout.read(), bash.wait(), list(tmp_path.iterdir())) == (b"", -signal.SIGINT, [])
+    os.close(keyboard)
+    os.close(terminal)

@@ -280,6 +280,8 @@ def test_super_users_with_a_comma_get_a_warning():
     ("typed", "meant"),
     [
         ("a: 3: 1, b : 2", ["a:3:1", "b:2"]),
+        ("a:1:cleanup.policy=compact, delete:retention.ms=6", ["a:1:compact,delete:retention.ms=6"]),
+        ("a:1:1:compact, delete:3:1", ["a:1:1:compact", "delete:3:1"]),
         ("a:1:1: compact", ["a:1:1:compact"]),
         ("a:1:1: b:1:1\nc", ["a:1:1", "b:1:1", "c"]),
         ("a:1:1:retention.ms=7 days b", ["a:1:1:retention.ms=7d", "b"]),

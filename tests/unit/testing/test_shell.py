@@ -35,3 +35,9 @@ def test_variable_with_another_cluster_is_named_until_it_is_replaced(monkeypatch
     monkeypatch.setenv("KAFKA_BOOTSTRAP_SERVERS", REAL)
     monkeypatch.setenv("KAFKA_BROKERS", "other.example.com:9092")
     assert (other_clusters({}), other_clusters({"KAFKA_BROKERS": "{bootstrap}"})) == (["KAFKA_BROKERS"], [])
+
+
+def test_localhost_as_the_cluster_leaves_other_servers_alone(monkeypatch):
+    for name in ("KAFKA_BOOTSTRAP_SERVERS", "PGHOST", "KAFKA_BROKERS", "BROKERS"):
+        monkeypatch.setenv(name, "localhost")
+    assert printed(Shell(OWN, {}, {}), "$PGHOST $KAFKA_BROKERS $BROKERS") == ["localhost", OWN, OWN]

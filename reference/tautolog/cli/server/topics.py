@@ -35,7 +35,7 @@ def of_variables(variables: Mapping[str, str]) -> list[str]:
     listed = re.sub(r"\s+--config[=\s]+", ":", listed)  # that image passes such words on to kafka-topics.sh
     for text in (text for entry in listed.split(separator.strip(" ") or "\n") for text in _split_at_spaces(entry)):
         if (
-            text in _POLICIES
+            re.fullmatch(r"(compact|delete)(:[^:]+=.*)?", text)
             and texts
             and texts[-1].endswith(tuple(f"{sign}{word}" for sign in ":=" for word in _POLICIES))
         ):

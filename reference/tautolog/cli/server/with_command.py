@@ -47,9 +47,14 @@ def run(options: Sequence[str], command: Sequence[str], *, child: bool) -> int:
             return _as_in_a_shell(broker.wait()) or errors.BUG
         if child:
             printing.line(line.rstrip())
-        return _run_command(*_with_addresses(command, json.loads(line)), broker, parent)
+        code, is_interrupted = _run_command(*_with_addresses(command, json.loads(line)), broker, parent)
     finally:
         broker.end()
+    if is_interrupted:  # after any ordinary exit, bash takes Ctrl-C for handled, and continues its script
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
+        signal.raise_signal(signal.SIGINT)
+    return code
 
 
 def _serve(options: Sequence[str]) -> None:
@@ -72,14 +77,28 @@ def _with_addresses(command: Sequence[str], addresses: Mapping[str, Any]) -> tup
 
     words = [re.sub(r"(?<!\$)\{(bootstrap|schema_registry)\}", address, word) for word in command]
     given = dict.fromkeys((shell.REGISTRY, "TAUTOLOG_SCHEMA_REGISTRY"), registry) if registry else {}
-    for name in shell.other_clusters(given):
-        if f"{name}={bootstrap}" not in words and not os.environ[name].endswith(f":{bootstrap.rpartition(':')[2]}"):
-            printing.problem(f"{name} names another Kafka; to replace it, write -- env {name}={{bootstrap}} COMMAND")
+    inherited = dict.fromkeys(shell.other_clusters(given), ("Kafka", "bootstrap"))
+    inherited |= dict.fromkeys(shell.other_registries(given), ("schema registry", "schema_registry"))
+    for name, (server, key) in inherited.items():
+        own = addresses[key] or ""
+        if f"{name}={own}" not in words and not _endpoints(os.environ[name]) <= _endpoints(own):
+            advice = f"{'' if own else '--registry 127.0.0.1:0 '}-- env {name}={{{key}}} COMMAND"
+            printing.problem(f"{name} names another {server}, which the command may use; to replace it, write {advice}")
     return words, shell.environment(bootstrap, given)
 
 
-def _run_command(words: list[str], environment: dict[str, str], broker: Fork, parent: Parent | None) -> int:
+def _endpoints(addresses: str) -> set[tuple[str, str]]:
+    """Return the hosts and ports of a list of addresses or URLs, with one name for this machine."""
+    parts = (address.rpartition("://")[2].strip(" /").rpartition(":") for address in addresses.split(","))
+    return {("localhost" if host in shell.LOOPBACK else host, port) for host, _, port in parts}
+
+
+def _run_command(
+    words: list[str], environment: dict[str, str], broker: Fork, parent: Parent | None
+) -> tuple[int, bool]:
     """Pass signals on until the command ends. They stay blocked afterwards, so that none interrupts the cleanup.
+
+    Return the exit code, and whether Ctrl-C has killed the command.
 
     With a terminal, the command stays in this process group, because only that group may read the keyboard. Otherwise it gets
     its own, so that a signal also reaches the processes that a script has started.
@@ -102,18 +121,21 @@ def _run_command(words: list[str], environment: dict[str, str], broker: Fork, pa
             )
     except OSError as error:
         printing.problem(f"{words[0]} cannot be run: {error.strerror}")
-        return NOT_FOUND if isinstance(error, FileNotFoundError) else CANNOT_RUN
+        return NOT_FOUND if isinstance(error, FileNotFoundError) else CANNOT_RUN, False
     if parent is not None:
         parent.follow()
+    pressed = False
     while process.poll() is None:
         number, from_keyboard = _next_signal()
+        pressed |= has_terminal and from_keyboard
         if number != signal.SIGCHLD and not (has_terminal and from_keyboard):  # a second Ctrl-C aborts many teardowns
             with suppress(ProcessLookupError, PermissionError):
                 (os.kill if has_terminal else os.killpg)(process.pid, number)
         if broker.code is None and broker.ended():
             printing.problem(f"the broker has ended before the command (exit code {_as_in_a_shell(broker.wait())})")
     watchdog.cancel()
-    return _as_in_a_shell(process.wait())
+    pressed |= has_terminal and signal.SIGINT in signal.sigpending()
+    return _as_in_a_shell(process.wait()), pressed and process.returncode == -signal.SIGINT
 
 
 def _next_signal() -> tuple[int, bool]:

@@ -22,6 +22,7 @@ from tautolog.testing.application.places import lines_of
 
 ADDRESSES: Final = ("KAFKA_BOOTSTRAP_SERVERS", "TAUTOLOG_BOOTSTRAP")
 REGISTRY: Final = "SCHEMA_REGISTRY_URL"
+LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1", "[::1]"})
 
 
 class CommandFailed(RuntimeError):  # noqa: N818  # named after what happened
@@ -31,8 +32,22 @@ class CommandFailed(RuntimeError):  # noqa: N818  # named after what happened
 def environment(bootstrap: str, given: Mapping[str, object]) -> dict[str, str]:
     """Return the variables of a program or a line. An inherited one that repeats the shell's cluster gets the test's broker, too."""
     clusters = {os.environ.get(name) for name in ADDRESSES} - {None, ""}
-    inherited = {name: bootstrap if text in clusters else text for name, text in os.environ.items()}
+    inherited = {
+        name: bootstrap if text in clusters and _may_name_kafka(name, text) else text
+        for name, text in os.environ.items()
+    }
     return inherited | dict.fromkeys(ADDRESSES, bootstrap) | {name: str(value) for name, value in given.items()}
+
+
+def _may_name_kafka(name: str, text: str) -> bool:
+    """All servers of a laptop share `localhost`, so without a port only the variable's name tells them apart."""
+    return text not in LOOPBACK or re.search(r"(?i)kafka|bootstrap|broker", name) is not None
+
+
+def other_registries(given: Mapping[str, object]) -> list[str]:
+    """Return the inherited variables that name a schema registry, and that the test does not replace."""
+    named = (name for name in os.environ if re.search(r"(?i)schema.?registry(.?urls?)?$", name))
+    return [name for name in named if name not in given and "://" in os.environ[name]]
 
 
 def other_clusters(given: Mapping[str, object]) -> list[str]:
