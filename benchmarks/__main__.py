@@ -148,6 +148,8 @@ class Run:
 
     def _columns(self, row: Row) -> list[str]:
         """Only the rows of `QUEUES` do not need Kafka's protocol."""
+        if row.slow_disk:
+            return [name for name in self._makers if all(name != kind.name for kind in OTHERS.values())]
         other_protocols = {kind.name for kind in OTHERS.values() if kind is not ApacheKafka}
         return [name for name in self._makers if row.table == QUEUES or name not in other_protocols]
 
@@ -159,7 +161,9 @@ class Run:
                 try:
                     server = self._server(name, row.brokers)
                     versions[name] = server.version()
-                    if row.fsync or row.tls:
+                    if row.slow_disk:
+                        server = stack.enter_context(server.variant(row.fsync, tls=row.tls, can_slow=True))
+                    elif row.fsync or row.tls:
                         server = stack.enter_context(server.variant(row.fsync, tls=row.tls))
                     ready[name] = server
                 except Exception as error:  # noqa: BLE001  # whatever keeps one server from starting, the run continues

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from benchmarks.brokers import coordinators, failover, loads
 from benchmarks.brokers.everyday import everyday
 from benchmarks.brokers.neighbours import slow_neighbours
+from benchmarks.brokers.slow_disk import transactions_on_slow_disk
 from tautolog.experiments.systems import loads as queue_loads
 from tautolog.experiments.systems.harness import CORES, Load
 
@@ -31,6 +32,7 @@ class Row(NamedTuple):
         warm_share: its share of the time that is left for warm-ups. With 0 there is no warm-up.
         optional: no time is kept for it, so it runs only if the other rows leave some.
         fsync: the sync policy of Tautolog, if it is not that of the run.
+        slow_disk: the load slows down the syncs inside of the broker, so only Tautolog runs it.
 
     """
 
@@ -45,6 +47,7 @@ class Row(NamedTuple):
     optional: bool = False
     fsync: str | None = None
     tls: bool = False
+    slow_disk: bool = False
 
     @property
     def titles(self) -> dict[str, str]:
@@ -114,6 +117,17 @@ def rows(scale: float = 1.0) -> list[Row]:
             slow_neighbours,
             ("p50, ms", "longest, ms"),
             overhead_s=2,
+        ),
+        Row(
+            "slow-disk",
+            ONE,
+            "a transaction beside 300 busy partitions, 10 ms for each `fsync`",
+            transactions_on_slow_disk,
+            ("mean, ms",),
+            overhead_s=6,
+            warm_share=0,
+            fsync="interval",
+            slow_disk=True,
         ),
         Row("queues-requests", QUEUES, single, queue_loads.requests, requests, 0.5, 0.3),
         Row(

@@ -7,6 +7,7 @@ import io
 import os
 import signal
 import subprocess
+import sys
 import zipfile
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
@@ -137,12 +138,17 @@ class Brokers(ABC):
 
 
 class Ours(Brokers):
-    def __init__(self, folder: Path, count: int, fsync: str, source: Source, *, tls: bool = False) -> None:
+    def __init__(
+        self, folder: Path, count: int, fsync: str, source: Source, *, tls: bool = False, can_slow: bool = False
+    ) -> None:
         super().__init__(folder, count, fsync)
         self._source = source
         path = os.pathsep.join(str(source.folder / package) for package in PACKAGES)
+        self._slow_switch = folder.with_name(f"{folder.name}.slow")
+        launcher = Path(__file__).with_name("serve_on_slow_disk.py")
+        command = (sys.executable, "-P", str(launcher), str(self._slow_switch)) if can_slow else TAUTOLOG
         # Without compiled files, each start would compile the broker again.
-        program = ("env", f"PYTHONPATH={path}", "PYTHONDONTWRITEBYTECODE=", *TAUTOLOG)
+        program = ("env", f"PYTHONPATH={path}", "PYTHONDONTWRITEBYTECODE=", *command)
         settings = CLUSTER if count > 1 else {}
         self._served = Served(
             folder, settings, brokers=count, fsync=fsync, arguments=("--log-level", "warning"), program=program
@@ -180,10 +186,24 @@ class Ours(Brokers):
         self._served.restart(number)
 
     @contextmanager
-    def variant(self, fsync: str | None, *, tls: bool) -> Iterator[Brokers]:
+    def slow_disk(self) -> Iterator[None]:
+        """Slow down the syncs in this block. It needs a single broker with `can_slow`."""
+        self._slow_switch.touch()
+        try:
+            yield
+        finally:
+            self._slow_switch.unlink()
+
+    @contextmanager
+    def variant(self, fsync: str | None, *, tls: bool, can_slow: bool = False) -> Iterator[Brokers]:
         """The sync policy is an option of the process, so another one starts."""
         other = Ours(
-            self.folder.with_name(f"{self.folder.name}-{fsync}"), self.count, fsync or self.fsync, self._source, tls=tls
+            self.folder.with_name(f"{self.folder.name}-{fsync}"),
+            self.count,
+            fsync or self.fsync,
+            self._source,
+            tls=tls,
+            can_slow=can_slow,
         )
         try:
             other.start()

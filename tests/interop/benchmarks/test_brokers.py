@@ -6,7 +6,7 @@ import time
 
 import pytest
 from benchmarks import __main__ as command
-from benchmarks.brokers import everyday, librdkafka, loads, neighbours, results, servers, topics
+from benchmarks.brokers import everyday, librdkafka, loads, neighbours, results, servers, slow_disk, topics
 from benchmarks.brokers.rows import rows
 
 from tautolog.experiments.systems.harness import Meter, without_preparation
@@ -71,6 +71,14 @@ def test_the_load_with_slow_neighbours_has_its_figures(brokers, monkeypatch):
     with row.load(brokers) as turn:
         sample = meter.sample(turn(0.02, meter))
     assert all(sample.figure(name) > 0 for name in row.figures)
+
+
+def test_the_slow_disk_delays_each_sync_of_a_transaction(brokers, monkeypatch):
+    monkeypatch.setattr(slow_disk, "PARTITIONS", 2)
+    monkeypatch.setattr(slow_disk, "INTERVAL_S", 0.01)
+    (row,) = (row for row in rows() if row.slow_disk)
+    with brokers.variant(row.fsync, tls=False, can_slow=True) as slow, row.load(slow) as turn:
+        assert turn(0.01, Meter(slow)).figures["mean, ms"] >= 30
 
 
 @pytest.mark.slow
