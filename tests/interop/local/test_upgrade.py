@@ -3,10 +3,13 @@
 import json
 import subprocess
 import sys
-from contextlib import ExitStack
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from tools.releases import COMMITS
 
 from support.command import command
@@ -18,6 +21,7 @@ from tautolog.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialUpsertion,
 )
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
@@ -54,6 +58,8 @@ def brokers(request, tmp_path):
                 "default.replication.factor": 3,
                 "offsets.topic.num.partitions": 1,
                 "offsets.topic.replication.factor": 3,
+                "transaction.state.log.num.partitions": 3,
+                "transaction.state.log.replication.factor": 3,
                 "min.insync.replicas": 2,
             }
             broker = Served(tmp_path / str(node), settings, program=program)
@@ -79,6 +85,61 @@ def wait_for_work(broker, history):
                 for one in topic.partitions
             )
         )
+
+
+@contextmanager
+def transactions(bootstrap):
+    """Write a number to three partitions in each transaction, and abort every third. At the end, check that each is whole or absent."""
+    assert command("topic", "create", "bank", "--partitions", "3", "--bootstrap", bootstrap)[0] == 0
+    settings = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 200, "log_level": 0}
+    committed, done = [], threading.Event()
+
+    def transfer(group):
+        producer, number = Producer(settings | {"transactional.id": "bank"}), 0
+        producer.init_transactions(TIMEOUT_S)
+        while not done.wait(0.02):
+            number += 1
+            producer.begin_transaction()
+            try:
+                for index in range(3):
+                    producer.produce("bank", str(number), partition=index)
+                producer.send_offsets_to_transaction([TopicPartition("bank", 0, 0, str(number))], group, TIMEOUT_S)
+                producer.flush(TIMEOUT_S)
+                if number % 3:
+                    producer.commit_transaction(TIMEOUT_S)
+                    committed.append(number)
+                    continue
+            except KafkaException as error:
+                if not error.args[0].txn_requires_abort():
+                    raise
+            producer.abort_transaction(TIMEOUT_S)
+
+    def wait_for_commits():
+        before = len(committed)
+        wait_for(lambda: running.result() if running.done() else len(committed) > before + 2)
+
+    def has_read_all():
+        for message in consumer.consume(1000, 0.1):
+            if not message.error():
+                read[message.partition()].append(int(message.value()))
+        return all(committed[-1] in numbers for numbers in read)
+
+    of_group = settings | {"group.id": "bank", "enable.auto.commit": False}
+    with closing(Consumer(of_group)) as consumer:
+        group = consumer.consumer_group_metadata()
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(transfer, group)
+        try:
+            yield wait_for_commits
+        finally:
+            done.set()
+        running.result()
+    with closing(Consumer(of_group)) as consumer:
+        read = [[], [], []]
+        consumer.assign([TopicPartition("bank", index, 0) for index in range(3)])
+        wait_for(has_read_all)
+        assert read == [committed] * 3
+        assert consumer.committed([TopicPartition("bank", 0)], TIMEOUT_S)[0].metadata == str(committed[-1])
 
 
 def add_user(broker):
@@ -117,17 +178,25 @@ def test_rolling_upgrade_loses_nothing(brokers, tmp_path):
 
 
 @pytest.mark.parametrize("brokers", COMMITS[-1:], indirect=True)
-def test_brokers_of_the_last_release_are_killed_and_upgraded_one_by_one(brokers, tmp_path):
+def test_brokers_of_the_last_release_are_killed_and_upgraded_one_by_one_under_transactions(brokers, tmp_path):
     history, bootstrap = tmp_path / "history.jsonl", ",".join(broker.bootstrap for broker in brokers)
     options = ["--bootstrap", bootstrap, "--out", history, "--seconds", "3600", "--rate", "100", "--json"]
-    with Program([*TAUTOLOG, "record", *options], stdout=subprocess.PIPE) as record:
+    with (
+        Program([*TAUTOLOG, "record", *options], stdout=subprocess.PIPE) as record,
+        transactions(bootstrap) as wait_for_commits,
+    ):
         wait_for(history.exists)
         wait_for_work(brokers[0], history)
+        wait_for_commits()
         for broker in brokers:
             broker.kill()
             broker.stop()
             broker.program = TAUTOLOG
             wait_for_work(broker.start(), history)
+            # The new broker leads again, so that both versions lead and follow.
+            with RawClient(broker.address) as client:
+                assert client.ask(43, 2, ElectLeadersRequest(topic_partitions=None)).error_code == 0
+            wait_for_commits()
         record.terminate()
         output = record.communicate(timeout=TIMEOUT_S)[0]
     assert record.returncode == 0, output

@@ -224,3 +224,16 @@ def test_archived_record_keeps_its_dead_letter():
     world.run(100)
     world.lose("dlq.orders")
     assert world.partition("dlq.orders").log_end_offset == 1
+
+
+def test_dead_letter_is_written_once_although_its_sync_is_slow():
+    world = Orders()
+    world.ask(1, requests.create_topic("dlq.orders", 1, {"errors.deadletterqueue.group.enable": "true"}), 7)
+    world.ask(1, requests.alter_configs(GROUP, {"errors.deadletterqueue.topic.name": "dlq.orders"}, Resource.GROUP), 1)
+    member = join(world)
+    world.append("orders", 1)
+    letters = world.partition("dlq.orders")
+    world.processes[1].sync_ms = lambda: 6000 if letters.flushing else 1
+    assert (len(member.fetch()), member.answer((15, 15, AcknowledgeType.REJECT))) == (1, 0)
+    world.run(10_000)
+    assert letters.high_watermark == letters.log_end_offset == 1

@@ -175,3 +175,19 @@ def test_durable_decision_gets_its_response_although_the_markers_are_slow():
     bank.processes[1].sync_ms = lambda: 60_000
     assert bank.run(2000, lambda: bank.is_acknowledged)
     assert bank.partition("debits").flushing
+
+
+def test_retry_of_a_slow_offset_commit_replaces_a_commit_that_came_in_between():
+    bank = Bank(offsets_commit_timeout_ms=100)
+    bank.processes[1].sync_ms = lambda: 150 if bank.partition(OFFSETS_TOPIC).log_end_offset == 1 else 1
+    offsets = [
+        committing.TxnOffsetCommitRequestTopic(
+            "transfers", partitions=[committing.TxnOffsetCommitRequestPartition(0, 1)]
+        )
+    ]
+    own = committing.TxnOffsetCommitRequest(NAME, NAME, *bank.producer, topics=offsets)
+    steps = (own, 5), (requests.commit_offset(NAME, "transfers", 7), 9), (own, 5)
+    errors = [bank.ask(1, *step).topics[0].partitions[0].error_code for step in steps]
+    assert list(map(bool, errors)) == [True, False, False]
+    assert bank.ask(1, EndTxnRequest(NAME, *bank.producer, committed=True), 5).error_code == 0
+    assert bank.processes[1].broker.groups.groups[NAME].offsets["transfers"][0].offset == 1

@@ -155,7 +155,7 @@ def test_transaction_ends_although_each_response_of_its_coordinator_waits_for_a_
     with started(3, Fsync.ALWAYS) as cluster:
         bank, coordinator = Bank(cluster), cluster.leader(TRANSACTIONS_TOPIC)
         repeat(cluster, 300, lambda: coordinator.disk.append("clicks/log", b"x"))
-        slow_down(coordinator, sync_ms=1200)
+        slow_down(coordinator, sync_ms=2000)
         assert cluster.world.run_for(120_000, lambda: bank.commits == 3)
 
 
