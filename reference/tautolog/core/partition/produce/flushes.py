@@ -2,7 +2,8 @@
 
 A step cannot wait for the disk, so such a batch is *held* until the sync has ended: the high watermark stays below it, its producer gets no
 response, and a follower does not tell its leader that it has the batch. So a batch that each replica holds is committed only when it is
-durable on each in-sync replica. The sync covers only the logs that somebody waits for (`tautolog.net.server.durability`).
+durable on each in-sync replica. The sync covers only the logs that somebody waits for (`tautolog.net.server.durability`), and
+a follower keeps fetching its other partitions (`follower/flushing.py`).
 
 `flush.messages` holds the batch that reaches it, because Kafka syncs inside that append. `flush.ms` holds nothing. It only limits how
 long a record stays unsynced.
