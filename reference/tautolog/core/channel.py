@@ -240,6 +240,7 @@ class BrokerChannel:
     ) -> None:
         """`send` with `TIMEOUT_MS`. After each `usual_ms`, give up if the broker is fenced or has restarted, so that no failover waits."""
         first, waiting = self._metadata.image.brokers.get(node_id), [then]
+        timer: Timer
 
         def end(outcome: Outcome) -> None:
             timer.cancel()
