@@ -1,9 +1,13 @@
 """A full sync runs in slices. Awaited syncs come between them, and so do all kinds of changes to the files."""
 
+import os
+
 import pytest
 
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Durable, Synced
+from tautolog.net.disk.storage import FileStorage
+from tautolog.net.disk.system import REAL
 from tautolog.net.server.durability import MOST_SLICES, Durability
 from tautolog.sim.disk import SimDisk
 
@@ -96,3 +100,17 @@ def test_full_sync_covers_a_folder_that_changes_before_its_slice(change):
     before = files()
     disk.power_cut()
     assert files() == before
+
+
+def test_sync_of_a_folder_that_is_removed_meanwhile_makes_that_removal_durable(tmp_path, monkeypatch):
+    """Otherwise a power cut could bring the folder back, with the file whose removal this sync has confirmed."""
+    storage, synced = FileStorage(tmp_path), []
+    for path in ("a/first", "a/last"):
+        storage.append(path, b"records")
+    storage.sync_all()
+    monkeypatch.setattr(type(REAL), "fsync", lambda _, descriptor: synced.append(os.fstat(descriptor).st_ino))
+    storage.remove("a/first")
+    sync = storage.begin_sync_of(["a"])
+    storage.remove("a/last")
+    sync.run()
+    assert synced == [tmp_path.stat().st_ino]

@@ -727,10 +727,15 @@ def _sync_each(system: System, left: deque[tuple[int, _File | str]], done: list[
 
 
 def _sync_path(system: System, path: str) -> None:
-    """Sync a file, or the names in a folder. A deleted file needs no sync."""
+    """Sync a file, or the names in a folder.
+
+    If it is gone by now, its removal is synced instead. Otherwise a power cut could bring it back without the changes that this sync confirms.
+    """
     try:
         descriptor = system.open(path, os.O_RDONLY)
     except FileNotFoundError:
+        if folder := parent(path):
+            _sync_path(system, folder)
         return
     except OSError as error:
         raise SyncFailed(f"{path}: {error.strerror}") from error
