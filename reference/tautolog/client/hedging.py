@@ -57,7 +57,7 @@ def first_response_in_threads(
     brokers: Iterable[Broker],
     ask: Callable[[Broker], Response],
     failures: Errors,
-    discard: Callable[[Response], None] = lambda _: None,
+    discard: Callable[[Response], object] = lambda _: None,
 ) -> tuple[Broker, Response]:
     """`first_response` for calls that block. They cannot be cancelled, so `discard` gets each late response."""
     unasked, errors = deque(brokers), []

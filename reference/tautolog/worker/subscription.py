@@ -5,12 +5,11 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import Any, Protocol
 
 import attrs
 
 from tautolog.worker.errors import Reject, Retry, UsageError
-from tautolog.worker.handling.outages import CircuitBreaker
 from tautolog.worker.handling.retries import RetryPolicy
 from tautolog.worker.handling.steps import Step
 from tautolog.worker.message import Message
@@ -18,6 +17,17 @@ from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.values.hints import signature
 
 Handler = Callable[[Any], Awaitable[None] | None]
+
+
+class Breaker(Protocol):
+    """The interface of `outages.CircuitBreaker`, which cannot be imported here because its jobs refer to their subscription."""
+
+    is_probing: bool
+    threshold: float
+
+    def failed(self, job: Any, reason: str, trace: BaseException | None) -> float: ...
+
+    def holds_back(self, job: Any, limit: Callable[[Any], float], run: Callable[[Any], None]) -> bool: ...
 
 
 @attrs.frozen(kw_only=True)
@@ -46,7 +56,7 @@ class Subscription:
     targets: tuple[str, ...] = ()
     outer: tuple[Step, ...] = ()
     inner: tuple[Step, ...] = ()
-    breaker: CircuitBreaker | None = None
+    breaker: Breaker | None = None
     is_async: bool = attrs.field(init=False)
     awaits: bool = attrs.field(init=False)
     """Whether the function inside of all decorators is async. It decides which kind of connection the handler gets."""

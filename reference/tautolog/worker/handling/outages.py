@@ -21,17 +21,14 @@ import random
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from tautolog.worker.errors import Reject, Retry, class_names, first_of
+from tautolog.worker.group.assigned import Job
 from tautolog.worker.group.assigned_parts import Blocked
 from tautolog.worker.handling.retries import RetryPolicy
 from tautolog.worker.handling.steps import Proceed
 from tautolog.worker.message import Message
 from tautolog.worker.monitoring.logs import LastingProblem
-
-if TYPE_CHECKING:
-    from tautolog.worker.group.assigned import Job
 
 log = logging.getLogger("tautolog.worker")
 
