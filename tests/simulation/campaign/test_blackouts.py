@@ -1,17 +1,23 @@
 """Seeds cut the power with `--fsync interval`. They may lose what the power cut takes, and their checks find each other loss."""
 
+from types import SimpleNamespace
+
 import attrs
 import pytest
 
 from support.sizes import seeds
+from tautolog.campaign import blackouts
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.campaign.swarm.features import Feature, Focus
 from tautolog.core.groups import offset_limits
 from tautolog.core.share.leader import ShareLeader
-from tautolog.net.server.node import Fsync
+from tautolog.invariants.coordinators.offsets import CommittedOffsets
+from tautolog.net.server.node import Driver, Fsync
 from tautolog.sim.choices import Seeded
+from tautolog.sim.disk import SimDisk
+from tautolog.sim.faults import Fault
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.losses import Losses
 from tautolog_checkers.guarantees import broken_guarantee
@@ -78,6 +84,74 @@ def test_offset_that_goes_back_further_than_the_loss_is_a_failure(monkeypatch):
     assert (
         "OffsetFetch gets" in first_that_breaks(Guarantee.COMMITTED_OFFSETS, runs(Feature.CLASSIC_GROUP)).verdict.reason
     )
+
+
+def variant(seed, features, faults, *, brokers=1, configs=None):
+    """A short run with one member of a classic group."""
+    plan = known_bug("TRANSACTION_SYNC_ORDER")
+    workload = {
+        **plan.workload,
+        "brokers": brokers,
+        "seconds": 6,
+        "features": features,
+        "clients": ["producer-1", "classic-1"],
+    }
+    settings = {**plan.settings, "configs": plan.settings["configs"] | (configs or {})}
+    return attrs.evolve(plan, seed=seed, workload=workload, settings=settings, faults=faults, without=())
+
+
+def rewind_each_resume(monkeypatch):
+    """A bug that only the history shows: OffsetFetch returns 0 instead of each committed offset."""
+
+    def limit(_limits, _group, _topic, _committed, result, **_):
+        result.committed_offset = 0
+        return []
+
+    monkeypatch.setattr(offset_limits.OffsetLimits, "limit", limit)
+    monkeypatch.setattr(CommittedOffsets, "answered", lambda *_: None)
+
+
+def test_lost_commit_excuses_no_rewind_below_the_surviving_one(monkeypatch):
+    rewind_each_resume(monkeypatch)
+    cut = [Fault(2950, "power-off", ("broker-1",), 10)]
+    results = (run_plan(variant(seed, [Feature.CLASSIC_GROUP], cut)) for seed in range(40))
+    with_lost_commits = (result for result in results if b'"classes":["committed-offset-regression"' in result.history)
+    found = next(result for result in with_lost_commits if "committed-offset-regression" in result.verdict.forbidden)
+    monkeypatch.undo()
+    assert not run_plan(found.plan).outcome
+
+
+def test_group_may_start_again_only_if_its_offsets_have_expired(monkeypatch):
+    def rewound(*faults):
+        results = (run_plan(variant(seed, [Feature.CLASSIC_GROUP, Feature.GROUP_EXPIRY], faults)) for seed in range(40))
+        return next(result for result in results if "committed-offset-regression" in result.verdict.anomalies)
+
+    away = Fault(1500, "kill", ("classic-1",), 4000)
+    assert not rewound(away, Fault(4500, "clock-forward", ("broker-1",), 0, 61_000)).outcome
+    rewind_each_resume(monkeypatch)
+    assert "committed-offset-regression" in rewound(away).verdict.forbidden
+
+
+def test_group_may_skip_while_its_leader_is_away_only_without_the_wait(monkeypatch):
+    # The power cut takes all records of the broker, and the consumer is back before it.
+    monkeypatch.setattr(Driver, "_sync_again", lambda *_: None)
+    power_cut = SimDisk.power_cut
+    monkeypatch.setattr(SimDisk, "power_cut", lambda disk: power_cut(disk, SimpleNamespace(below=lambda _: 0)))
+    monkeypatch.setattr(blackouts, "_MOST_DOWN_MS", 2)
+
+    def plan(seed, wait_ms):
+        configs = {"default.replication.factor": "1", "min.insync.replicas": "1", "offsets.leader.wait.ms": wait_ms}
+        cut = [Fault(1500, "power-off", ("broker-3",), 3500)]
+        return variant(seed, [Feature.CLASSIC_GROUP], cut, brokers=3, configs=configs)
+
+    with monkeypatch.context() as broken:
+        broken.setattr(offset_limits.OffsetLimits, "_waited_ms", lambda *_: 15_000)
+        seed = first_that_breaks(
+            Guarantee.NO_SKIPPED_RECORDS, (run_plan(plan(seed, "15000")) for seed in range(40))
+        ).seed
+    for wait_ms in ("0", "15000"):
+        result = run_plan(plan(seed, wait_ms))
+        assert not result.outcome, result.verdict.reason
 
 
 def test_fixed_workload_may_lose_records_only_if_its_plan_has_blackouts():
