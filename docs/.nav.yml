@@ -15,6 +15,7 @@ nav:
       - reference/anomalies.md
       - reference/histories.md
   - Write a worker:
+      - tutorial/survive-a-burst-and-failures.md
       - how-to/write-a-worker.md
       - how-to/come-from-celery-or-faststream.md
       - how-to/choose-a-guarantee.md
