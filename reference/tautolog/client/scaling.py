@@ -46,7 +46,7 @@ class Policy:
 
     def __init__(self) -> None:
         self._changed = -math.inf
-        self._last_too_few: dict[int, float] = {}
+        self._preferable_since: dict[int, float] = {}
         self._partitions: set[str] = set()
         self._assignments: dict[int, Assignment] = {}
 
@@ -69,19 +69,15 @@ class Policy:
         demands = {count: self._demands(count, loads) for count in counts}
         enough, ample = _least_overloaded(demands, ADD_ABOVE), _least_overloaded(demands, REMOVE_BELOW)
         is_behind = any(load.demand > 1 for load in loads.values())  # that partition would delay any that joined it
-        for count in counts:
-            if is_behind or count not in ample or count not in enough:
-                self._last_too_few[count] = now
-        if workers in enough:
-            since = {count: max(self._changed, self._last_too_few.get(count, -math.inf)) for count in enough}
-            wanted = min([workers, *(count for count in enough if now - since[count] >= REMOVE_AFTER_SECONDS)])
-        elif workers not in counts or now - self._changed >= ADD_AFTER_SECONDS:
-            # Fewer workers can be better: partitions 0 and 4 share one of four workers, but not one of three.
-            wanted = next((count for count in enough if count > workers), enough[-1])
-        else:
-            wanted = workers
-        if not may_remove:
-            wanted = max(wanted, workers)
+        # Fewer workers can also relieve an overload: partitions 0 and 4 share one of four workers, but not one of three.
+        preferable = [count for count in enough if workers not in enough or (count in ample and not is_behind)]
+        since = self._preferable_since = {count: self._preferable_since.get(count, now) for count in preferable}
+        wanted = workers
+        if workers not in enough and enough[-1] > workers:
+            if workers < least or now - self._changed >= ADD_AFTER_SECONDS:
+                wanted = min(count for count in enough if count > workers)
+        elif may_remove and now - self._changed >= REMOVE_AFTER_SECONDS:
+            wanted = min([workers, *(count for count in since if now - since[count] >= REMOVE_AFTER_SECONDS)])
         if wanted != workers:
             self._changed = now
         return wanted

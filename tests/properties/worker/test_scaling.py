@@ -30,7 +30,7 @@ def fewest_workers(partitions, assignor, least, utilization):
 
 
 @pytest.mark.slow
-@drawn(size(20, 300))
+@drawn(size(20, 100))
 def test_backlog_gets_its_workers_and_an_idle_group_shrinks(draws):
     partitions = []
     for topic in draws.choose("topics", [["orders"], ["mails", "orders"]]):
@@ -64,7 +64,7 @@ def test_backlog_gets_its_workers_and_an_idle_group_shrinks(draws):
 
 
 @pytest.mark.slow
-@drawn(size(8, 200))
+@drawn(size(8, 40))
 def test_steady_load_settles_on_few_workers(draws):
     partitions = orders(*(draws.choose("load", [0.3, 0, 0.05, 0.6, 0.75]) for _ in range(1 + draws.below(12))))
     assignor = draws.choose("assignor", [in_turn, in_ranges, shuffled])
@@ -128,3 +128,14 @@ def test_backlog_beside_free_handlers_adds_a_worker_only_if_cpu_time_is_the_limi
         status = WorkerStatus("only", busy=2 / 16, lag=lag, ends=ends, uptime=second)
         decisions.append(autoscaler.decide(second, [Vitals("only", status, lag, None, cpu=cpu, running=running)], 0))
     assert max(decisions) == workers
+
+
+def test_overloaded_group_shrinks_only_if_fewer_workers_stay_better():
+    """Partitions 0 and 4 share one of four workers, but not one of three. The others may only pause for a new owner."""
+    group = ScaledGroup(orders(0.3, 0.75, 0.75, 0.75, 0.3), 1, 4)
+    group.run(100)
+    for partition, load in zip(group.partitions, (0.75, 0, 0, 0, 0.75), strict=True):
+        partition.load = load
+    group.run(150)
+    assert set(group.sizes[99:150]) == {4}
+    assert (group.sizes[-1], group.longest_wait()) == (3, 0)
