@@ -14,6 +14,7 @@ from tautolog.core.coordinator.partitioned import partition_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.partition.produce.flushes import NEVER
 from tautolog.core.share.batches import name_of
+from tautolog.core.transactions.records import transaction_key
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Replica, Rule
 from tautolog.protocol.messages import (
@@ -46,6 +47,8 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.sim.guarantees import Guarantee
 
 _ALL: Final = -1
+_LONGEST_ID: Final = 2**15 - 1
+"""A longer transactional id has no key in the log."""
 
 _TOPICS: Final[dict[type[Message], str]] = {
     offset_commit.OffsetCommitRequest: OFFSETS_TOPIC,
@@ -192,21 +195,36 @@ def _identity(batch: Batch) -> tuple[int, ...]:
 
 
 class CoordinatorAnswers(Rule):
-    """A coordinator answers from its memory, which is ahead of the committed records. So a success waits for all its earlier records."""
+    """A coordinator answers from its memory, which is ahead of the committed records. So a success waits for the records behind it."""
 
     requests = tuple(_TOPICS)
 
     def handled(self, node: Node, asked: Asked) -> None:
-        """Remember the last record that the coordinator has written until now."""
+        """Remember the last record on which the answer depends."""
         topic = _TOPICS[type(asked.body)]
-        replicas = [coordinator_log(node, topic, name) for name in _names(asked.body, topic)]
-        asked.notes[self] = [(one, one.entries[-1]) for one in replicas if one and one.leads and one.entries]
+        asked.notes[self] = [
+            (replica, entry)
+            for name in _names(asked.body, topic)
+            if (replica := coordinator_log(node, topic, name)) and replica.leads and replica.entries
+            if (entry := _last_needed(replica, asked.body, name))
+        ]
 
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:  # noqa: ARG002  # the replicas know their node
         """Check that the records which a successful request has written are committed."""
         if asked.notes[self] and succeeded(answer):
             for replica, entry in asked.notes[self]:
                 confirm(asked, replica, entry)
+
+
+def _last_needed(replica: Replica, body: Any, name: str) -> Entry | None:
+    """A transaction depends only on its own state and its own offsets. Any other answer may depend on the whole log."""
+    if replica.committed.topic == TRANSACTIONS_TOPIC:
+        key = transaction_key(name) if len(name.encode(errors="replace")) <= _LONGEST_ID else None
+        own = (entry for entry in reversed(replica.entries) if any(record.key == key for record in entry.records))
+        return next(own, None)
+    if isinstance(body, txn_offset_commit.TxnOffsetCommitRequest) and body.producer_id in replica.open:
+        return replica.last_of.get(body.producer_id, replica.entries[-1])
+    return replica.entries[-1]
 
 
 def _names(body: Any, topic: str) -> list[str]:
