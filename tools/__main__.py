@@ -1,6 +1,6 @@
 """`python -m tools` renews the generated code and the generated pages. It takes a few seconds.
 
-The slow generators have their own commands: `python -m tools.models` and `python -m tools.renew_plans`.
+The slow generator has its own command: `python -m tools.models`.
 """
 
 from tools import messages

@@ -17,6 +17,7 @@ from tautolog.campaign.run import Result, RunFailed
 from tautolog.common.processes import process_pool
 from tautolog.sim.plan import Plan
 from tautolog.sim.shrinking import shrink
+from tautolog.sim.tying import TimedEvent, tie
 from tautolog_checkers.guarantees import broken_guarantee
 
 SHRINK_SECONDS: Final = 110
@@ -103,7 +104,7 @@ def run_seeds_twice(seeds: Sequence[int], run: Callable[[int], Result], jobs: in
             yield result
 
 
-def _try_plan(end: float, plan: Plan) -> Result | None:
+def _try_plan(end: float, plan: Plan, **options: Any) -> Result | None:
     """Run a smaller plan. None if it cannot run: with fewer features or constant decisions, the workload may lack a client that has a fault.
 
     None also if it has not ended at the time `end`.
@@ -112,7 +113,7 @@ def _try_plan(end: float, plan: Plan) -> Result | None:
         return None
     try:
         with endless_steps.watched(end - time.monotonic() + _CLOCK_STEP_SECONDS):
-            result = run_plan(plan)
+            result = run_plan(plan, **options)
     except Exception:  # noqa: BLE001  # no seed draws this plan, so even a crash of the simulator must not end the campaign
         return None
     return None if time.monotonic() > end else result
@@ -157,3 +158,21 @@ def smaller(
 
         shrink(failure.plan, first_failing)
     return last
+
+
+def tied(failure: Result, seconds: float) -> Result:
+    """The same failure with faults that wait for events, if more seeds then fail (`tautolog.sim.tying`). Gives up after `seconds`."""
+    end = time.monotonic() + seconds
+    events: list[TimedEvent] = []
+    if not failure.plan.faults or _try_plan(end, failure.plan, events=events) is None:
+        return failure
+    failures = {failure.plan.text(): failure}
+
+    def fails(plan: Plan) -> bool:
+        result = _try_plan(end, plan)
+        if result is None or broken_guarantee(result.verdict) != broken_guarantee(failure.verdict):
+            return False
+        failures[plan.text()] = result
+        return True
+
+    return failures[tie(failure.plan, events, fails).text()]

@@ -7,11 +7,12 @@ The `settings` are `fsync`, the random decisions that are `constant`, and the ve
 Tautolog that made the plan. They can also have `configs`, which replace configs of the brokers, `models`: the steps of the brokers must be
 steps of these models, and `members`: consumer options of members of a group.
 With `checks` set to `clients`, no check inside of the brokers ends the run.
-`checksums` do not change the run. They show which entry of a saved plan was edited.
+Two settings do not change the run: `guarantee` is the one that the saved run has broken, and `checksums` show which entry was edited.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from types import NoneType
 from typing import Any, Final
@@ -19,6 +20,7 @@ from typing import Any, Final
 import attrs
 
 from tautolog import __version__
+from tautolog.campaign.digests import old_digest_of
 from tautolog.campaign.old_names import TESTS_OF_DRILLS
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, Run
@@ -34,10 +36,11 @@ from tautolog.sim.choices import Choices, Constant, Seeded
 from tautolog.sim.faults import FAULTS
 from tautolog.sim.plan import Plan, PlanError, read
 from tautolog.sim.shrinking import STREAMS
+from tautolog.sim.tying import TimedEvent, record_events
 
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
-SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checks", "checksums")
+SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checks", "guarantee", "checksums")
 WORKLOAD: Final = (
     "profile",
     "brokers",
@@ -59,11 +62,13 @@ _OF_BROKERS: Final = ("disk", "directory", "store", "cluster")
 """Like `wipe`, the faults of these layers mean nothing for a client."""
 
 
-def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = False) -> Result:
+def run_plan(
+    plan: Plan, watch: Watch | None = None, *, all_clients: bool = False, events: list[TimedEvent] | None = None
+) -> Result:
     """Run a plan. The result has the same digest as the plan, if the code is the same. Raises `PlanError`.
 
     `watch` observes the run, and does not change it. A client of the plan that the run does not have is left out, or with
-    `all_clients` an error.
+    `all_clients` an error. `events` receives the events to which faults can be tied.
     """
     work, fsync, constant = plan.workload, plan.settings.get("fsync"), plan.settings.get("constant")
     if "test" in work:
@@ -94,6 +99,8 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
         raise PlanError(f"has a wrong setting 'checks': {checks}; a profile with a fixed workload can have 'clients'")
     if not isinstance(plan.settings.get("checksums", {}), dict):
         raise PlanError(f"has a wrong setting 'checksums': {plan.settings['checksums']}")
+    if not isinstance(plan.settings.get("guarantee", ""), str):
+        raise PlanError(f"has a wrong setting 'guarantee': {plan.settings['guarantee']}")
     unknown = set(plan.without) - set(Protection)
     if unknown:
         raise PlanError(f"switches off {min(unknown)}, which the broker does not have")
@@ -138,15 +145,19 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
     )
     if watch is not None:
         watch.attach(run.world, run.recorder.clients)
+    if events is not None:
+        run.before_faults = partial(record_events, events)
     result = run.execute()
     absent = set(work["clients"]) - set(result.plan.workload["clients"])
     if all_clients and absent:
         raise PlanError(f"has the client {min(absent)}, which is not in the run; correct or remove this name")
+    if plan.digest and plan.digest == old_digest_of(result.history, run.disk_digests()):
+        result = attrs.evolve(result, digest=plan.digest)
     settings = {**plan.settings, "tautolog": __version__}
     ran = attrs.evolve(plan, faults=result.plan.faults, settings=settings, digest=result.digest)
     if profile.swarm:  # a feature can depend on others, on the brokers and on `fsync`, and a client on a feature
         ran = attrs.evolve(ran, workload=result.plan.workload)
-    return attrs.evolve(result, plan=ran.with_checksums())
+    return attrs.evolve(result, plan=ran.with_guarantee(result.plan.settings.get("guarantee")).with_checksums())
 
 
 def _mix(plan: Plan, choices: Choices) -> Mix | None:
@@ -190,13 +201,19 @@ def _is_member(options: Any) -> bool:
 
 
 def known_bug(name: str) -> Plan | None:
-    """The plan that shows what happens without this protection, or None if the broker does not have it."""
+    """The plan that shows what happens without this protection, or None if the broker does not have it.
+
+    It has no digest, because most changes of the broker change its run. `tautolog.campaign.tries` finds its bug nevertheless.
+    """
     path = KNOWN_BUGS / f"{name}.json"
-    return read(path) if path.exists() else None
+    if not path.exists():
+        return None
+    plan = read(path)
+    return attrs.evolve(plan, settings={**plan.settings, "tautolog": __version__}).with_checksums()
 
 
 def differences(plan: Plan, again: Plan) -> list[str]:
-    """The reasons why the run of a plan is another run than before. Empty if it is the same run."""
+    """The reasons why a replay differs from the saved run. Empty if it is the same run."""
     if plan.digest == again.digest:
         return []
     if not plan.digest:
@@ -208,5 +225,6 @@ def differences(plan: Plan, again: Plan) -> list[str]:
     edited = plan.edited()
     if edited is None:
         return found or ["the plan was edited, or the code of Tautolog has changed"]
-    found += [f"{name!r} was edited" for name in edited]
+    # A drill does not run, and releases have shipped plans whose checksums do not cover it.
+    found += [f"{name!r} was edited" for name in edited if name != "drill"]
     return found or ["the plan was not edited, so the code of Tautolog has changed"]

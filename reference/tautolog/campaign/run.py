@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from hashlib import sha256
 from typing import Any, Final
 
 import attrs
@@ -21,6 +20,7 @@ from tautolog.campaign import endless_steps, sharing
 from tautolog.campaign.allowances import ExpiryAllowances, LossAllowances
 from tautolog.campaign.applications import SharedState
 from tautolog.campaign.blackouts import Blackouts
+from tautolog.campaign.digests import digest_of
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis, draw_blackouts
 from tautolog.campaign.healing.ending import HealingEnding
@@ -72,6 +72,7 @@ from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog_checkers import Outcome, Verdict, check_history
+from tautolog_checkers.guarantees import broken_guarantee
 from tautolog_checkers.history.jsonl import read_lines
 from tautolog_checkers.history.problems import Problems
 from tautolog_modelcheck.conform.trace_file import parse_trace
@@ -81,9 +82,9 @@ from tautolog_spec.models import load
 TOPICS: Final = {"orders": 3, "audit": 1}
 STOP_MS: Final = 12_000
 """The maximum virtual time for the stop of the brokers."""
+EVENT_WAIT_MS: Final = 2_000
+"""How long a fixed workload goes on for a fault whose event has not happened yet."""
 
-_TRACEBACK: Final = b"Traceback (most recent call last)"
-"""The report of a broker's bug. It has the paths of this installation, so it is not a part of the digest."""
 CHECK_MS: Final = 100
 """The virtual time between two checks of the invariants of a cluster."""
 
@@ -96,7 +97,7 @@ TRANSACTION_RULES: Final = "simulated-transactions"
 
 @attrs.frozen
 class Result(OldResult):
-    """The result of one run. `digest` covers the history and the brokers' disks."""
+    """The result of one run. `digest` covers the history and the brokers' disks, but no log message."""
 
     seed: int
     profile: str
@@ -225,6 +226,8 @@ class Run:
         self.brokers = [broker.name for broker in self.participants.brokers]
         self.world.on_report = self._reported
         self.world.on_end = self.recorder.crashed
+        self.before_faults: Callable[[World], None] = lambda _: None
+        """Called at the moment from which faults can see events."""
         self._plan = plan
         self._models = models
         self.nemesis = Nemesis(self.world, self.recorder, ())
@@ -395,12 +398,24 @@ class Run:
         if missing:
             raise PlanError(f"has a fault of {min(missing)}, which is not in the run")
         allows = None if self.mix is None or self._healing else Tolerance(self.world, self.mix)
+        self.before_faults(self.world)
         self.nemesis = Nemesis(self.world, self.recorder, self._plan, allows)
         for process in self.participants.clients:
             process.start()
         last_ms = max((fault.at_ms + fault.for_ms for fault in self._plan), default=0)
         longest_ms = last_ms - start_ms + 1 if self.mix is None else 0  # in `swarm`, the last phase ends the faults
         self.world.run_for(max(self.profile.seconds * 1000, longest_ms))
+        if self.mix is None and any(fault.on for fault in self._plan):
+            self._wait_for_tied_faults(self._plan)
+
+    def _wait_for_tied_faults(self, plan: Sequence[Fault]) -> None:
+        """A fault that waits for an event begins after its `at_ms`, and still gets its whole duration."""
+        struck = self.nemesis.struck
+        if len(struck) < len(plan):
+            latest_ms = max(fault.at_ms + fault.delay_us // 1000 for fault in plan) + EVENT_WAIT_MS
+            self.world.run_for(max(latest_ms - self.world.now_ms, 0), lambda: len(struck) >= len(plan))
+        last_ms = max((fault.at_ms + fault.for_ms for fault in struck), default=0)
+        self.world.run_for(max(last_ms + 1 - self.world.now_ms, 0))
 
     def _check_invariants(self, _: object = None) -> None:
         """Check the cluster now, and again and again until the end of the run."""
@@ -461,12 +476,14 @@ class Run:
 
     # verdict
 
+    def disk_digests(self) -> str:
+        """The digests of the brokers' disks."""
+        return "".join(broker.disk.digest() for broker in self.participants.brokers)
+
     def _check(self) -> Result:
         history = self.recorder.history()
         verdict = check_history(read_lines(history, Problems(f"seed {self.seed}")))
-        disks = "".join(broker.disk.digest() for broker in self.participants.brokers)
-        lines = (line for line in history.splitlines(keepends=True) if _TRACEBACK not in line)
-        digest = sha256(b"".join(lines) + disks.encode()).hexdigest()[:32]
+        digest = digest_of(history, self.disk_digests())
         return Result(
             seed=self.seed,
             profile=self.profile.name,
@@ -494,7 +511,9 @@ class Run:
                     **({"blackouts": True} if self._has_blackouts and self.mix is None else {}),
                 },
                 digest=digest,
-            ).with_checksums(),
+            )
+            .with_guarantee(broken_guarantee(verdict))
+            .with_checksums(),
             traces=self._trace_files(),
         )
 

@@ -85,6 +85,10 @@ _OF_BROKERS: Final = {
     "transaction-record": "a transaction coordinator has written a record",
     "share-record": "a share coordinator has written a record",
 }
+STATE_CHANGES: Final = frozenset(
+    name for name in _OF_BROKERS if name != "unreplicated" and not name.endswith("-record")
+)
+"""The events that change the role of a broker or the metadata. The traffic of clients does not cause them."""
 
 _STORE_ASKED: Final[dict[type, str]] = {Put: "uploading", Get: "remote-read", Delete: "remote-deletion"}
 _STORE_CHANGED: Final[dict[type, str]] = {Put: "uploaded"}

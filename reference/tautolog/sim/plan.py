@@ -68,6 +68,11 @@ class Plan:
         """This plan with the setting `checksums`, which has a checksum of each entry that decides the run."""
         return attrs.evolve(self, settings={**self.settings, "checksums": self._checksums()})
 
+    def with_guarantee(self, guarantee: str | None) -> Plan:
+        """This plan with the setting `guarantee`, which its run has broken. None removes the setting."""
+        others = {name: value for name, value in self.settings.items() if name != "guarantee"}
+        return attrs.evolve(self, settings=others if guarantee is None else {**others, "guarantee": guarantee})
+
     def edited(self) -> list[str] | None:
         """The entries that were changed, added or removed after `with_checksums`. None if the plan has no checksums.
 
@@ -86,7 +91,7 @@ class Plan:
         return {
             name: f"{zlib.crc32(json.dumps(value).encode()):08x}"
             for name, value in entries.items()
-            if name not in {"checksums", "tautolog"}
+            if name not in {"checksums", "guarantee", "tautolog"}
         }
 
 

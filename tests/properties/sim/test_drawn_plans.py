@@ -36,7 +36,7 @@ def test_failing_plan_is_saved_and_fails_again(tmp_path, monkeypatch):
     path = str(failure.value).rpartition("\nreplay: tautolog replay ")[2]
     again = CliRunner().invoke(replay, [path], standalone_mode=False)
     assert again.return_value == 1
-    assert again.output.endswith("this is the same run as before\n")
+    assert again.output.endswith("the replay matches the saved run\n")
 
 
 @pytest.mark.parametrize("profile", ["calm", "transactions", "share-groups"])

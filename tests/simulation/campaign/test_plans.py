@@ -1,13 +1,13 @@
 """The plan of each known bug fails without the protection of its name, and holds with it.
 
-`plans/` is a link to these plans. They are in the package, because `tautolog bugs` shows them. Their digests show that a run is the
-same on each machine.
+`plans/` is a link to these plans. They are in the package, because `tautolog bugs` shows them.
 """
 
 import attrs
 import pytest
 
 from tautolog.campaign.plans import KNOWN_BUGS, known_bug, run_plan
+from tautolog.campaign.tries import reproduce
 from tautolog.core.runtime.protections import Protection
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import GUARANTEES, broken_guarantee
@@ -42,11 +42,12 @@ def test_plan_fails_only_without_its_protection(name):
     others = tuple(one for one in plan.without if one != name)
     assert name in plan.without
     assert set(others) <= NOT_IN_KAFKA
-    result = run_plan(plan)
-    assert result.outcome is Outcome.VIOLATED
-    assert broken_guarantee(result.verdict) != GUARANTEES["broker-failed"]
-    assert NAMED.get(name, "") in broken_guarantee(result.verdict)
-    assert result.digest == plan.digest, "the run has changed; run `python -m tools.renew_plans`"
-    assert run_plan(attrs.evolve(plan, without=())).outcome is Outcome.HOLDS
-    if others:
+    assert not plan.digest
+    assert plan.settings["guarantee"] != GUARANTEES["broker-failed"]
+    assert NAMED.get(name, "") in plan.settings["guarantee"]
+    found = reproduce(plan)
+    assert broken_guarantee(found.result.verdict) == plan.settings["guarantee"]
+    for without in dict.fromkeys([(), others]):
+        assert run_plan(attrs.evolve(found.plan, without=without)).outcome is Outcome.HOLDS
+    if found.tries:
         assert run_plan(attrs.evolve(plan, without=others)).outcome is Outcome.HOLDS

@@ -12,6 +12,7 @@ from support.sizes import size
 from tautolog.campaign import run as runs
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.tries import reproduce
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants import loading, steps
@@ -43,7 +44,7 @@ PLANNED = sorted(name for name in Protection if "drill" not in known_bug(name).w
 def test_known_bug_is_found_and_its_protection_raises_no_alarm(monkeypatch, name):
     plan = known_bug(name)
     monkeypatch.setattr(runs, "BasicChecks", lambda: Observer(Fsync(plan.settings["fsync"]), steps.RULES))
-    assert run_plan(plan).outcome is Outcome.VIOLATED
+    assert reproduce(plan.with_guarantee(None)).is_reproduced
     assert run_plan(attrs.evolve(plan, without=())).outcome is Outcome.HOLDS
 
 

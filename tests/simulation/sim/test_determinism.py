@@ -9,9 +9,7 @@ from functools import cache
 import pytest
 
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import run_seed
-
-SEEDS = "3..4"
+from tautolog.campaign.run import Run, run_seed
 
 
 @cache
@@ -19,10 +17,10 @@ def calm_run():
     return run_seed(21, PROFILES["calm"])
 
 
-def simulate(folder, out, **environment):
+def simulate(arguments, folder, out, **environment):
     folder.mkdir()
     clean = {name: value for name, value in os.environ.items() if not name.startswith(("LC_", "PYTHON"))}
-    command = [sys.executable, "-m", "tautolog", "simulate", "--seeds", SEEDS, "--out", str(out), "--json"]
+    command = [sys.executable, "-m", "tautolog", "simulate", *arguments.split(), "--out", str(out), "--json"]
     done = subprocess.run(command, cwd=folder, env=clean | environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     seeds = json.loads(done.stdout)["seeds"]
@@ -32,9 +30,11 @@ def simulate(folder, out, **environment):
 
 
 @pytest.mark.slow
-def test_result_does_not_depend_on_environment_or_folder(tmp_path):
-    here = simulate(tmp_path / "a", tmp_path / "out-a", PYTHONHASHSEED="1", TZ="UTC", LANG="C")
+@pytest.mark.parametrize("arguments", ["--seeds 3", "--seeds 3 --profile cluster", "--seeds 3..4 --profile swarm"])
+def test_result_does_not_depend_on_environment_or_folder(arguments, tmp_path):
+    here = simulate(arguments, tmp_path / "a", tmp_path / "out-a", PYTHONHASHSEED="1", TZ="UTC", LANG="C")
     there = simulate(
+        arguments,
         tmp_path / "some where else",
         tmp_path / "out-b",
         PYTHONHASHSEED="4242",
@@ -66,6 +66,20 @@ def test_digest_depends_on_the_disk(monkeypatch):
     other = run_seed(21, PROFILES["calm"])
     assert other.history == plain.history
     assert other.digest != plain.digest
+
+
+@pytest.mark.slow
+def test_digest_does_not_depend_on_log_messages(monkeypatch):
+    plain, report = calm_run(), Run._reported
+
+    def reworded(run, process, level, text):
+        report(run, process, level, text.upper())
+        report(run, process, "info", "one more message")
+
+    monkeypatch.setattr(Run, "_reported", reworded)
+    other = run_seed(21, PROFILES["calm"])
+    assert other.history != plain.history
+    assert other.digest == plain.digest
 
 
 @pytest.mark.slow

@@ -72,7 +72,7 @@ def test_report_has_only_the_background_calls_that_matter_and_replays_exactly(mo
     assert {*re.findall(r"record \d+", finding)} == {*re.findall(r"record \d+", steps)} != set()
     assert len(steps.splitlines()) < 15 < cluster.counts["sends"]
     code, text = command("replay", steps.split()[-1])
-    assert (code, text.splitlines()[-1]) == (1, "this is the same run as before")
+    assert (code, text.splitlines()[-1]) == (1, "the replay matches the saved run")
 
 
 def test_last_report_under_hypothesis_has_only_the_calls_that_the_failure_needs(monkeypatch):

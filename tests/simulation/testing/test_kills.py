@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
+import attrs
 import pytest
 import redis
 
@@ -391,3 +392,6 @@ def test_kill_falls_between_two_effects_and_the_plan_repeats_it(project, add):
     [path] = project.root.glob(".tautolog/*.json")
     again = Explorer(test, Settings(), "test", project.root).replay(plans.read(path))
     assert "in the same run as before" in again.failure
+    missed = Explorer(test, Settings(), "test", project.root).replay(attrs.evolve(plans.read(path), faults=()))
+    assert not missed.failure
+    assert "does not show that the bug is fixed" in missed.notices[-1]

@@ -168,7 +168,7 @@ def test_lost_record_is_reported_once_and_the_replay_repeats_it_exactly():
     files = files_of(message)
     assert "vanished" in command("check", files["history"])[1]
     code, text = command("replay", files["replay"], "--html", "run.html")
-    assert (code, text.splitlines()[-1]) == (1, "this is the same run as before")
+    assert (code, text.splitlines()[-1]) == (1, "the replay matches the saved run")
     picture = files["picture"].read_text("utf-8")
     assert picture == Path("run.html").read_text("utf-8")
     moments = re.findall(r'<a href="#m\d+">[^<]*?(kill|shop: |no longer has offset 1 of orders-0)', picture)
@@ -182,7 +182,7 @@ def test_model_finds_a_lost_record_in_a_topic_that_the_checkers_do_not_get():
     files = files_of(message)
     assert "record 2 of orders-0 was at offset 1" in files["picture"].read_text("utf-8")
     code, text = command("replay", files["replay"], "--html", "run.html")
-    assert (code, text.splitlines()[-1]) == (1, "this is the same run as before")
+    assert (code, text.splitlines()[-1]) == (1, "the replay matches the saved run")
 
 
 def lose_the_only_record(cluster):
@@ -276,7 +276,7 @@ def test_failure_of_an_own_rule_is_shrunk_and_replayed_without_the_test():
         run_state_machine_as_test(Mine, settings=settings(phases=[Phase.generate, Phase.shrink], stateful_step_count=3))
     path = files_of("\n".join(caught.value.__notes__))["replay"]
     code, text = command("replay", path)
-    assert (code, text.count(" send("), text.splitlines()[-1]) == (1, 2, "this is the same run as before")
+    assert (code, text.count(" send("), text.splitlines()[-1]) == (1, 2, "the replay matches the saved run")
     assert "test-failed: AssertionError: too far" in text
     plan = json.loads(path.read_text("utf-8"))
     del plan["workload"]["steps"][-1]

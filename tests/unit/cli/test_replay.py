@@ -8,13 +8,15 @@ import pytest
 from click.testing import CliRunner
 
 from tautolog import __version__
+from tautolog.campaign.digests import old_digest_of
 from tautolog.campaign.old_names import TESTS_OF_DRILLS
-from tautolog.campaign.plans import run_plan
+from tautolog.campaign.plans import differences, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.cli.errors import Usage
 from tautolog.cli.evidence.replay import replay
-from tautolog.sim.plan import Plan
+from tautolog.sim.faults import Fault
+from tautolog.sim.plan import Plan, read
 
 FIX = "KIP_106_CLEAN_ELECTION"
 
@@ -45,14 +47,14 @@ def test_plan_gives_the_same_run_again(violated, run):
     again = run(violated.text())
     assert again.return_value == 1, again.output
     assert f"seed 5: violated {violated.digest} " in again.output
-    assert again.output.endswith("this is the same run as before\n")
+    assert again.output.endswith("the replay matches the saved run\n")
 
 
 @pytest.mark.slow
 def test_page_shows_the_same_run(violated, run, tmp_path):
     page = tmp_path / "run.html"
     again = run(violated.text(), "--html", str(page))
-    assert again.output.endswith("this is the same run as before\n")
+    assert again.output.endswith("the replay matches the saved run\n")
     words = page.read_text(encoding="utf-8")
     assert "<h1>Violated</h1>" in words
     assert "this operation shows the violation" in words
@@ -80,13 +82,12 @@ def test_replay_says_what_differs(violated, run):
         (lambda plan: plan["faults"].clear(), "'faults' was edited"),
         (lambda plan: plan["without"].clear(), "'without' was edited"),
         (lambda plan: plan.update(seed=6), "'seed' was edited"),
-        (lambda plan: plan.update(digest=""), "the plan has no digest"),
     ],
 )
 def test_replay_names_the_edited_entry(edit, difference, violated, run):
     plan = json.loads(violated.text())
     edit(plan)
-    assert run(plan).output.endswith(f"this is another run than before: {difference}\n")
+    assert f"the replay differs from the saved run: {difference}\n" in run(plan).output
 
 
 @pytest.mark.slow
@@ -128,6 +129,7 @@ def test_plan_of_a_replay_has_new_checksums(violated):
         ({"settings": {"fsync": "never", "constant": [], "models": ["x"]}}, "has a wrong setting 'models': ['x']"),
         ({"settings": {"fsync": "never", "constant": [], "members": {"a": {"x": 1}}}}, "has a wrong setting 'members'"),
         ({"settings": {"fsync": "never", "constant": [], "checksums": 1}}, "has a wrong setting 'checksums': 1"),
+        ({"settings": {"fsync": "never", "constant": [], "guarantee": []}}, "has a wrong setting 'guarantee': []"),
         ({"without": ["X"]}, "switches off X, which the broker does not have"),
         ({"faults": [{"at_ms": 1, "kind": "cut", "target": ["a"], "for_ms": 1, "amount": 0}]}, "wrong target"),
         ({"faults": [{"at_ms": 1, "kind": "kill", "target": ["a"], "for_ms": 1, "amount": 0}]}, "has a fault of a,"),
@@ -157,9 +159,74 @@ def test_name_of_a_protection_runs_its_known_bug():
     shown = CliRunner().invoke(replay, [name], standalone_mode=False)
     assert shown.return_value == 1, shown.output
     assert "broken guarantee: " in shown.output
-    assert "this is the same run as before" in shown.output
+    assert "saved run" not in shown.output
     mended = CliRunner().invoke(replay, [name, "--with", name], standalone_mode=False)
     assert mended.return_value == 0, mended.output
+
+
+@pytest.fixture(scope="module")
+def missing():
+    """A saved failure whose power cut now comes just before the first acknowledgement, so that it loses nothing."""
+    workload = {"profile": "control-unsynced", "brokers": 1, "seconds": 1, "clients": ["producer-1"]}
+    cut = Fault(900, "power-off", ("broker-1",), 100)
+    failure = run_plan(Plan(0, (cut,), {"fsync": "never", "constant": []}, (FIX,), workload))
+    assert failure.plan.settings["guarantee"]
+    events = map(json.loads, failure.history.splitlines())
+    sent_ms = next(event["time"] for event in events if event["type"] == "invoke") // 1_000_000
+    return attrs.evolve(failure.plan, faults=(attrs.evolve(cut, at_ms=sent_ms),)).with_checksums()
+
+
+@pytest.mark.slow
+def test_missed_failure_is_not_called_fixed_and_tries_find_it(missing, run, tmp_path):
+    missed = run(missing.text())
+    assert missed.return_value == 0
+    assert "does not show that the bug is fixed" in missed.output
+    assert "tries" not in json.loads(run(missing.text(), "--json").output)
+    out, page = tmp_path / "new.json", tmp_path / "new.html"
+    found = run(missing.text(), "--tries", "100", "--out", str(out), "--html", str(page))
+    assert found.return_value == 1
+    assert "\nreproduced in try " in found.output
+    assert "<h1>Violated</h1>" in page.read_text(encoding="utf-8")
+    again = run(read(out).text())
+    assert (again.return_value, again.output.splitlines()[-1]) == (1, "the replay matches the saved run")
+
+
+@pytest.mark.slow
+def test_fixed_failure_is_not_reproduced(missing, run, tmp_path):
+    fixed = attrs.evolve(missing, settings={**missing.settings, "fsync": "always"})
+    ended = run(fixed.text(), "--tries", "2", "--out", str(tmp_path / "new.json"))
+    assert (ended.return_value, ended.stdout.splitlines()[-1]) == (0, "not reproduced in 2 tries")
+    assert not (tmp_path / "new.json").exists()
+
+
+@pytest.mark.slow
+def test_known_bug_gets_tries_and_is_unknown_if_it_does_not_show(missing, monkeypatch):
+    monkeypatch.setattr("tautolog.campaign.plans.known_bug", lambda _: missing)
+    assert CliRunner().invoke(replay, [FIX], standalone_mode=False).return_value == 1
+    ended = CliRunner().invoke(replay, [FIX, "--tries", "0", "--json"], standalone_mode=False)
+    assert (ended.return_value, json.loads(ended.output)["verdict"]) == (2, "unknown")
+
+
+@pytest.mark.slow
+def test_digest_of_an_earlier_release_is_recognized(missing, run, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("tautolog.campaign.run.digest_of", old_digest_of)
+        old = run_plan(missing).plan
+    assert old.digest != run_plan(missing).digest
+    assert run(old.text()).output.endswith("the replay matches the saved run\n")
+
+
+def test_untouched_plan_of_a_release_is_not_called_edited():
+    saved = [read(path) for path in (Path(__file__).parents[2] / "fixtures" / "releases").glob("*/plan.json")]
+    with_drill = attrs.evolve(saved[0], workload={**saved[0].workload, "drill": "store"})
+    for plan in [*saved, with_drill]:
+        assert "was edited" not in "".join(differences(plan, attrs.evolve(plan, digest="00")))
+
+
+def test_wrong_out_is_refused_before_any_run(run, tmp_path):
+    for out in (tmp_path, tmp_path / "absent" / "new.json", "-"):
+        assert "expected the name of a file" in run("{}", "--out", str(out)).exception.message
+    assert "choose two files" in run("{}", "--out", "same", "--html", "same").exception.message
 
 
 def test_page_must_not_replace_the_plan_or_the_json(run, tmp_path):

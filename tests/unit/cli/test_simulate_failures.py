@@ -196,7 +196,7 @@ def test_summary_counts_the_faults_and_the_rare_situations(run):
     assert "\nfaults: cut 3, kill 2\n" in said
     assert "\nrare situations: old-generation 2, eligible-leader 1, " in said
     assert said.endswith("\nnot reached: truncation\n")
-    assert re.search(r"^2 seeds: 2 holds; 0 simulated seconds in \d+\.\d s, \S+ seeds/s$", said, re.MULTILINE)
+    assert re.search(r"^2 of 2 seeds hold; 0 simulated seconds in \d+\.\d s, \S+ seeds/s$", said, re.MULTILINE)
 
 
 def test_progress_bar_is_erased_before_each_line(monkeypatch):
@@ -250,7 +250,9 @@ def timed(tmp_path, monkeypatch):
     monkeypatch.setattr(executor, "smaller", lambda failure, *_: failure)
 
     def command(make, line):
-        monkeypatch.setattr(campaigns, "time", SimpleNamespace(perf_counter=itertools.count(0, 25).__next__))
+        monkeypatch.setattr(
+            campaigns, "time", SimpleNamespace(perf_counter=itertools.count(0, 25).__next__, monotonic=lambda: 0)
+        )
         monkeypatch.setattr(executor, "run_seeds", lambda seeds, *_: map(make, seeds))
         return CliRunner().invoke(simulate, line.split(), standalone_mode=False, catch_exceptions=False)
 
@@ -264,8 +266,8 @@ def holding(seed):
 def test_campaign_ends_with_its_time_and_says_how_to_repeat_it(timed):
     ended = timed(holding, "--minutes 2")
     assert ended.return_value == 0
-    assert ended.stderr == "after 75 s, 3 seeds: 3 holds\n"
-    assert ended.stdout.startswith("5 seeds: 5 holds; ")
+    assert ended.stderr == "after 75 s, 3 of 3 seeds hold\n"
+    assert ended.stdout.startswith("5 of 5 seeds hold; ")
     assert ended.stdout.endswith("\nrepeat: tautolog simulate --profile swarm --seeds 0..4\n")
     document = json.loads(timed(holding, "--minutes 30s --seeds 40..99 --profile calm --fsync never --json").stdout)
     assert document["repeat"] == "tautolog simulate --profile calm --seeds 40..41 --fsync never"
@@ -276,7 +278,7 @@ def test_long_campaign_prints_its_first_failures_and_saves_all(timed, tmp_path):
     ended = timed(lambda seed: result(lost=seed % 20 == 0, seed=seed), "--seeds 0..120")
     assert ended.return_value == 1
     assert re.findall(r"^seed (\d+)", ended.stdout, re.MULTILINE) == ["0", "20", "40", "60", "80"]
-    assert "\n2 more failures: see tautolog-simulation\n121 seeds: 114 holds, 7 violated; " in ended.stdout
+    assert "\n2 more failures: see tautolog-simulation\n114 of 121 seeds hold, 7 are violated; " in ended.stdout
     assert len(list(tmp_path.glob("tautolog-simulation/*.json"))) == 7
 
 
@@ -288,7 +290,7 @@ def interrupt(*_):
 def test_ctrl_c_prints_the_totals(timed):
     ended = timed(lambda seed: holding(seed) if seed < 2 else interrupt(), "--seeds 0..9")
     assert ended.return_value == 130
-    assert "\n2 seeds: 2 holds; " in ended.stdout
+    assert "\n2 of 2 seeds hold; " in ended.stdout
     assert ended.stdout.endswith("\nrepeat: tautolog simulate --profile default --seeds 0..1\n")
     assert timed(interrupt, "--minutes 1 --coverage").stdout == "no seed has finished\n"
     document = json.loads(timed(interrupt, "--minutes 1 --json").stdout)
@@ -299,7 +301,7 @@ def test_ctrl_c_during_the_shrinking_keeps_the_failure(timed, monkeypatch, tmp_p
     monkeypatch.setattr(executor, "smaller", interrupt)
     ended = timed(lambda seed: result(lost=True, seed=seed), "--minutes 5")
     assert ended.return_value == 1
-    assert "\n1 seed: 1 violated; " in ended.stdout
+    assert "\n1 of 1 seed is violated; " in ended.stdout
     assert (tmp_path / "tautolog-simulation" / "0.json").exists()
 
 
@@ -328,7 +330,14 @@ def test_shrinking_shows_progress_and_belongs_to_the_time_of_the_campaign(timed,
         f"seed 0 is violated with 1 fault, 0 clients and 10 events; shrinking it for up to {seconds} s\n"
         "  smaller: 0 faults, 0 clients and 4 events\n"
     )
-    assert ("1 seed: 1 violated; 0 simulated seconds in 50.0 s" in ended.stdout) == (minutes == "0.5")
+    assert ("1 of 1 seed is violated; 0 simulated seconds in 50.0 s" in ended.stdout) == (minutes == "0.5")
+
+
+def test_tied_plan_is_the_one_that_is_saved(timed, monkeypatch, tmp_path):
+    tied = Plan(5, (Fault(10, "kill", ("broker-1",), 100, on="vote"),))
+    monkeypatch.setattr(executor, "tied", lambda failure, _: attrs.evolve(failure, plan=tied))
+    timed(lambda seed: result(lost=True, seed=seed), "--seeds 5")
+    assert plans.read(tmp_path / "tautolog-simulation" / "5.json") == tied
 
 
 def test_short_campaign_shows_its_shrinking_in_a_pipe(timed):
@@ -367,7 +376,7 @@ def test_sigterm_prints_the_totals(timed):
     finally:
         after = signal.signal(signal.SIGTERM, before)
     assert (ended.return_value, after) == (130, signal.SIG_IGN)
-    assert "\n2 seeds: 2 holds; " in ended.stdout
+    assert "\n2 of 2 seeds hold; " in ended.stdout
 
 
 def ending_with(error, *, lost=False):

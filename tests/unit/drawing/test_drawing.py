@@ -8,6 +8,7 @@ import pytest
 
 from support.browser import in_browser
 from tautolog.campaign.plans import known_bug, run_plan
+from tautolog.campaign.tries import reproduce
 from tautolog.drawing.messages import api_of, said
 from tautolog.drawing.page import render_page
 from tautolog.drawing.scene import build_scene
@@ -22,7 +23,7 @@ from tautolog.sim.scheduler import MILLISECOND
 def run():
     """A run that shows a known bug: what was seen of it, and its result."""
     watch = Watch()
-    return watch, run_plan(known_bug("KIP_101_TRUNCATE_BY_EPOCH"), watch)
+    return watch, run_plan(reproduce(known_bug("KIP_101_TRUNCATE_BY_EPOCH")).plan, watch)
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +38,7 @@ def test_watching_does_not_change_the_run(run):
 
 @pytest.mark.slow
 def test_watching_does_not_change_a_run_in_which_a_broker_reports_its_bug():
-    plan = known_bug("QUORUM_ONE_CHANGE_AT_A_TIME")
+    plan = reproduce(known_bug("QUORUM_ONE_CHANGE_AT_A_TIME")).plan
     assert run_plan(plan, Watch()).digest == run_plan(plan).digest
 
 

@@ -38,6 +38,7 @@ PROGRESS_SECONDS = 60
 LEAST_COVERED = 10
 LEAST_SHRINK_SECONDS = 10
 """A failure that is found at the end of `--minutes` still gets this time, because the first steps remove the most."""
+LEAST_TIE_SECONDS = 10
 
 
 @attrs.frozen
@@ -97,8 +98,17 @@ class Totals:
     @property
     def outcomes(self) -> str:
         """How many seeds have each verdict."""
-        found = [f"{self.verdicts[number]} {name}" for number, name in enumerate(VERDICTS) if self.verdicts[number]]
-        return f"{count(self.seeds, 'seed')}: {', '.join(found)}" if found else "no seed has finished"
+        if not self.seeds:
+            return "no seed has finished"
+        if self.seeds == 1 and self.worst:
+            return f"1 of 1 seed is {VERDICTS[self.worst]}"
+        holding = self.verdicts[Outcome.HOLDS]
+        others = [
+            f", {number} {'is' if number == 1 else 'are'} {outcome}"
+            for outcome in (Outcome.UNKNOWN, Outcome.VIOLATED)
+            if (number := self.verdicts[outcome])
+        ]
+        return f"{holding} of {count(self.seeds, 'seed')} {'holds' if holding == 1 else 'hold'}{''.join(others)}"
 
     def __str__(self) -> str:
         speed = f"{self.seeds / max(self.seconds, 0.001):.2g} seeds/s"
@@ -265,7 +275,11 @@ class Report:
         printing.line(
             f"seed {result.seed} is violated with {_size(result)}; shrinking it for up to {seconds:.0f} s", err=True
         )
+        end = time.monotonic() + seconds
         executor.smaller(result, self._jobs, found, seconds)
+        if (tied := executor.tied(result, max(end - time.monotonic(), LEAST_TIE_SECONDS))) is not result:
+            progress(tied)
+            printing.line("  tied the faults to events, because more seeds fail that way", err=True)
 
     def _failures(self) -> int:
         return self._totals.seeds - self._totals.verdicts[Outcome.HOLDS]
@@ -313,7 +327,7 @@ def _size(result: Result) -> str:
     work = result.plan.workload
     parts = [count(len(result.plan.faults), "fault"), count(len(work.get("clients", ())), "client")]
     parts += [count(len(work["features"]), "feature")] if "features" in work else []
-    return f"{', '.join(parts)} and {result.events} events"
+    return f"{', '.join(parts)} and {count(result.events, 'event')}"
 
 
 def _statements(files: list[FileCoverage]) -> tuple[int, int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import posixpath
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +15,9 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 
 if TYPE_CHECKING:
+    from tautolog.campaign.run import Result
+    from tautolog.campaign.tries import Reproduction
+    from tautolog.drawing.watching import Watch
     from tautolog.sim.plan import Plan
 
 
@@ -21,79 +25,166 @@ if TYPE_CHECKING:
 @click.argument("path", metavar="PLAN|FIX", type=option_types.Path(path_type=Path))
 @click.option("--with", "fixes", multiple=True, metavar="FIX", help="Enable a protection that the plan disables.")
 @click.option(
+    "--tries",
+    metavar="N",
+    type=click.IntRange(0, 1_000_000),
+    help="If the replay does not reproduce the failure, try up to N runs with other seeds and slightly moved faults.  [default: 0; "
+    "for a FIX that stays disabled: 100]",
+)
+@click.option(
+    "--out", metavar="FILE", type=option_types.Path(path_type=Path), help="Save the plan of the run that fails."
+)
+@click.option(
     "--html", "page", metavar="FILE", type=option_types.Path(path_type=Path), help="Draw the run as an HTML page."
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bool) -> int:
+def replay(
+    path: Path, *, fixes: tuple[str, ...], tries: int | None, out: Path | None, page: Path | None, as_json: bool
+) -> int:
     """Replay a failure from the PLAN file that `tautolog simulate` or a stateful test saved.
 
-    The same version of Tautolog gives the same run, with the same digest. Otherwise the command says what differs.
+    The same code gives the same run, with the same digest. Otherwise the command says what differs. A different run that holds does not
+    show a fix, because its faults may miss the bug: use --tries to look for the failure again.
 
-    Given the name of a protection (FIX), the command disables it and reproduces the known bug.
+    Given the name of a protection (FIX), the command disables it and reproduces the known bug. If no try shows it, the result is unknown.
 
-    Exit codes: 0 the run holds, 1 the violation is reproduced, 2 the result is unknown.
+    Exit codes: 0 the runs hold, 1 a run is violated, 2 the result is unknown.
     """
-    from tautolog.campaign.old_names import TESTS_OF_DRILLS
-    from tautolog.campaign.plans import differences, known_bug, run_plan
+    from tautolog.campaign.plans import known_bug
+    from tautolog.campaign.tries import KNOWN_BUG_TRIES, reproduce
+    from tautolog.cli.evidence import runs
     from tautolog.cli.evidence.models import write
-    from tautolog.cli.evidence.runs import fields, print_result
     from tautolog.core.runtime.protections import Protection
     from tautolog.drawing.page import render_page
     from tautolog.drawing.watching import Watch
     from tautolog.sim.plan import PlanError, read
+    from tautolog_checkers import Outcome
 
     if page is not None:
         _check_page(page, path, as_json=as_json)
+    if out is not None:
+        _check_out(out, page)
     try:
         known = known_bug(str(path)) if str(path) in Protection.__members__ else None
         plan = known or read(path)
     except PlanError as error:
         raise Usage(f"{error}{_advice(path)}") from error
+    wanted = _with_fixes(plan, fixes)
+    must_fail = known is not None and str(path) in wanted.without
+    has_drill = "drill" in plan.workload
+    if tries is None:
+        tries = KNOWN_BUG_TRIES if must_fail and not has_drill else 0
+    watch = None if page is None else Watch()
+    try:  # A client may leave with a feature that the user has removed. But a name that the user has typed must exist.
+        result, story = _run(wanted, watch, all_clients=_clients_were_edited(plan))
+    except PlanError as error:
+        raise Usage(f"plan {path}: {error}") from error
+    _warn_of_missing_parts(plan, result)
+    changes = _changes(plan, result) if known is None else [f"{name} is switched on" for name in fixes]
+    found = reproduce(wanted, tries, lambda variation: _run(variation)[0], result)
+    if found.result is not result:  # the tries keep neither a picture nor a story
+        watch = None if page is None else Watch()
+        result, story = _run(found.plan, watch)
+    if must_fail and not result.outcome:
+        reason = f"{path} is disabled, but no run has shown its bug"
+        result = attrs.evolve(result, verdict=attrs.evolve(result.verdict, outcome=Outcome.UNKNOWN, reason=reason))
+    if page is not None and watch is not None:
+        write(page, render_page(watch, result, f"{path.stem}: {result.outcome}"))
+    files = {}
+    if out is not None and result.outcome is Outcome.VIOLATED:
+        runs.write(out, result.plan.text().encode())
+        files["plan"] = out
+    elif out is not None:
+        printing.problem(f"{out} was not written, because no run is violated")
+    if as_json:
+        searched = {"tries": found.tries, "reproduced": found.is_reproduced} if found.tries else {}
+        printing.json_line({**runs.fields(result, files), "differences": changes, **searched})
+    else:
+        runs.print_result(result, files)
+        if "features" in plan.workload or found.plan is not wanted or any(fault.on for fault in plan.faults):
+            for fault in result.struck:  # the plan does not say when and where these faults strike
+                printing.line(f"  fault: {fault}")
+        for line in story:
+            printing.line(f"  {line}")
+        if changes:
+            relation = "differs from the" if plan.digest or known else "cannot be compared with a"
+            printing.line(f"the replay {relation} saved run: {'; '.join(changes)}")
+        elif known is None:
+            printing.line("the replay matches the saved run")
+        _print_tries(found, tries)
+        if changes and not (tries or result.outcome or has_drill):
+            printing.line(
+                "this does not show that the bug is fixed, because the faults may now miss it; "
+                "add `--tries 100` to try other seeds and timings"
+            )
+    return (2 if has_drill else 0, 2, 1)[result.outcome]  # without its drill, the failure is not checked
+
+
+def _with_fixes(plan: Plan, fixes: tuple[str, ...]) -> Plan:
     for name in fixes:
         if name not in plan.without:
             switched_off = ", ".join(plan.without) or "nothing"
             raise Usage(f"--with {name}: the plan does not switch off this protection; it switches off {switched_off}")
-    watch = None if page is None else Watch()
-    wanted = attrs.evolve(plan, without=[name for name in plan.without if name not in fixes])
-    try:
-        if "steps" in plan.workload:
-            from tautolog.testing.stateful.replay import run_steps
+    return attrs.evolve(plan, without=[name for name in plan.without if name not in fixes])
 
-            result, story = run_steps(wanted, watch)
-        else:  # A client may leave with a feature that the user has removed. But a name that the user has typed must exist.
-            result, story = run_plan(wanted, watch, all_clients=_clients_were_edited(plan)), []
-    except PlanError as error:
-        raise Usage(f"plan {path}: {error}") from error
+
+def _run(plan: Plan, watch: Watch | None = None, *, all_clients: bool = False) -> tuple[Result, list[str]]:
+    """Return the result, and the lines that tell the steps of a stateful test."""
+    from tautolog.campaign.plans import run_plan
+
+    if "steps" in plan.workload:
+        from tautolog.testing.stateful.replay import run_steps
+
+        return run_steps(plan, watch)
+    return run_plan(plan, watch, all_clients=all_clients), []
+
+
+def _warn_of_missing_parts(plan: Plan, result: Result) -> None:
+    from tautolog.campaign.old_names import TESTS_OF_DRILLS
+
     for kind in ("features", "clients"):
         if absent := [name for name in plan.workload.get(kind, []) if name not in result.plan.workload[kind]]:
             printing.problem(f"the plan names {kind} that this run does not have: {', '.join(absent)}")
     if (drill := plan.workload.get("drill")) is not None:
         printing.problem(
-            f"the plan has failed in the drill {drill!r}, which this run does not have. That is a test now: "
+            f"a replay cannot show this failure, because the drill {drill!r} that found it is now a test: "
             f"run `pytest {posixpath.normpath('tests/properties/' + TESTS_OF_DRILLS[drill])}` in a clone of Tautolog"
         )
-    if page is not None and watch is not None:
-        write(page, render_page(watch, result, f"{path.stem}: {result.outcome}"))
-    is_real = "real" in plan.settings
-    changes = (
-        ["the steps come from real brokers, and have now run in the simulator"]
-        if is_real
-        else differences(plan, result.plan)
-    )
-    if as_json:
-        printing.json_line({**fields(result, {}), "differences": changes})
-    else:
-        print_result(result, {})
-        if "features" in plan.workload:  # the plan does not say when and where its faults strike
-            for fault in result.struck:
-                printing.line(f"  fault: {fault}")
-        for line in story:
-            printing.line(f"  {line}")
-        if changes:
-            printing.line(f"this is another run than before: {'; '.join(changes)}")
-        else:
-            printing.line("this is the same run as before")
-    return (0 if drill is None else 2, 2, 1)[result.outcome]  # without its drill, the failure is not checked
+
+
+def _changes(plan: Plan, result: Result) -> list[str]:
+    from tautolog.campaign.plans import differences
+
+    if "real" in plan.settings:
+        return ["the steps come from real brokers, and have now run in the simulator"]
+    return differences(plan, result.plan)
+
+
+def _print_tries(found: Reproduction, allowed: int) -> None:
+    from tautolog_checkers import Outcome
+
+    guarantee = found.plan.settings.get("guarantee")
+    if found.is_reproduced:
+        if found.tries and guarantee is None:
+            printing.line(
+                f"violated in try {found.tries}; the plan does not record which guarantee the saved run broke"
+            )
+        elif found.tries:
+            printing.line(f"reproduced in try {found.tries}, with another seed or slightly moved faults")
+        return
+    if allowed:
+        fewer = "; the plan cannot run with most other seeds" if found.tries < allowed else ""
+        printing.line(f"not reproduced in {found.tries} {'try' if found.tries == 1 else 'tries'}{fewer}")
+    if found.result.outcome is Outcome.VIOLATED:
+        printing.line(f"the saved run broke a different guarantee: {guarantee}")
+
+
+def _check_out(out: Path, page: Path | None) -> None:
+    """The tries can take minutes, so a wrong path is refused before them."""
+    if str(out) == "-" or os.path.isdir(out) or not os.path.isdir(out.parent):  # noqa: PTH112  # `is_dir` can raise
+        raise Usage(f"--out {out}: expected the name of a file in an existing directory")
+    if page is not None and os.path.realpath(out) == os.path.realpath(page):
+        raise Usage(f"--out and --html both name {out}; choose two files")
 
 
 def _clients_were_edited(plan: Plan) -> bool:

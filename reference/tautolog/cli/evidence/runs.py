@@ -95,7 +95,7 @@ def print_result(result: Result, files: dict[str, Path]) -> None:
     from tautolog_checkers.guarantees import broken_guarantee
 
     faults = ", ".join(f"{NAMES.name(kind)} {number}" for kind, number in result.faults.items()) or "no faults"
-    size = f"{result.verdict.operations} operations in {result.virtual_ms / 1000:.1f} simulated seconds"
+    size = f"{count(result.verdict.operations, 'operation')} in {result.virtual_ms / 1000:.1f} simulated seconds"
     printing.line(f"seed {result.seed}: {result.outcome} {result.digest} ({size}; {faults})")
     if result.outcome:
         guarantee = broken_guarantee(result.verdict)

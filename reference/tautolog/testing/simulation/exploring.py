@@ -112,9 +112,14 @@ class Explorer:
             same = (
                 "the same run as before"
                 if result.digest == plan.digest
-                else "another run than before: code, settings or versions differ"
+                else "a run that differs from the saved one, because code, settings or versions have changed"
             )
             report.failure = f"The plan fails again, in {same}.\n\n{_faults(plan.faults)}\n\n{_details(result, output)}"
+        elif result.digest != plan.digest and result.skipped is None:
+            report.notices.append(
+                "the replay passes, but differs from the saved run. This does not show that the bug is fixed, because the "
+                "faults may now miss it. Run the test without --sim-plan to try other seeds."
+            )
         return report
 
     def runs(
