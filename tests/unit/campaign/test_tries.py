@@ -1,5 +1,6 @@
 """A failure is found again after its run has changed: by faults that are tied to events, and by tries."""
 
+import json
 from itertools import islice
 from types import SimpleNamespace
 
@@ -43,7 +44,8 @@ def test_tied_faults_strike_at_the_same_times_and_last_as_long():
     tied = run_plan(next(tied_plans(plan, events)))
     assert tied.struck[-1].on
     assert [fault.at_ms for fault in tied.struck] == pytest.approx([900, 1700], abs=1)
-    assert tied.virtual_ms == pytest.approx(timed.virtual_ms, abs=20)
+    healed = next(event for event in map(json.loads, tied.history.splitlines()) if event["f"] == "heal")
+    assert healed["time"] // 1_000_000 == pytest.approx(1700 + 300, abs=2)
 
 
 def test_variations_are_valid_plans_that_keep_simultaneous_faults_together():
