@@ -52,9 +52,9 @@ class Replicas:
         self.ledger.watch(replica.node)
         return replica
 
-    def append(self, offset, *replicas):
+    def append(self, offset, *replicas, epoch=0):
         data = build([(None, b"value")], timestamp=0)
-        assign(data, parse(data), offset, 0)
+        assign(data, parse(data), offset, epoch)
         entry = Entry(parse(data), bytes(data), "", 0)
         for replica in replicas or (self.leader, self.follower):
             self.ledger.appending(replica, entry)
@@ -63,7 +63,7 @@ class Replicas:
             replica.log.end_offset = offset + 1
         self.leader.between.return_value = [entry]
         self.ledger.advanced(self.leader, offset)
-        return list(self.ledger._committed)[offset]
+        return Kept.of(self.leader, entry)
 
 
 @pytest.mark.parametrize("follower", ["keeps it", "truncates it", "fetches it again", "loses it", "is moved away"])
@@ -109,6 +109,29 @@ def test_repaired_replica_must_keep_its_batches_again(repair):
     disk.truncate(SEGMENT, 0)  # a bug of its broker
     assert not any(last_copies())
     assert not replicas.ledger.looks_torn(disk, batches[2])
+
+
+def test_batch_that_returns_after_the_reuse_of_its_offset_could_not_prevent_that():
+    replicas = Replicas()
+    disk = replicas.leader.disk
+    older = disk.directory()
+    batch = replicas.append(0, replicas.leader)
+    newer = disk.directory()
+    disk.exchange(older)
+    replicas.append(0, replicas.leader, epoch=1)
+    disk.exchange(newer)
+    assert replicas.ledger.reused == [batch]
+    assert replicas.ledger.was_taken_everywhere(batch, Cause.OLDER_COPY)
+
+
+def test_disk_that_is_mounted_again_has_only_the_batches_before_its_corruption():
+    replicas = Replicas()
+    batches, disk = [replicas.append(offset) for offset in range(3)], replicas.follower.disk
+    disk.rot(SEGMENT, 2 * len(batches[0].data) - 1)
+    directory = disk.directory()
+    disk.exchange(None)
+    disk.exchange(directory)
+    assert [replicas.ledger.had_last_copy(replicas.leader.disk, batch) for batch in batches] == [False, True, True]
 
 
 def test_warning_excuses_only_the_earlier_batches_of_its_own_partition():

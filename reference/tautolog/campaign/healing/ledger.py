@@ -94,6 +94,7 @@ class Ledger(Rule):
         self._first_at: dict[tuple[bytes, int, int], Kept] = {}
         self.reused: list[Kept] = []
         """The batches whose offset another one has got."""
+        self._faults_at_reuse: dict[Kept, list[Cause]] = {}
         self._agreed_ms = 0
         """The latest time of day that most clocks have reached together."""
 
@@ -131,9 +132,12 @@ class Ledger(Rule):
         return set().union(*(self.on(disk, batches) for disk in self._torn))
 
     def was_taken_everywhere(self, batch: Kept, causes: Cause) -> bool:
-        """Whether faults have taken each copy of a batch, and one of these `causes` was among them."""
-        faults = self._copies_of(batch).values()
-        return all(faults) and any(fault & causes for fault in faults)
+        """Whether faults have taken each copy of a batch, and one of these `causes` was among them.
+
+        The moment at which its offset was reused counts, too, because a backup may have brought the batch back since.
+        """
+        moments = self._faults_at_reuse.get(batch, []), list(self._copies_of(batch).values())
+        return any(all(faults) and any(fault & causes for fault in faults) for faults in moments)
 
     def was_reported(self, batch: Kept) -> bool:
         """Whether a broker has warned about the partition of a batch. A warning from before the batch cannot mean its loss."""
@@ -259,6 +263,7 @@ class Ledger(Rule):
                 self._first_at[place] = one
             elif first != one and first not in self.reused:
                 self.reused.append(first)
+                self._faults_at_reuse[first] = list(self._copies_of(first).values())
         self._ends[replica] = end
 
     # faults
@@ -292,7 +297,8 @@ class Ledger(Rule):
             if loss.takes(batch.place) and (is_log or batch not in in_log):
                 copies[disk] = copies.get(disk, _NO_FAULT) | loss.cause
             elif batch.place in loss.appeared and (batch in in_log or not is_log):
-                copies[disk] = _NO_FAULT
+                # A directory returns with its corruption, so only the recovery shows whether the log has such a batch.
+                copies[disk] = copies.get(disk, _NO_FAULT) & ~_OF_WHOLE_LOGS
             # The loss does not name a batch that retention or another fault had removed, but the log has forgotten its offset, too.
             was_gone = disk in copies and (copies[disk] or batch.expires_ms <= self._agreed_ms)
             if is_log and loss.cause in _OF_WHOLE_LOGS and was_gone and batch.offset >= end:
