@@ -115,6 +115,7 @@ def test_no_package_has_two_classes_of_one_name():
         if path.parent != imitated and path.parent.name != "messages"  # those are generated
         for name in re.findall(r"^class (\w+)", path.read_text(encoding="utf-8"), re.MULTILINE)
     )
+    del classes["worker", "Migration"]  # Django requires this name in each migration
     assert [one for one, count in classes.items() if count > 1] == [("testing", "Kafka")]  # a release has both
 
 
