@@ -11,7 +11,6 @@ import socket
 import ssl
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -19,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final
 from tautolog.client import config_names, tunnel
 from tautolog.client import configs as client_config
 from tautolog.client import library as client_library
-from tautolog.client.broker_choice import choosing_client
 from tautolog.client.connection import Connection
 from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
 from tautolog.client.hedging import AllFailed, first_response_in_threads
@@ -242,8 +240,6 @@ class Cluster:
             **({} if self.security is None else client_config.for_kafka_python(self.security)),
         }
         self._unused = [name for name in self._unused if name.replace(".", "_") not in options]
-        if default := client.DEFAULT_CONFIG.get("kafka_client"):
-            options["kafka_client"] = partial(choosing_client, default, self._first_to_answer)
         one_by_one = ({"bootstrap_servers": f"{host}:{port}"} for host, port in self._for_the_library())
         for servers in one_by_one if self._proxy is None else [{}]:
             try:
