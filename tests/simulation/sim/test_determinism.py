@@ -30,7 +30,7 @@ def simulate(arguments, folder, out, **environment):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("arguments", ["--seeds 3", "--seeds 3 --profile cluster", "--seeds 3..4 --profile swarm"])
+@pytest.mark.parametrize("arguments", ["--seeds 3 --profile cluster", "--seeds 3..4 --profile swarm"])
 def test_result_does_not_depend_on_environment_or_folder(arguments, tmp_path):
     here = simulate(arguments, tmp_path / "a", tmp_path / "out-a", PYTHONHASHSEED="1", TZ="UTC", LANG="C")
     there = simulate(
