@@ -15,10 +15,10 @@ from tautolog.sim.disk import SimDisk
 class SlicedDisk:
     """Each folder has an unsynced file, and the effect `all` waits for them."""
 
-    def __init__(self, folders):
+    def __init__(self, folders, slice_folders=1):
         self.disk, self.released, self._due = SimDisk(), [], []
         self.disk.check_storage()
-        limits = NodeLimits(sync_slice_folders=1)
+        limits = NodeLimits(sync_slice_folders=slice_folders)
         self.durability = Durability(self.disk, self._due.append, always=False, limits=limits)
         for folder in folders:
             self.disk.append(f"{folder}/sealed", b"old")
@@ -114,3 +114,23 @@ def test_sync_of_a_folder_that_is_removed_meanwhile_makes_that_removal_durable(t
     storage.remove("a/last")
     sync.run()
     assert synced == [tmp_path.stat().st_ino]
+
+
+@pytest.mark.parametrize(("folders", "small"), [(128, 8), (320, 10)])
+def test_slices_are_small_only_while_logs_are_awaited(folders, small):
+    def largest_slice():
+        sizes = []
+        while sliced.durability.busy:
+            before = set(sliced.disk.dirty_folders()) - {"bank", ""}
+            sliced.sync()
+            sizes.append(len(before.difference(sliced.disk.dirty_folders())))
+        return max(sizes)
+
+    sliced = SlicedDisk(range(folders - 2), slice_folders=32)
+    sliced.disk.append("bank/log", b"payment")
+    sliced.wait("payment", folder="bank")
+    assert largest_slice() == small
+    for folder in range(folders):
+        sliced.disk.append(f"{folder}/log", b"more")
+    sliced.durability.want_all()
+    assert largest_slice() == 32
