@@ -117,7 +117,7 @@ def test_transaction_does_not_wait_for_the_periodic_sync_of_300_other_logs():
         cluster.world.run_for(3000)
         before = bank.commits
         cluster.world.run_for(30_000)
-        assert bank.commits - before >= 15
+        assert bank.commits - before >= 50
         broker.machine.power_off()
         assert min(map(broker.disk.size, paths)) >= 34 - 7, "two full syncs need 7 s"
 
@@ -185,3 +185,12 @@ def test_follower_that_always_syncs_confirms_the_coordinator():
         in_step(coordinator, lambda: leadership.confirm(coordinator.node, partition, lambda: True, errors.append))
         cluster.world.run_for(1500)
         assert errors == [ErrorCode.NONE]
+
+
+def test_producer_starts_although_a_sync_takes_longer_than_the_commit_timeout():
+    with started(1) as cluster:
+        Bank(cluster)
+        slow_down(cluster.brokers[0], sync_ms=6000)
+        shop = cluster.start_client("shop", TransactionalProducer, transactional_id="shop")
+        shop.act(shop.node.initialise)
+        assert cluster.world.run_for(120_000, lambda: shop.node.producer_id >= 0)

@@ -16,6 +16,10 @@ from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest, I
 VERSIONS = (0, 5)
 """Version 6 (two-phase commit, KIP-939) is unstable, and Kafka does not advertise it."""
 
+NEW_PRODUCER_TIMEOUT_MS: Final = 30_000
+"""How long a new producer waits for the commit of its epoch. Its retry looks like another producer, so it gets the next epoch, which needs
+its own sync. With the usual timeout, no producer could start on a slow disk."""
+
 _NONE: Final = -1
 _FENCED_SINCE: Final = 4
 
@@ -41,12 +45,15 @@ def handle(broker: Services, peer: Peer, request: Request) -> InitProducerIdResp
         return None
     if not 0 < body.transaction_timeout_ms <= broker.config.get_int("transaction.max.timeout.ms"):
         return _answer(request, ProducerIdentity(ErrorCode.INVALID_TRANSACTION_TIMEOUT))
-    broker.transactions.init(
-        name,
-        body.transaction_timeout_ms,
-        (body.producer_id, body.producer_epoch),
-        lambda identity: broker.transactions.journal.reply([name], request.token, _answer(request, identity)),
-    )
+    is_new, journal = body.producer_id == _NONE, broker.transactions.journal
+
+    def respond(identity: ProducerIdentity) -> None:
+        if is_new and not identity.error:
+            journal.reply_within(name, request.token, _answer(request, identity), NEW_PRODUCER_TIMEOUT_MS)
+        else:
+            journal.reply([name], request.token, _answer(request, identity))
+
+    broker.transactions.init(name, body.transaction_timeout_ms, (body.producer_id, body.producer_epoch), respond)
     return None
 
 

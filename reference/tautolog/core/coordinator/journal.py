@@ -336,6 +336,13 @@ class Journal:
 
         self._wait(partition, write.end_offset, committed)
 
+    def reply_within(self, name: str, token: Token, answer: Message, timeout_ms: int) -> None:
+        """`reply` with a longer timeout, for a successful write that each retry would repeat."""
+        partition = self.partition(name)
+        assert partition is not None, "this broker is the coordinator"
+        then = partial(self._committed, [], token, answer, final=False)
+        self._wait(partition, self._awaited_end(partition, name), then, min_timeout_ms=timeout_ms)
+
     def _awaited_end(self, partition: Partition, name: str) -> int:
         """The offset below which all records must be committed before anybody may learn the state of an id."""
         last_writes = self._last_writes.get(partition.index)
@@ -352,7 +359,9 @@ class Journal:
                 return
         self._runtime.reply(token, answer)
 
-    def _wait(self, partition: Partition, end_offset: int, then: Committed, *, confirm: bool = False) -> None:
+    def _wait(
+        self, partition: Partition, end_offset: int, then: Committed, *, confirm: bool = False, min_timeout_ms: int = 0
+    ) -> None:
         """Call `then` when the records below an offset are committed, or with an error after `offsets.commit.timeout.ms`."""
         waiting = [then]
 
@@ -367,7 +376,7 @@ class Journal:
             else:
                 partition.when_committed(end_offset, done)
 
-        timeout_ms = self._config.get_int("offsets.commit.timeout.ms")
+        timeout_ms = max(self._config.get_int("offsets.commit.timeout.ms"), min_timeout_ms)
         timer = self._runtime.after(timeout_ms, partial(done, ErrorCode.REQUEST_TIMED_OUT))
         if confirm:
             leadership.confirm(self._runtime, partition, lambda: bool(waiting), confirmed)
