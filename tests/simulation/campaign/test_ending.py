@@ -1,16 +1,38 @@
 """The last phase of `swarm` does the work of an operator only where a cluster needs one."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from support.clusters.damaged_cluster import DamagedCluster
+from tautolog.campaign.applications import SharedState
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.campaign.swarm import repairs
-from tautolog.campaign.swarm.ending import SwarmEnding, set_far_clocks
+from tautolog.campaign.swarm.ending import SwarmEnding, _Prober, set_far_clocks
 from tautolog.invariants import loading
+from tautolog.sim.choices import Seeded
+from tautolog.sim.clients.producer import Producer
+from tautolog.sim.cluster import Cluster
 from tautolog.sim.scheduler import Clock
+from tautolog.sim.world import World
+
+
+def test_last_write_gets_its_whole_delivery_timeout_after_a_long_wait():
+    def prober(*arguments, **options):
+        shared = SharedState(Mock(new_value=lambda: 1), {"audit": 1})
+        client = Producer(*arguments, **options, delivery_timeout_ms=1000)
+        return _Prober(client, shared, world.choices.stream("workload"), "prober")
+
+    with World(Seeded(1)) as world:
+        cluster = Cluster(world, 1)
+        cluster.start([("audit", 1)])
+        process = cluster.start_client("prober", prober)
+        world.run_for(3000)
+        process.act(process.node.write, [("audit", 0)])
+        world.run_for(1500)
+        assert (process.node.open, process.node.refused) == (0, [])
 
 
 @pytest.mark.parametrize(("behind_ms", "left_ms"), [(20_000, 20_000), (29_990, 0), (36_000, 0)])

@@ -47,6 +47,7 @@ from tautolog.core.metadata import displaced
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.runtime.clock import MAX_DIFFERENCE
+from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -82,7 +83,8 @@ class _Prober(SendingApplication):
         super().__init__(client, shared, stream, owner, SendingHabits(threads=0, most_padding=0))
         self.refused: list[str] = []
 
-    def write(self, _: object, partitions: Sequence[TopicPartition]) -> None:
+    def write(self, now: Instant, partitions: Sequence[TopicPartition]) -> None:
+        self.client.now = now  # the delivery timeout counts from here
         recorder = self.shared.recorder
         self._send_all(recorder.new_process(self.owner), [(*one, recorder.new_value()) for one in partitions])
 
