@@ -180,7 +180,9 @@ class SharingApplication(Application):
 
 
 def _answers(index: int, answers: dict[int, AcknowledgeType]) -> dict[str, Any]:
-    return {key_of(TOPIC, index): [[offset, answer.name.lower()] for offset, answer in sorted(answers.items())]}
+    """A history has only records, so the gaps are left out."""
+    rows = [[offset, answer.name.lower()] for offset, answer in answers.items() if answer is not AcknowledgeType.GAP]
+    return {key_of(TOPIC, index): sorted(rows)}
 
 
 def _fetched(sent: Sent, records: list[Acquired]) -> dict[str, Any]:

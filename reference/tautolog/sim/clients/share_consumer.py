@@ -236,6 +236,8 @@ class ShareConsumer(ClusterClient):
                 self.refresh_soon()
             elif sent.partitions:
                 ended.records.extend(self._acquired(session, part))
+                for offset in _acquired_markers(part):
+                    session.answers.setdefault(part.partition_index, {})[offset] = AcknowledgeType.GAP
         self._events.append(ended)
 
     def _acquired(self, session: _ShareSession, part: fetching.PartitionData) -> list[Acquired]:
@@ -251,6 +253,16 @@ class ShareConsumer(ClusterClient):
 
 _REMOVED: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.GROUP_ID_NOT_FOUND)
 _OUTCOMES: Final = {ErrorCode.NONE: "ok", ErrorCode.INVALID_RECORD_STATE: "fail", ErrorCode.INVALID_REQUEST: "fail"}
+
+
+def _acquired_markers(part: fetching.PartitionData) -> list[int]:
+    """The offsets of acquired transaction markers. The application never sees them, so the client must acknowledge them."""
+    return [
+        batch.base_offset
+        for batch in batches(part.records or b"")
+        for acquired in part.acquired_records
+        if batch.is_control and acquired.first_offset <= batch.base_offset <= acquired.last_offset
+    ]
 
 
 def _is_damaged(answer: fetching.ShareFetchResponse) -> bool:
