@@ -426,6 +426,16 @@ def test_other_clients_of_a_pooler_keep_its_settings_and_get_none_of_a_handler(p
             assert pooled.ask(select) == [(schema.name, "limited_worker", "north", "1", "", "", "4MB")], statements
 
 
+def computes_the_name_of_a_setting(task, seen):
+    with task.block():
+        seen.append(sql("SELECT concat(current_setting('app.' || 'shop', true))"))
+        sql("SELECT set_config('app.' || 'shop', %s, false)", task.value)
+
+
+def test_setting_that_no_statement_names_does_not_reach_the_next_message(handle):
+    assert handle(computes_the_name_of_a_setting, "first", "second").seen == ["", ""]
+
+
 def has_callbacks_for_two_tenants(task, seen):
     def insert(name):
         sql("INSERT INTO jobs VALUES (%s)", name)

@@ -58,7 +58,7 @@ from tautolog.worker.store.base import (
 from tautolog.worker.store.postgresql_connection import ENDED, SESSION_TIMED_OUT, UNMARKED, WAS_RESET, Attempt
 from tautolog.worker.store.postgresql_outbox import PostgresqlOutbox
 from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection, checked, conninfo_of, described
-from tautolog.worker.store.postgresql_settings import NOTE_ROLE, RESTORE_ROLE
+from tautolog.worker.store.postgresql_settings import NOTE_ROLE, RESTORE_ROLE, is_direct
 from tautolog.worker.store.postgresql_spares import Spare, Spares
 from tautolog.worker.store.postgresql_text import literal, numbers, stored, texts
 
@@ -291,9 +291,9 @@ class PostgresqlStore(Store):
             _check_end(attempt)
             sent = time.monotonic()
             statements = self._committing(progress, held, leases)
-            if attempt.restores_session and attempt.earlier_settings:
+            if attempt.restores_session:
                 # In a transaction of its own, because it would otherwise be rolled back with a spare one.
-                statements += f";BEGIN;{attempt.earlier_settings.restoring()};{UNLOCK};COMMIT"
+                statements += f";BEGIN;{attempt.restoring()};{UNLOCK};COMMIT"
             if backlog and self._last_begun is committed and self._spares.allowed(link):
                 following = next(self._tickets)  # the next attempt is probably of this partition, too
                 spare = Spare(link, following, ";".join(["BEGIN", *self._beginning([following, *locks], None)]), sent)
@@ -522,6 +522,8 @@ class PostgresqlStore(Store):
                 raise self._unavailable(error) from error
             text, begun = (rest or f"ROLLBACK;{statements()}") if begun else statements(), None
             try:
+                if link.is_direct is None and pool is self._handlers:
+                    link.is_direct = await is_direct(link, ANSWER_SECONDS)
                 return link, await link.ask(text, ANSWER_SECONDS)
             except psycopg.Error as error:
                 broken = link.broken

@@ -84,7 +84,7 @@ class Attempt(Revocable):
         revoked: Nothing may be committed.
         restores_session: Code that takes the connection for its own has used it, so its settings and locks must end with the attempt.
         setting_names: Set before a handler that may need `restores_session`. It finds the names of settings in a statement and its values.
-        earlier_settings: With `setting_names`, the settings from before the handler's first statement.
+        earlier_settings: With `setting_names` and behind a pooler, the settings from before the handler's first statement.
         was_reset: The number for the journal is lost.
         borrower: The result of `borrow`, until it is closed.
         failed_at: The number of entries at the failure of a statement, until its rollback.
@@ -284,7 +284,7 @@ class Attempt(Revocable):
 
     def read_settings(self) -> None:
         """Do so before the first statement, because later nobody can tell the session's values from those of a `SET LOCAL`."""
-        if self.setting_names is not None and self.earlier_settings is None:
+        if self.setting_names is not None and self.earlier_settings is None and not self.link.is_direct:
             self.earlier_settings = EarlierSettings(self.link, self.ask)
 
     def note_settings(self, connection: Connection, names: Iterable[str]) -> None:
@@ -293,6 +293,12 @@ class Attempt(Revocable):
             self.read_settings()
         if self.earlier_settings is not None:
             self.earlier_settings.add(connection, names)
+
+    def restoring(self) -> str:
+        """The statement that gives the session its earlier settings after the commit."""
+        if self.link.is_direct:
+            return "RESET ALL"
+        return self.earlier_settings.restoring() if self.earlier_settings else ""
 
     def mark(self) -> None:
         """Tell the transaction about new entries of the journal."""

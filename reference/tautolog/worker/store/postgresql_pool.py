@@ -76,12 +76,19 @@ def checked(results: list[PGresult]) -> PGresult:
 
 
 class PooledConnection:
-    """One connection. `last_used` is None until it returns to its pool."""
+    """One connection.
+
+    Attributes:
+        last_used: None until it returns to its pool.
+        is_direct: No pooler shares its session, or has changed a setting in it. None before its first attempt.
+
+    """
 
     def __init__(self, connection: psycopg.AsyncConnection) -> None:
         self._connection = connection  # it would warn if it were deleted while it is open
         self.pgconn = connection.pgconn
         self.last_used: float | None = None
+        self.is_direct: bool | None = None
 
     @property
     def broken(self) -> bool:

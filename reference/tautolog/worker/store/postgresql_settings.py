@@ -1,6 +1,8 @@
 """Gives a session back the settings that it had before an attempt.
 
-`RESET ALL` would also erase what a pooler has set, such as the schema in PgBouncer's `connect_query`, for all clients of that pooler. So
+On a direct connection, `RESET ALL` does that. It is cheap, and it alone reaches the custom settings whose names are unknown.
+
+Behind a pooler, it would also erase what the pooler has set, such as the schema in PgBouncer's `connect_query`, for all its clients. There
 the settings are read before the handler's first statement, and those that differ after the commit are set again. A rollback restores
 them by itself.
 
@@ -36,6 +38,12 @@ SELECT DISTINCT lower(found[1]) FROM (
 ) AS found WHERE found[1] NOT ILIKE 'tautolog.%'"""
 _LISTED = "SELECT name FROM pg_settings WHERE source = 'session' AND NOT starts_with(name, 'transaction_')"
 _catalog_names: WeakKeyDictionary[PooledConnection, list[str]] = WeakKeyDictionary()
+
+
+async def is_direct(link: PooledConnection, seconds: float) -> bool:
+    """Ask this before any handler has used the session. A pooler announces its own process id, so that it can route cancel requests."""
+    question = f"SELECT WHERE pg_backend_pid() = {link.pgconn.backend_pid:d} AND NOT EXISTS ({_LISTED})"
+    return (await link.ask(question, seconds)).ntuples == 1
 
 
 class EarlierSettings:
