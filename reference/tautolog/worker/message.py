@@ -225,6 +225,7 @@ class Message(Generic[Data_co]):
         self.timestamp = timestamp
         self._log = log  # the partition's name in ids
         self._fetched = topic, partition, offset, key, value, headers
+        self._fetched_timestamp = timestamp
 
     def restore(self) -> None:
         """Undo a handler's assignments, such as `message.value = message.json()`, before the next attempt or the dead letter."""
@@ -283,6 +284,11 @@ def bytes_of(message: Message) -> tuple[bytes | None, bytes | None]:
 def fetched_headers(message: Message) -> Headers:
     """The headers of the record, whatever a handler has assigned."""
     return message._fetched[5]  # noqa: SLF001  # a function, because the methods of `Message` are public
+
+
+def fetched_timestamp(message: Message) -> int:
+    """The timestamp of the record, whatever a handler has assigned."""
+    return message._fetched_timestamp  # noqa: SLF001  # a function, because the methods of `Message` are public
 
 
 def id_from_user(message: Message) -> str | None:

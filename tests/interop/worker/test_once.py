@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import inspect
 from contextvars import Context
@@ -193,8 +194,7 @@ def test_plain_send_is_refused_even_if_the_handler_catches_the_error(handle, lib
 
 @each_library
 def test_caught_database_error_is_no_silent_rollback(handle, library):
-    expected = "transaction is aborted" if "asyncpg" in library else "all writes of the once block are rolled back"
-    assert expected in handle(library, hides_a_mistake).dead
+    assert "all writes of the once block are rolled back" in handle(library, hides_a_mistake).dead
 
 
 async def commits_half(task, _seen):
@@ -210,6 +210,62 @@ def test_handler_cannot_end_the_transaction_in_the_block(handle, library, call):
     outcome = handle(library, commits_half, call)
     assert outcome.effects == []
     assert ("once block" if library in SQLALCHEMY else "forbidden") in outcome.dead
+
+
+async def ends_by_sql(task, _seen):
+    async with task.once() as is_new:
+        if is_new:
+            await task.write("first half")
+            await task.sql(task.message.value.decode())
+
+
+@each_library
+@pytest.mark.parametrize("statement", ["COMMIT", "ROLLBACK AND CHAIN"])
+def test_handler_cannot_end_the_transaction_without_the_knowledge_of_its_library(handle, library, statement):
+    outcome = handle(library, ends_by_sql, statement)
+    assert outcome.effects == []
+    assert outcome.dead.startswith("Reject: the handler ends the transaction")
+
+
+async def sends_on_another_connection(task, _seen):
+    with psycopg.connect(task.url) as other:
+        async with task.once():
+            await task.write("booked")
+            task.send("events", 1, transaction=other)
+
+
+def test_record_in_another_transaction_is_refused(handle):
+    outcome = handle("psycopg", sends_on_another_connection)
+    assert (outcome.effects, outcome.sent) == ([], [])
+    assert outcome.dead.startswith("Reject: the record for events would be lost")
+
+
+async def converts_the_timestamp(task, seen):
+    task.message.timestamp //= 1000
+    async with task.once() as is_new:
+        seen.append(is_new)
+    raise OSError
+
+
+def test_assignment_to_the_timestamp_does_not_make_a_retry_new(handle):
+    assert handle("psycopg", converts_the_timestamp).seen == [True, False, False]
+
+
+async def shares_its_connection(task, seen):
+    async def write(step):
+        async with task.once(step):
+            await task.write(step)
+
+    async with task.connection.lock:  # both find the connection idle, as two threads can
+        both = asyncio.gather(write("a"), write("b"), return_exceptions=True)
+        await asyncio.sleep(0)
+    seen += map(str, await both)
+
+
+def test_only_one_of_two_simultaneous_blocks_gets_a_shared_connection(handle):
+    outcome = handle("async psycopg", shares_its_connection)
+    assert (outcome.effects, outcome.seen[0]) == (["a"], "None")
+    assert "do not share the connection" in outcome.seen[1]
 
 
 async def nests(task, _seen):

@@ -35,6 +35,7 @@ from tautolog.worker.message import (
     Record,
     bytes_of,
     fetched_headers,
+    fetched_timestamp,
     leader_epoch_of,
     names,
     writable,
@@ -138,7 +139,7 @@ def record_id(message: Message) -> str:
         return message.id
     # A delayed message loses its epoch in the wait topic, which a second delivery skips if the message is due by then.
     epoch = -1 if DELIVER_AT in found else leader_epoch_of(message)
-    return f"{message.place}:{epoch}:{message.timestamp}"
+    return f"{message.place}:{epoch}:{fetched_timestamp(message)}"
 
 
 def fingerprint(message: Message) -> str:

@@ -20,8 +20,7 @@ from tautolog.worker.store.outbox import Row
 
 log = logging.getLogger("tautolog.worker")
 
-IDLE, INTRANS, INERROR = 0, 2, 3
-"""The transaction states of libpq. The application's driver need not be psycopg."""
+IN_FAILED_TRANSACTION, NO_CURSOR, REFUSED_COMMIT = "25P02", "34000", "2D000"
 NO_ATTEMPT = (
     "once works only in a handler that a worker or a TestClient runs; "
     "start a thread with asyncio.to_thread, or with contextvars.copy_context().run"
@@ -46,6 +45,9 @@ ROLLED_BACK = (
     "put that part into a savepoint, such as a nested atomic(), begin_nested() or transaction()"
 )
 TOO_LATE = "the once block is rolled back, because its attempt has already ended, for example by a timeout"
+_GUARD = "DECLARE tautolog_once CURSOR WITH HOLD FOR SELECT tautolog_refuse_commit()"
+"""A commit runs the query of this cursor, which fails, and a rollback removes the cursor. So PostgreSQL itself notices an early end of
+the transaction, even one that the library does not see, such as `commit()` on the driver's connection after a COPY."""
 _TAKE = """WITH taken AS (DELETE FROM tautolog_outbox WHERE headers = ANY (CAST(? AS text[])) RETURNING *)
 SELECT topic, place, written, key, value, headers FROM taken ORDER BY place"""
 
@@ -54,6 +56,7 @@ class Block:
     """Use it as `with block.running(), TRANSACTION:`, with the steps of `begin` and `end` around the handler's code.
 
     Attributes:
+        driver: The driver's connection, from `begin` on.
         unrelayed: The headers of the records in this transaction that a test client without a store cannot find by itself.
 
     """
@@ -69,6 +72,7 @@ class Block:
             raise TypeError(f"step={step!r}: give a str that is the same in each attempt")
         if (attempt := CURRENT_ATTEMPT.get()) is None:
             raise UsageError(NO_ATTEMPT)
+        self.driver: object = None
         self.unrelayed: list[str] = []
         self._attempt = attempt
         self._group, self._steps, self._handled = attempt._group, attempt._steps, attempt._messages  # noqa: SLF001  # handlers see the other members of `Outbox`
@@ -88,29 +92,30 @@ class Block:
         try:
             yield
             self.note_commit()
+        except Exception as error:
+            if self._state == "open" and sqlstate_of(error) == REFUSED_COMMIT:
+                raise Reject(COMMITS) from error
+            raise
         finally:
             if self._state != "committed":
                 self._steps.difference_update(steps)
                 self._state = "rolled back"
             CURRENT_BLOCK.reset(token)
 
-    def begin(self) -> Steps[Any]:
+    def begin(self, link: Link) -> Steps[Any]:
         """Return whether the message is new, or the new messages of a batch."""
+        self.driver = link.driver
         new = yield from claims.claim(self._group, self._messages, self._step)
+        yield _GUARD, ()
         return new if self._is_batch else bool(new)
 
-    def end(self, link: Link) -> Steps[None]:
+    def end(self) -> Steps[None]:
         """Raise an exception unless the transaction can commit. PostgreSQL would turn its `COMMIT` into a silent rollback."""
         if self._refusal is not None:  # the handler has caught it
             raise self._refusal
         if not self._attempt.open:
             raise StoreError(TOO_LATE)
-        if (status := status_of(link)) == IDLE:
-            raise Reject(COMMITS)
-        if status == INERROR:
-            raise UsageError(ROLLED_BACK)
-        if status != INTRANS:
-            yield "SELECT 1", ()
+        yield "CLOSE tautolog_once", ()
         for topic, place, written, *content, headers in (yield _TAKE, (self.unrelayed,)) if self.unrelayed else ():
             key, value = (None if part is None else bytes(part) for part in content)
             self._taken.append((topic, Row(place, written, key, value, headers)))
@@ -129,24 +134,24 @@ class Block:
         return self._refusal
 
     def check_plain_send(self, topic: str) -> None:
-        """The handler sends a record that waits for the end of its attempt."""
+        """The handler sends a record that is not part of this transaction."""
         if self._state == "open":
             raise self.refusal(PLAIN_SEND.format(topic))
         # The caller is a commit hook, or a task that has outlived the block. A refusal would only make the loss certain.
         log.warning("%s: %s", names(self._handled), PLAIN_SEND.format(topic))
 
 
-def status_of(link: Link) -> int | None:
-    """The state of the transaction, or None if the driver does not tell."""
-    return getattr(getattr(link.driver, "info", None), "transaction_status", None)
-
-
 @contextlib.contextmanager
-def explaining_missing_table() -> Iterator[None]:
-    """For the steps of `Block.begin`."""
+def explaining_errors() -> Iterator[None]:
+    """For the steps of `Block.begin` and `Block.end`."""
     try:
         yield
     except Exception as error:
-        if sqlstate_of(error) == NO_SUCH_TABLE:
+        code = sqlstate_of(error)
+        if code == NO_SUCH_TABLE:
             raise UsageError(NO_TABLE) from error
+        if code == IN_FAILED_TRANSACTION:
+            raise UsageError(ROLLED_BACK) from error
+        if code == NO_CURSOR:
+            raise Reject(COMMITS) from error
         raise

@@ -9,14 +9,7 @@ from importlib import import_module
 from typing import Any
 
 from tautolog.worker.errors import UsageError
-from tautolog.worker.idempotency.block import (
-    COMMITS,
-    IDLE,
-    ROLLED_BACK,
-    Block,
-    explaining_missing_table,
-    status_of,
-)
+from tautolog.worker.idempotency.block import COMMITS, ROLLED_BACK, Block, explaining_errors
 from tautolog.worker.sending.own_connections import Link, django_database, engines_of, is_instance, link_of
 
 ALREADY_OPEN = (
@@ -30,6 +23,7 @@ WRONG_KIND = (
     "once got a {}: use `with` for Django's connection, psycopg's Connection, or SQLAlchemy's Session or Connection, "
     "and `async with` for an AsyncConnection or an AsyncSession"
 )
+_reserved: dict[object, Block] = {}
 
 
 def plain(given: Any, block: Block) -> AbstractContextManager[Any]:
@@ -51,12 +45,14 @@ async def awaited(given: Any, block: Block) -> AsyncIterator[Any]:
     if is_instance(given, "sqlalchemy.ext.asyncio", "async_scoped_session"):
         given = given()
     if is_instance(given, "psycopg", "AsyncConnection"):
-        link = _idle_link(given)
-        async with given.transaction():
-            with explaining_missing_table():
-                new = await link.run_async(block.begin())
-            yield new
-            await link.run_async(block.end(link))
+        with _reserving(given, block):
+            link = _idle_link(given)
+            async with given.transaction():
+                with explaining_errors():
+                    new = await link.run_async(block.begin(link))
+                yield new
+                with explaining_errors():
+                    await link.run_async(block.end())
     elif is_instance(given, "sqlalchemy.ext.asyncio", "AsyncSession", "AsyncConnection"):
         stack = ExitStack()
         new = await given.run_sync(lambda inner: stack.enter_context(_in_sqlalchemy(inner, block)))
@@ -72,9 +68,10 @@ async def awaited(given: Any, block: Block) -> AsyncIterator[Any]:
 
 @contextmanager
 def _in_psycopg(connection: Any, block: Block) -> Iterator[Any]:
-    link = _idle_link(connection)
-    with connection.transaction(), _claimed(link, block) as new:
-        yield new
+    with _reserving(connection, block):
+        link = _idle_link(connection)
+        with connection.transaction(), _claimed(link, block) as new:
+            yield new
 
 
 @contextmanager
@@ -102,7 +99,7 @@ def _in_sqlalchemy(given: Any, block: Block) -> Iterator[Any]:
         connection.connection.rollback()  # SQLAlchemy assumes that a failed commit has ended the transaction
         raise block.refusal(COMMITS)
 
-    with given.begin() as transaction:
+    with _reserving(given, block), given.begin() as transaction:
         connection = given.connection(bind_arguments={"bind": binds[0]}) if is_session else given
         link = _own_link(connection)
         if getattr(connection.connection.dbapi_connection, "autocommit", False):
@@ -121,10 +118,22 @@ def _in_sqlalchemy(given: Any, block: Block) -> Iterator[Any]:
 
 @contextmanager
 def _claimed(link: Link, block: Block) -> Iterator[Any]:
-    with explaining_missing_table():
-        new = link.run(block.begin())
+    with explaining_errors():
+        new = link.run(block.begin(link))
     yield new
-    link.run(block.end(link))
+    with explaining_errors():
+        link.run(block.end())
+
+
+@contextmanager
+def _reserving(connection: object, block: Block) -> Iterator[None]:
+    """Two handlers can both find a shared connection idle. The second would get a savepoint, which the first may roll back."""
+    if _reserved.setdefault(connection, block) is not block:
+        raise UsageError(ALREADY_OPEN)
+    try:
+        yield
+    finally:
+        del _reserved[connection]
 
 
 def _own_link(given: Any) -> Link:
@@ -138,6 +147,7 @@ def _own_link(given: Any) -> Link:
 
 def _idle_link(connection: Any) -> Link:
     link = _own_link(connection)
-    if status_of(link) != IDLE and not connection.closed:  # psycopg has the better error for a closed one
+    is_idle = connection.info.transaction_status == sys.modules["psycopg"].pq.TransactionStatus.IDLE
+    if not is_idle and not connection.closed:  # psycopg has the better error for a closed one
         raise UsageError(ALREADY_OPEN)
     return link

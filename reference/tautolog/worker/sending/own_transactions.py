@@ -106,8 +106,11 @@ class _Insertion(NamedTuple):
         if link.kind not in own_stores.TABLE:
             raise TypeError(f"transaction= is one of {link.kind}, but an outbox is in PostgreSQL or SQLite")
         is_test = self.outgoing.in_test is not None and self.store == "memory:"
-        if is_test and (block := CURRENT_BLOCK.get()) is not None:
-            block.unrelayed.append(entry_of(self.record).headers)
+        if (block := CURRENT_BLOCK.get()) is not None:
+            if link.driver is not block.driver:
+                block.check_plain_send(self.record.topic)
+            elif is_test:
+                block.unrelayed.append(entry_of(self.record).headers)
         if database := django_database(transaction):
             check_django(database)
             is_test |= is_django_test()  # its runner replaces each database by one that is not the store
@@ -123,8 +126,6 @@ class _Insertion(NamedTuple):
         group, outbox = self.outgoing.group, CURRENT_ATTEMPT.get()
         journal = getattr(getattr(link.driver, "attempt", link.driver), "journal", None)
         if outbox is not None and outbox.is_for(self.outgoing) and journal and journal.entries is outbox.records:
-            if (block := CURRENT_BLOCK.get()) is not None:
-                block.check_plain_send(self.record.topic)
             yield "SELECT 1", ()  # SQLAlchemy begins a transaction only with a statement, and commits none without one
             assert outbox.transaction is not None
             journal.entries.append(self.record)
