@@ -16,7 +16,7 @@ from tautolog_checkers.kafka.rules import CLASSES
 from tautolog_checkers.kafka.transactions import key_name
 from tautolog_checkers.verdict import Subject
 
-_EXPECTED = 'known "classes", with "key", "group", "offsets": [first, last], "values" or "generation"'
+_EXPECTED = 'known "classes", with "key", "group", "offsets": [first, last], "values" or "generations": [first, last]'
 
 
 class _Allowance(NamedTuple):
@@ -26,7 +26,7 @@ class _Allowance(NamedTuple):
     group: Any
     offsets: range
     values: frozenset[Any]
-    generation: int
+    generations: range
 
 
 class Allowances:
@@ -46,7 +46,7 @@ class Allowances:
         ranges = []
         for allowance in self._by_class.get(name, ()):
             if allowance.key in {None, key} and allowance.group in {None, subject.group}:
-                if 0 <= subject.generation <= allowance.generation or not allowance.values.isdisjoint(subject.values):
+                if subject.generation in allowance.generations or not allowance.values.isdisjoint(subject.values):
                     return True
                 ranges.append(allowance.offsets)
         covered = (any(offset in named for named in ranges) for offset in subject.offsets)
@@ -54,7 +54,7 @@ class Allowances:
 
 
 def _read(value: Any) -> _Allowance | None:
-    defaults = {"key": None, "group": None, "offsets": [0, -1], "values": [], "generation": -1}
+    defaults = {"key": None, "group": None, "offsets": [0, -1], "values": [], "generations": [0, -1]}
     match defaults | value if isinstance(value, dict) else None:
         case {
             "classes": [*classes],
@@ -62,9 +62,11 @@ def _read(value: Any) -> _Allowance | None:
             "group": group,
             "offsets": [int(first), int(last)],
             "values": [*values],
-            "generation": int(generation),
+            "generations": [int(oldest), int(newest)],
             **unknown,
         } if not unknown and all(name in CLASSES for name in classes):
-            offsets = range(first, last + 1)
-            return _Allowance(freeze(key_name(key)), freeze(group), offsets, frozenset(map(freeze, values)), generation)
+            offsets, generations = range(first, last + 1), range(max(oldest, 0), newest + 1)
+            return _Allowance(
+                freeze(key_name(key)), freeze(group), offsets, frozenset(map(freeze, values)), generations
+            )
     return None

@@ -46,6 +46,11 @@ def values_of(entry: Entry) -> list[int]:
     return [int(record.value.split()[0]) if record.value else FILLER for record in records]
 
 
+def _surviving_value(leader: Replica, key: bytes) -> bytes | None:
+    values = [record.value for entry in leader.entries for record in entry.records if record.key == key]
+    return values[-1] if values else None
+
+
 class LossAllowances(Rule):
     """Allows what the lost batches of a blackout explain."""
 
@@ -73,14 +78,16 @@ class LossAllowances(Rule):
                 offsets = [survivor.offset if survivor else _NO_OFFSET, read_offset(value).offset - 1]
                 allow(self._shared, OF_REWINDS, group=group, key=key_of(topic, index), offsets=offsets)
             case GroupKey(group):
-                generation = read_group(group, value).generation
-                allow(self._shared, ("two-owners", "zombie-commit"), group=group, generation=generation)
+                stored, last = _surviving_value(leader, key), read_group(group, value).generation
+                first = read_group(group, stored).generation + 1 if stored else 0
+                generations = [min(first, last), last]  # a static member is replaced within its generation
+                allow(self._shared, ("two-owners", "zombie-commit"), group=group, generations=generations)
 
     def _lose_share_state(self, leader: Replica, key: bytes, value: bytes) -> None:
         """The group gets the records again that the lost state names, unless the surviving state starts after them."""
         (group, topic_id, index), lost = decode_key(key), decode_state(value)
-        survivors = [record.value for entry in leader.entries for record in entry.records if record.key == key]
-        first = decode_state(survivors[-1]).start_offset if survivors and survivors[-1] else 0
+        stored = _surviving_value(leader, key)
+        first = decode_state(stored).start_offset if stored else 0
         last = max([lost.start_offset - 1, *(batch.last_offset for batch in lost.batches)])
         name = key_of(self.observer.committed[topic_id, index].topic, index)
         allow(self._shared, ("redelivered", "beyond-delivery-limit"), group=group, key=name, offsets=[first, last])
