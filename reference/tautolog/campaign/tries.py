@@ -38,8 +38,11 @@ class Reproduction:
     @property
     def is_reproduced(self) -> bool:
         """Whether the same guarantee is broken again. If the plan does not record its guarantee, any violation counts."""
-        wanted = self.plan.settings.get("guarantee")
-        return self.result.outcome is Outcome.VIOLATED and wanted in {None, broken_guarantee(self.result.verdict)}
+        if self.result.outcome is not Outcome.VIOLATED:
+            return False
+        if self.plan.digest and self.plan.digest == self.result.digest:
+            return True  # this is the saved run, even if its guarantee has been reworded
+        return self.plan.settings.get("guarantee") in {None, broken_guarantee(self.result.verdict)}
 
 
 def reproduce(

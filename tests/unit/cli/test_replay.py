@@ -200,6 +200,22 @@ def test_fixed_failure_is_not_reproduced(missing, run, tmp_path):
 
 
 @pytest.mark.slow
+def test_saved_run_is_reproduced_without_a_try_even_if_its_guarantee_is_reworded(missing, run):
+    saved = run_plan(attrs.evolve(missing, faults=(attrs.evolve(missing.faults[0], at_ms=900),))).plan
+    ended = json.loads(run(saved.with_guarantee("an earlier wording").text(), "--tries", "1", "--json").stdout)
+    assert (ended["reproduced"], ended["tries"]) == (True, 0)
+
+
+@pytest.mark.slow
+def test_replay_warns_of_a_fault_whose_event_does_not_happen(missing, run):
+    waiting = attrs.evolve(missing.faults[0], on="vote", skip=50)
+    ended = run(attrs.evolve(missing, faults=(waiting,)).text(), "--json")
+    assert ended.return_value == 0
+    assert "faults that this run did not inject: power-off" in ended.stderr
+    assert not run(missing.text()).stderr
+
+
+@pytest.mark.slow
 def test_known_bug_gets_tries_and_is_unknown_if_it_does_not_show(missing, monkeypatch):
     monkeypatch.setattr("tautolog.campaign.plans.known_bug", lambda _: missing)
     assert CliRunner().invoke(replay, [FIX], standalone_mode=False).return_value == 1
@@ -226,6 +242,7 @@ def test_untouched_plan_of_a_release_is_not_called_edited():
 def test_wrong_out_is_refused_before_any_run(run, tmp_path):
     for out in (tmp_path, tmp_path / "absent" / "new.json", "-"):
         assert "expected the name of a file" in run("{}", "--out", str(out)).exception.message
+    assert "would overwrite the plan" in run("{}", "--out", str(tmp_path / "plan.json")).exception.message
     assert "choose two files" in run("{}", "--out", "same", "--html", "same").exception.message
 
 

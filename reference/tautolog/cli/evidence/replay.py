@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import posixpath
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -63,7 +64,7 @@ def replay(
     if page is not None:
         _check_page(page, path, as_json=as_json)
     if out is not None:
-        _check_out(out, page)
+        _check_out(out, path, page)
     try:
         known = known_bug(str(path)) if str(path) in Protection.__members__ else None
         plan = known or read(path)
@@ -97,7 +98,7 @@ def replay(
     elif out is not None:
         printing.problem(f"{out} was not written, because no run is violated")
     if as_json:
-        searched = {"tries": found.tries, "reproduced": found.is_reproduced} if found.tries else {}
+        searched = {"tries": found.tries, "reproduced": found.is_reproduced} if tries else {}
         printing.json_line({**runs.fields(result, files), "differences": changes, **searched})
     else:
         runs.print_result(result, files)
@@ -145,6 +146,9 @@ def _warn_of_missing_parts(plan: Plan, result: Result) -> None:
     for kind in ("features", "clients"):
         if absent := [name for name in plan.workload.get(kind, []) if name not in result.plan.workload[kind]]:
             printing.problem(f"the plan names {kind} that this run does not have: {', '.join(absent)}")
+    missed = Counter(fault.kind for fault in plan.faults) - Counter(result.faults)
+    if missed and not result.outcome:  # a violation can end a run before its faults
+        printing.problem(f"the plan has faults that this run did not inject: {', '.join(missed.elements())}")
     if (drill := plan.workload.get("drill")) is not None:
         printing.problem(
             f"a replay cannot show this failure, because the drill {drill!r} that found it is now a test: "
@@ -179,12 +183,13 @@ def _print_tries(found: Reproduction, allowed: int) -> None:
         printing.line(f"the saved run broke a different guarantee: {guarantee}")
 
 
-def _check_out(out: Path, page: Path | None) -> None:
+def _check_out(out: Path, plan: Path, page: Path | None) -> None:
     """The tries can take minutes, so a wrong path is refused before them."""
     if str(out) == "-" or os.path.isdir(out) or not os.path.isdir(out.parent):  # noqa: PTH112  # `is_dir` can raise
         raise Usage(f"--out {out}: expected the name of a file in an existing directory")
     if page is not None and os.path.realpath(out) == os.path.realpath(page):
         raise Usage(f"--out and --html both name {out}; choose two files")
+    _check_keeps_plan("--out", out, plan)
 
 
 def _clients_were_edited(plan: Plan) -> bool:
@@ -194,9 +199,13 @@ def _clients_were_edited(plan: Plan) -> bool:
 def _check_page(page: Path, plan: Path, *, as_json: bool) -> None:
     if as_json and str(page) == "-":
         raise Usage("--html - and --json both need standard output; give --html a file")
-    with suppress(OSError):  # usually the page does not exist yet
-        if page.samefile(plan):
-            raise Usage(f"--html {page}: this would overwrite the plan; choose another file")
+    _check_keeps_plan("--html", page, plan)
+
+
+def _check_keeps_plan(option: str, file: Path, plan: Path) -> None:
+    with suppress(OSError):  # usually the file does not exist yet
+        if file.samefile(plan):
+            raise Usage(f"{option} {file}: this would overwrite the plan; choose another file")
 
 
 def _advice(path: Path) -> str:
