@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import selectors
 import sqlite3
 import time
 from collections.abc import Iterator
@@ -32,6 +33,8 @@ NO_TABLE = (
     "a worker creates the table when it starts, and so do `tautolog work APP --status` and the Django app tautolog.worker.django"
 )
 CONNECT_SECONDS = 2
+RESPONSE_SECONDS = 2
+"""A pooler queues a query while its pool is full, and the transactions that fill it may be those that wait for this check."""
 TABLE = {
     "postgresql": """SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), current_database(), oid)
         FROM pg_class WHERE oid = to_regclass('tautolog_outbox')""",
@@ -148,8 +151,17 @@ def _table_in(url: str, unknown: str) -> str | None:
     except ImportError:
         return unknown
     try:
-        with _connect(url) as connection:
-            return next((os.fsdecode(name) for (name,) in connection.execute(TABLE["postgresql"].encode())), None)
+        with contextlib.closing(_connect(url)) as connection, selectors.DefaultSelector() as selector:
+            selector.register(connection, selectors.EVENT_READ)
+            connection.pgconn.send_query(TABLE["postgresql"].encode())  # `execute` has no timeout
+            while connection.pgconn.is_busy():
+                if not selector.select(RESPONSE_SECONDS):
+                    return unknown
+                connection.pgconn.consume_input()
+            result = connection.pgconn.get_result()
+            if result.status != psycopg.pq.ExecStatus.TUPLES_OK:
+                return unknown
+            return os.fsdecode(result.get_value(0, 0)) if result.ntuples else None
     except (psycopg.Error, StoreError):
         return unknown
 
