@@ -45,3 +45,10 @@ def test_stored_allowance_in_the_spelling_of_kafka_grants_no_new_permission():
     assert not may_write(acls, subject)
     acls.add(b"ours", acl("User:emailAddress=c@d,CN=a", Permission.ALLOW))
     assert may_write(acls, subject)
+
+
+def test_denial_applies_after_a_mapping_rule_has_changed_the_case():
+    acls = Acls()
+    acls.add(b"all", acl(ALL_USERS, Permission.ALLOW))
+    acls.add(b"denial", acl("User:1.2.840.113549.1.9.1=#1603434064,cn=a", Permission.DENY))
+    assert not may_write(acls, [[("cn", "a")], [("emailaddress", "c@d")]])

@@ -34,7 +34,10 @@ def comparable(principal: str) -> tuple[str, ...]:
     parts: list[str] = []
     for attribute, separator in _ATTRIBUTE.findall(principal.removeprefix("User:")):
         name, equals, value = attribute.partition("=")
-        parts += "" if equals and name.upper() not in _NAMED else name, _text(value), separator
+        if equals and name.upper() not in _NAMED:
+            parts += "", _text(value).lower(), separator  # a mapping rule cannot change the case of an encoded value
+        else:
+            parts += name, _text(value), separator
     return tuple(parts)
 
 
