@@ -53,4 +53,12 @@ def test_watchdog_restarts_its_timer_after_a_pause():
     assert watchdog.silent(0, {"a": 1}) == []
     assert watchdog.silent(90, {}) == []
     assert watchdog.silent(100, {"a": 1}) == []
+    assert watchdog.silent(130, {"a": 1}) == []
     assert watchdog.silent(160, {"a": 1}) == ["a"]
+
+
+def test_watchdog_blames_no_broker_for_a_freeze_of_its_own_process():
+    watchdog = Watchdog(60)
+    for second in (0, 1, 600):
+        assert watchdog.silent(second, {"healthy": 1, "cut off": 1}) == []
+    assert watchdog.silent(630, {"healthy": 2, "cut off": 1}) == ["cut off"]
