@@ -101,6 +101,23 @@ def test_new_owner_waits_for_a_commit_that_has_passed_its_check(shop, run):
     assert run(scenario())[ORDERS].finished == [range(1)]
 
 
+def test_release_locks_leases_in_the_same_order_as_a_renewal(shop, run):
+    store = shop.open(shop.schema.url + "%20-cenable_indexscan%3Doff")  # an index could give the right order by chance
+    lock = "SELECT FROM tautolog_leases WHERE name = %s FOR UPDATE NOWAIT"
+
+    async def scenario():
+        held = await store.lease(["id:2"], "a", 100) | await store.lease(["id:1"], "a", 100)
+        with psycopg.connect(shop.schema.url) as renewal:
+            renewal.execute(lock, ["id:1"])
+            releasing = asyncio.create_task(store.release(held))
+            await until(shop.waiting)
+            renewal.execute(lock, ["id:2"])
+        await releasing
+
+    run(scenario())
+    assert shop.schema.ask("SELECT name FROM tautolog_leases") == [(str(ORDERS),)]
+
+
 @pytest.mark.parametrize("owner", ["b", "a"], ids=["by another worker", "by the same worker again"])
 def test_opening_a_partition_ends_its_old_transactions_and_their_locks(shop, run, owner):
     shop.schema.ask(INSERT, 0)

@@ -378,11 +378,17 @@ class PostgresqlStore(Store):
         return {names[int(place) - 1] for (place,) in rows}
 
     async def release(self, held: Mapping[str, int]) -> None:
-        """Delete the rows of the leases. If a crash undoes this, they expire."""
-        where = f"grp = {self._group} AND token = ANY ({numbers(held.values())})"
-        await self._rows(
-            f"SET LOCAL synchronous_commit = off; DELETE FROM {self._schema}.tautolog_leases WHERE {where}"
-        )
+        """Delete the rows of the leases. If a crash undoes this, they expire.
+
+        The rows are locked in the same order as in `lease`, or else the two calls could deadlock.
+        """
+        await self._rows(f"""
+            SET LOCAL synchronous_commit = off;
+            DELETE FROM {self._schema}.tautolog_leases WHERE token = ANY (ARRAY(
+                SELECT token FROM {self._schema}.tautolog_leases WHERE grp = {self._group} AND token = ANY ({numbers(held.values())})
+                ORDER BY name COLLATE "C" FOR UPDATE
+            ))
+        """)
         for name in held:
             self._committed.pop(name, None)
 
