@@ -58,3 +58,20 @@ def test_lease_that_the_owner_before_still_holds_is_taken_at_a_renewal():
         assert not await first.free(NAMES)
 
     asyncio.run(scenario())
+
+
+def test_slow_renewal_does_not_take_a_released_lease_again():
+    async def scenario():
+        store, first, second = two_workers()
+        await first.take(NAMES)
+        lease = store.lease
+
+        async def slow_lease(*arguments, **options):
+            await asyncio.sleep(0)
+            return await lease(*arguments, **options)
+
+        store.lease = slow_lease
+        await asyncio.gather(first.renew(), first.release(NAMES))
+        assert await second.take(NAMES)
+
+    asyncio.run(scenario())

@@ -34,6 +34,8 @@ class Leases:
         self._held: dict[str, int] = {}
         self._since: dict[str, float] = {}
         self._renewing = asyncio.Lock()
+        self._renewed = asyncio.Event()  # unlike the lock, it wakes all releases at once, so they can share a call
+        self._renewed.set()
 
     def ends_soon(self, name: str) -> bool:
         """Whether this lease is held, but was not renewed in time."""
@@ -75,10 +77,11 @@ class Leases:
         for name in held:
             self._since.pop(name, None)
         if held and at_once:
+            await self._renewed.wait()  # a renewal that is under way would take them again
             await self._store.release(held, join=join)
 
     async def hand_back(self, names: Collection[str]) -> None:
-        """Release leases that another worker waits for. A renewal that is under way would take them again, so this comes after it."""
+        """Release leases that another worker waits for. This comes after any `keep` or renewal, which may give them new tokens."""
         if not self._held.keys().isdisjoint(names):
             async with self._renewing:
                 await self.release(names)
@@ -88,7 +91,11 @@ class Leases:
         async with self._renewing:
             if not (before := dict(self._held)):
                 return set()
-            granted, since = await self._store.timed_lease(list(before), self._owner, LEASE_SECONDS)
+            self._renewed.clear()
+            try:
+                granted, since = await self._store.timed_lease(list(before), self._owner, LEASE_SECONDS)
+            finally:
+                self._renewed.set()
         held = [name for name, token in before.items() if self._held.get(name) == token]
         self._since |= {name: since for name in held if granted.get(name) == before[name]}
         self._held |= {name: granted[name] for name in held if name in granted}  # so that `release` finds a new token
