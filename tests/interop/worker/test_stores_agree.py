@@ -6,7 +6,7 @@ import asyncio
 
 import attrs
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from support.sizes import size
@@ -32,7 +32,7 @@ progress = st.builds(
 )
 owner, names = st.sampled_from(OWNERS), st.sets(st.sampled_from(NAMES), min_size=1)
 calls = st.one_of(
-    st.tuples(st.just("save"), progress),
+    st.tuples(st.just("save"), st.builds(attrs.evolve, progress, unfenced=st.booleans())),
     st.tuples(st.just("save as"), progress, owner),
     st.tuples(st.just("work as"), progress, owner),
     st.tuples(st.just("forget"), st.sampled_from(PARTITIONS)),
@@ -57,7 +57,8 @@ class Oracle:
         for partition in PARTITIONS:
             self.epochs[partition] = max(self.epochs[partition], progress.epochs.get(partition, -1))
             done = self.finished[partition]
-            done.update(offset for one in progress.finished.get(partition, ()) for offset in one)
+            if not progress.unfenced or progress.epochs.get(partition, -1) in {-1, self.epochs[partition]}:
+                done.update(offset for one in progress.finished.get(partition, ()) for offset in one)
             done.difference_update(progress.reopened.get(partition, ()))
             for known, new in ((self.attempts, progress.attempts), (self.dead, progress.dead)):
                 both = known[partition] | new.get(partition, {})
@@ -142,6 +143,12 @@ numbers = iter(range(10**9))
 )
 @settings(max_examples=size(30, 60), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(steps=st.lists(calls, max_size=12))
+@example(
+    steps=[
+        ("save", Progress({PARTITIONS[0]: [range(end)]}, epochs={PARTITIONS[0]: epoch}, unfenced=True))
+        for end, epoch in enumerate([1, 0, -1, 1], 1)
+    ]
+)
 def test_store_equals_the_model(stores, steps):
     async def scenario():
         async with stores.another(f"group-{next(numbers)}") as store:

@@ -1,4 +1,4 @@
-"""What the store learns of the progress of a transactional worker."""
+"""What the store learns of the progress of a worker without leases."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from aiokafka import TopicPartition
 
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.saving import Saver
-from tautolog.worker.store import Known
+from tautolog.worker.store import Known, Progress
+from tautolog.worker.store.memory import MemoryStore
 
 
 def test_store_learns_of_a_transaction_that_ends_after_its_save():
@@ -32,3 +33,19 @@ def test_store_learns_of_a_transaction_that_ends_after_its_save():
 
     asyncio.run(scenario())
     assert saved == [[range(5)], [range(7)]]
+
+
+def test_a_save_that_a_new_epoch_has_overtaken_is_repeated():
+    async def scenario():
+        saver = Saver(store := MemoryStore("group"), None, None, None, None)
+        partition = Assigned(TopicPartition("orders", 0), "orders:0", None, 0, Known(), {}, epoch=0)
+        partition.commit.allowed = False
+        partition.offsets.take([0, 1, 2])
+        partition.offsets.finish([0, 2])
+        await store.save(Progress(epochs={"orders:0": 1}))
+        for epoch, finished in enumerate([[], [range(1), range(2, 3)]]):
+            partition.read_to = partition.read_to._replace(epoch=epoch)
+            await saver.save([partition])
+            assert (await store.load(["orders:0"]))["orders:0"].finished == finished
+
+    asyncio.run(scenario())

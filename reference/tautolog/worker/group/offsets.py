@@ -90,10 +90,11 @@ class Offsets:
                 finished.remove(taken.popleft())
         self.committable = taken[0] if taken else self.next
 
-    def unsaved(self) -> list[range]:
-        """The ranges that were finished since the last call, for the store."""
-        ranges = [range(self._saved, self.committable)] if self.committable > self._saved else []
-        ranges += to_ranges(offset for offset in self._unsaved if offset > self.committable)
+    def unsaved(self, *, everything: bool = False) -> list[range]:
+        """The ranges that were finished since the last call, or all finished ranges, for the store."""
+        start, later = (0, self._finished) if everything else (self._saved, self._unsaved)
+        ranges = [range(start, self.committable)] if self.committable > start else []
+        ranges += to_ranges(offset for offset in later if offset > self.committable)
         self._saved = self.committable
         self._subtract_finished()
         self._unsaved.clear()

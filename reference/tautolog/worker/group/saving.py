@@ -60,11 +60,12 @@ class Saver:
                 await self._commit(offsets)
 
     async def _store_progress(self, partitions: Collection[Assigned]) -> None:
-        progress = Progress()
-        held: dict[str, int] = {}
+        held = {name: token for partition in partitions for name, token in partition.held.items()}
+        progress = Progress(unfenced=not held)
         for partition in partitions:
-            held.update(partition.held)
-            finished = partition.offsets.unsaved()
+            # The store has ignored the last saves if another write has told it of the new epoch first.
+            has_new_epoch = partition.commit.stored_epoch < partition.read_to.epoch
+            finished = partition.offsets.unsaved(everything=progress.unfenced and has_new_epoch)
             # A slow or paused transaction is committed after the save that has seen its messages finish.
             if self._transactions and (finished or partition.commit.stored < partition.commit.offset):
                 finished, partition.commit.stored = [range(partition.commit.offset)], partition.commit.offset

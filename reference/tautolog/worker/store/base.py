@@ -202,6 +202,8 @@ class Progress:
         epochs: the leader epoch in which all offsets of a partition are valid: the stored ones, and those of these changes. The store
             keeps the highest epoch, because two saves of a worker may overtake each other.
         replaced: for `Store.save`, the partitions whose state is deleted before the changes are added.
+        unfenced: for `Store.save`, no lease protects these changes, so they may come from an expelled worker that has read lost
+            records. The store ignores `finished` for a partition if it has a later epoch.
 
     """
 
@@ -216,6 +218,7 @@ class Progress:
     sent: list[Entry] = Factory(list)
     epochs: dict[Partition, int] = Factory(dict)
     replaced: list[Partition] = Factory(list)
+    unfenced: bool = False
 
     def partitions(self) -> set[Partition]:
         """The partitions with changes."""
@@ -274,7 +277,9 @@ class Known:
 
     def add(self, progress: Progress, partition: Partition) -> None:
         """Add the changes in this partition."""
-        self.finished = union(self.finished, progress.finished.get(partition, ()))
+        epoch = progress.epochs.get(partition, -1)
+        if not (progress.unfenced and 0 <= epoch < self.epoch):
+            self.finished = union(self.finished, progress.finished.get(partition, ()))
         for offset in progress.reopened.get(partition, ()):
             self.finished = [
                 part
@@ -289,7 +294,7 @@ class Known:
         notes = self.notes | progress.notes.get(partition, {})
         self.notes = {offset: note for offset, note in notes.items() if any(note) and not self.is_finished(offset)}
         self.open = progress.open.get(partition, self.open)
-        self.epoch = max(self.epoch, progress.epochs.get(partition, -1))
+        self.epoch = max(self.epoch, epoch)
 
 
 @frozen

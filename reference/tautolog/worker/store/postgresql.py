@@ -732,6 +732,7 @@ def _change(progress: Progress, partition: Partition, expected: list[range]) -> 
         "unfinished": unfinished,
         "open": progress.open.get(partition),
         "leader_epoch": progress.epochs.get(partition, -1),
+        "unfenced": progress.unfenced,
     }
 
 

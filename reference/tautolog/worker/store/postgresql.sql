@@ -276,7 +276,7 @@ BEGIN
     FOR change IN
         SELECT * FROM jsonb_to_recordset(_changes) AS (
             topic_id text, number integer, finished int8multirange, reopened int8multirange, expected int8multirange,
-            unfinished jsonb, open boolean, leader_epoch integer
+            unfinished jsonb, open boolean, leader_epoch integer, unfenced boolean
         ) ORDER BY topic_id, number
     LOOP
         SELECT * INTO known FROM tautolog_partitions
@@ -284,6 +284,9 @@ BEGIN
         IF NOT FOUND THEN
             INSERT INTO tautolog_partitions AS old VALUES (_grp, change.topic_id, change.number)
             ON CONFLICT (grp, topic_id, number) DO UPDATE SET open = old.open RETURNING * INTO known;
+        END IF;
+        IF change.unfenced AND change.leader_epoch >= 0 AND change.leader_epoch < known.leader_epoch THEN
+            change.finished := '{}';  -- an expelled worker may have read records that are lost
         END IF;
         stored := known.finished;
         -- Only new offsets are searched, because the deleted rows of earlier ones stay in the index until VACUUM.

@@ -343,6 +343,7 @@ def _arguments(progress: Progress, held: Mapping[str, int], hold: str | None = N
             "reopened": progress.reopened.get(partition, []),
             "epoch": progress.epochs.get(partition, -1),
             "replaced": partition in progress.replaced,
+            "unfenced": progress.unfenced,
             **({"open": str(int(progress.open[partition]))} if partition in progress.open else {}),
         }
         for partition in progress.partitions()

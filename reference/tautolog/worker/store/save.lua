@@ -70,6 +70,7 @@ for partition, new in pairs(progress.partitions) do
   local known = redis.call('HMGET', key, 'finished', 'attempts', 'dead', 'notes', 'epoch', 'finished_with_epoch')
   -- Workers before 0.8 store no epoch. So it has a copy of the finished offsets, and counts only while they are equal.
   local epoch = math.max(new.epoch, known[6] == known[1] and tonumber(known[5]) or -1)
+  if new.unfenced and 0 <= new.epoch and new.epoch < epoch then new.finished = {} end -- these records may be lost
   local finished = union(cjson.decode(known[1] or '[]'), new.finished)
   for _, offset in ipairs(new.reopened) do finished = without(finished, offset) end
   local texts = {} -- cjson would round large offsets
