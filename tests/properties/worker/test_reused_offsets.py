@@ -13,9 +13,10 @@ from aiokafka import TopicPartition
 
 from support.draws import drawn
 from support.sizes import size
-from support.worker_world.scenario import SOURCE, Scenario, named
+from support.worker_world.scenario import DELIVER_AT, SOURCE, Scenario, named
 from support.worker_world.served import ServedKafka
 from tautolog.net.server.node import Fsync
+from tautolog.protocol.records.record import Record
 from tautolog.worker import Message, Worker
 from tautolog.worker.group.commit_metadata import mark_of
 
@@ -123,6 +124,23 @@ class ReusedOffsets(Scenario):
     def _older_worker(self) -> None:
         self._other_store(older=True)
 
+    def _expelled(self) -> None:
+        """A frozen worker wakes up, and saves the offsets of lost records after the next owner has validated the store."""
+        self._send(4)
+        self.world.run_for(5000, lambda: not self._not_run())
+        frozen = self.hosts[0]
+        frozen.pause()
+        self.kafka.silence(frozen.name)
+        self.model.cluster.elect(SOURCE, 0, end=4)
+        self.start()
+        self._send(1)
+        self._finish()
+        frozen.resume()
+        self.pass_time(1000)
+        for host in self.hosts:
+            self.stop(host)
+        self._continue()
+
     def _power_cut(self, *, stops: bool = False) -> None:
         assert isinstance(self.kafka, ServedKafka)
         for _ in range(30):  # the disk decides what survives
@@ -177,6 +195,40 @@ class ReusedOffsets(Scenario):
         )
 
 
+class EqualDelayedRecords(Scenario):
+    """A delayed record has the offset, the key and the value of a lost one."""
+
+    has_faults = True
+
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
+        self.settings["guarantee"], self.store = variant, "model"
+        self._timestamps: list[int] = []
+
+    def worker(self) -> Worker:
+        worker = super().worker()
+
+        @worker.on(SOURCE, delayed=True)
+        async def handle(message: Message) -> None:
+            self._timestamps.append(message.timestamp)
+
+        return worker
+
+    def script(self) -> None:
+        self.start()
+        for _ in range(2):
+            self.produce(0, Record(0, self.wall_ms, None, b"tick", [(DELIVER_AT, b"%d" % self.wall_ms)]))
+            self.wait(lambda: ["a message has not run"] * (len(self._timestamps) < len(self.sent)), 0)
+            self.model.cluster.elect(SOURCE, 0, end=0)
+        self.expect("the timestamps", self._timestamps, [record.timestamp for _, record in self.sent.values()])
+
+
+@pytest.mark.parametrize("guarantee", size(["inbox"], GUARANTEES))
+@drawn(1)
+def test_a_delayed_record_that_equals_a_lost_one_runs(guarantee, draws):
+    EqualDelayedRecords.check(draws, guarantee)
+
+
 @pytest.mark.parametrize(
     "variant",
     [
@@ -188,6 +240,7 @@ class ReusedOffsets(Scenario):
         *((situation, "at-least-once", "memory") for situation in ("running", "restarted")),
         *((situation, "transactional", "model") for situation in ("other_store", "older_worker")),
         ("restarted", "inbox", "sqlite"),
+        ("expelled", "at-least-once", "model"),
     ],
     ids=named,
 )

@@ -8,6 +8,7 @@ A wrong match drops a message. So the store gets a *key* for each id, which says
 - Every key contains the id of the topic, because order 1 and refund 1 are different messages.
 - The key for the header `tautolog.id` also contains the key and the value of the message. Applications copy all headers to the
   records that they send, and these records are other messages.
+- A delayed message is recognised by its offset, which a new record can get after a truncation. So it also has a key with its timestamp.
 
 Earlier versions stored the ids themselves. They are looked up, too, until they expire.
 """
@@ -48,11 +49,28 @@ _PLACE = re.compile(r"([\w-]{22}):\d+:\d+")
 _ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
 
 
+class TimestampKeys(NamedTuple):
+    """Further keys of a delayed message. Workers before 0.8 neither read nor write them, so they cannot replace its plain key.
+
+    `exact` contains the timestamp. `marker` does not, and says that the plain key was saved together with an exact one.
+    """
+
+    exact: str
+    marker: str
+
+
 class Identity(NamedTuple):
     """The ids of a message, and their keys in the store. A redriven message can have two: from its header, and from `id=`."""
 
     ids: list[str]
     keys: list[str]
+    timestamped: TimestampKeys | tuple[()] = ()
+
+    def is_among(self, finished: set[str]) -> bool:
+        """Whether these ids and keys include those of a copy of the message."""
+        if self.timestamped and self.timestamped.marker in finished:
+            return self.timestamped.exact in finished
+        return not finished.isdisjoint((*self.ids, *self.keys, *self.timestamped))
 
 
 @attrs.frozen
@@ -87,7 +105,7 @@ class Ids:
         finished = await self._reserve(keys)
         try:
             held = await self._lease(self._leases, keys) if self._leases else {}
-            ids = [text for identity in found.values() for text in identity.ids]
+            ids = [text for identity in found.values() for text in (*identity.ids, *identity.timestamped)]
             seen = await self._store.seen([*keys, *ids], join=self._joins(keys))
             await run(_unfinished(found, messages, seen, held))
         finally:
@@ -173,10 +191,11 @@ def _unfinished(
     left, new, seen = [], [], set(finished)
     for message in messages:
         if one := found.get(message):
-            if not seen.isdisjoint((*one.ids, *one.keys)):
+            if one.is_among(seen):
                 continue
-            seen.update(one.keys)
-            new += one.keys
+            keys = [key for key in (*one.keys, *one.timestamped) if key not in seen]
+            seen.update(keys)
+            new += keys
             message.token = held.get(one.keys[-1], message.token)
         left.append(message)
     return Claim(left, new, held)
@@ -201,8 +220,8 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
                 one.ids.append(text)
                 one.keys.append(key_of(_topic_id(partition, message), text))
         if message.origin and partition.held and not one.ids:  # a crash may have written it twice to the wait topic
-            one.ids.append(message.place)
-            one.keys.append(key_of_copy(partition, message, message.place))
+            key = key_of_copy(partition, message, message.place)
+            one = Identity([message.place], [key], TimestampKeys(f"{key} at {message.timestamp}", f"{key} timestamped"))
         if one.ids:
             message.id = one.ids[0]
             found[message] = one
