@@ -37,7 +37,7 @@ from tautolog.worker.handling.dead_letters import (
     fingerprint,
     reason,
 )
-from tautolog.worker.message import Message
+from tautolog.worker.message import Message, fetched_timestamp
 from tautolog.worker.store.base import KEEP_IDS_SECONDS, IdsTaken
 from tautolog.worker.store.retrying import RetryingStore
 
@@ -221,7 +221,8 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
                 one.keys.append(key_of(_topic_id(partition, message), text))
         if message.origin and partition.held and not one.ids:  # a crash may have written it twice to the wait topic
             key = key_of_copy(partition, message, message.place)
-            one = Identity([message.place], [key], TimestampKeys(f"{key} at {message.timestamp}", f"{key} timestamped"))
+            timestamped = TimestampKeys(f"{key} at {fetched_timestamp(message)}", f"{key} timestamped")
+            one = Identity([message.place], [key], timestamped)
         if one.ids:
             message.id = one.ids[0]
             found[message] = one
