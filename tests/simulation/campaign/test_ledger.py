@@ -141,3 +141,15 @@ def test_warning_excuses_only_the_earlier_batches_of_its_own_partition():
     later = replicas.append(1)
     replicas.ledger.warned("old-orders-0: broker 1 leads, and may lack committed records")
     assert [replicas.ledger.was_reported(batch) for batch in (earlier, later)] == [True, False]
+
+
+@pytest.mark.parametrize("start", [0, 1])
+def test_empty_log_that_replaces_an_unmounted_disk_is_an_older_copy_only_if_it_starts_before_the_batch(start):
+    replicas = Replicas()
+    disk = replicas.leader.disk
+    disk.append(f"{FOLDER}/{start}.log", b"")
+    backup = disk.directory()
+    batch = replicas.append(0, replicas.leader)
+    disk.exchange(None)
+    disk.exchange(backup)
+    assert replicas.ledger.was_taken_everywhere(batch, Cause.OLDER_COPY) is (start == 0)

@@ -292,6 +292,8 @@ class Ledger(Rule):
         batches, is_log = self._appended[match[0]].values(), loss.folder == match[0]
         in_log = self.on(disk, batches, aside=False)
         end = max((batch.end for batch in in_log), default=0)
+        segments = (re.fullmatch(rf"{re.escape(match[0])}/(\d+)\.log", path) for path in disk.files())
+        bases = [int(found[1]) for found in segments if found]  # after retention, only a name says where the log ends
         for batch in batches:
             copies = self._copies_of(batch)
             if loss.takes(batch.place) and (is_log or batch not in in_log):
@@ -302,7 +304,8 @@ class Ledger(Rule):
             # The loss does not name a batch that retention or another fault had removed, but the log has forgotten its offset, too.
             was_gone = disk in copies and (copies[disk] or batch.expires_ms <= self._agreed_ms)
             if is_log and loss.cause in _OF_WHOLE_LOGS and was_gone and batch.offset >= end:
-                is_restored = loss.appeared and (disk, disk.number) in self._written[batch.data]
+                is_own_disk = (disk, disk.number) in self._written[batch.data]
+                is_restored = is_own_disk and bases and max(bases) <= batch.offset
                 copies[disk] |= Cause.OLDER_COPY if is_restored else loss.cause
 
     def _tear(self, disk: SimDisk, batches: set[Kept]) -> None:

@@ -92,9 +92,9 @@ def resumed(failed: int, note: Note, retries: int, dead_letter: str, due: float 
     The first crash that leaves a mark counts twice, because attempts are marked only after a crash.
 
     >>> resumed(0, Note(running=Running.WITH_OTHERS), 5, "dead")
-    Pending(attempt=1, due=0.0, letter=None, crashes=2)
+    Pending(attempt=1, due=0.0, letter=None, crashes=2, is_blocked=False)
     >>> resumed(0, Note(crashes=2, running=Running.ALONE), 5, "dead")
-    Pending(attempt=4, due=0.0, letter=None, crashes=3)
+    Pending(attempt=4, due=0.0, letter=None, crashes=3, is_blocked=False)
     """
     crashes = max(note.crashes + 1, 2) if note.running else note.crashes
     if note.running == Running.ALONE:
