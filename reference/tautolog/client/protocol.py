@@ -39,8 +39,6 @@ FETCH_BY_NAME: Final = Api(api_keys.FETCH, 4, 12)
 LIST_OFFSETS: Final = Api(api_keys.LIST_OFFSETS, 2, 7)
 EARLIEST, LATEST = -2, -1
 """The values that ask ListOffsets for the start and for the end of a partition, in place of a timestamp."""
-HEARTBEAT: Final = Api(api_keys.HEARTBEAT, 3, 4)
-"""The versions with the instance id."""
 FIND_COORDINATOR: Final = Api(api_keys.FIND_COORDINATOR, 1, 3)
 OFFSET_FETCH: Final = Api(api_keys.OFFSET_FETCH, 2, 7)
 """Later versions of these two ask for several groups, with other fields."""

@@ -71,7 +71,7 @@ class Pauses(PartScenario):
             self._fail,
             set(),
             PauseChecks(_GROUP, bootstrap, settings, admin),
-            self._warnings.append,
+            SimpleNamespace(warn=self._warnings.append, fenced_and_silent=lambda _: asyncio.sleep(0)),
         )
         ids = [_OLD_ID, f"{_OLD_ID}:{len(_GROUP)}"]
         earlier = list(map(self.cluster.fence, ids))

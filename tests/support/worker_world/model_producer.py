@@ -83,6 +83,13 @@ class ModelProducer:
         if self._transactional_id is not None:
             self._transaction = self._cluster.fence(self._transactional_id)
 
+    def brokers(self) -> dict[int, Any]:
+        """None to wait for, because the model has no silent broker."""
+        return {}
+
+    def refresh_if_outdated(self, _live_brokers: object) -> None:
+        """It always sees the current leaders."""
+
     async def stop(self) -> None:
         """Write the waiting batches, and take no more. An open transaction stays open."""
         self._is_closed = True

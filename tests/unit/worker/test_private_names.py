@@ -79,14 +79,7 @@ NAMES = {
     },
     # A producer hides that it has repeated a request: tests/simulation/worker/test_late_requests.py
     # The members of a group agree through their assignors: tests/interop/worker/test_transactional_worker.py
-    # A client waits for a silent broker, and its heartbeats lack the instance id: tests/simulation/worker/test_silent_brokers.py and test_instance_ids.py
     "aiokafka": {
-        "aiokafka.consumer.consumer:AIOKafkaConsumer": ["self._client = AIOKafkaClient("],
-        "aiokafka.client": [
-            *("in self.hosts:", "self.get_random_node()", "self._sync_task =", "self._conns[(node_id, group)]"),
-            *("def _metadata_update(self, cluster_metadata, topics)", '("bootstrap", ConnectionGroup.DEFAULT)'),
-            *("self._get_conn(node_id, group=group)", "async with self._get_conn_lock:"),
-        ],
         "aiokafka.producer.producer:AIOKafkaProducer": ["self.client ="],
         "aiokafka.producer.sender": ["self._sender.client.send(node_id, req", "self._client.send(node_id, request"],
         "aiokafka.client:AIOKafkaClient": ["async def send(self, node_id, request", "raise NodeNotReadyError"],

@@ -15,11 +15,12 @@ from aiokafka import TopicPartition
 from aiokafka.errors import GroupAuthorizationFailedError, KafkaError, for_code
 from aiokafka.structs import OffsetAndMetadata
 
-from tautolog.client.protocol import CREATE_TOPICS, FIND_COORDINATOR, HEARTBEAT, OFFSET_FETCH, name_of_code
+from tautolog.client.protocol import CREATE_TOPICS, FIND_COORDINATOR, OFFSET_FETCH, Api, name_of_code
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.protocol.messages.heartbeat import HeartbeatRequest
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.protocol.topic_partition import by_topic_name
 from tautolog.worker.connections.cluster import KnownCluster
@@ -29,6 +30,7 @@ from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, Thr
 CREATE_WITHOUT_REFUSAL = CREATE_TOPICS._replace(highest=5)
 """The versions of CreateTopics that a broker accepts above its quota, and throttles afterwards. It refuses later
 versions (KIP-599)."""
+DESCRIBE_STATIC_MEMBERS = Api(api_keys.DESCRIBE_GROUPS, 4, 5)
 CONTROLLER_SECONDS = 1.0
 """The answer to a request for the controller may take this much longer than `request_timeout_ms`."""
 NO_COORDINATOR = ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
@@ -85,15 +87,17 @@ class Admin:
             raise AnswerError(f"the coordinator of the group {group} answers with an error instead of its offsets")
         return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
 
-    async def is_fenced(self, heartbeat: HeartbeatRequest) -> bool:
-        """Whether the instance id in this heartbeat belongs to another member now."""
+    async def static_member(self, group: str, instance_id: str) -> str | None:
+        """The id of the member that has this instance id. None if no member has it, or if the cluster does not tell."""
         try:
-            _, answer = await self._cluster.ask(await self.find_coordinator(heartbeat.group_id), HEARTBEAT, heartbeat)
-        except (UnsupportedError, GroupAuthorizationFailedError):  # then a join replaces no member either
-            return False
-        if answer.error_code in NO_COORDINATOR:
-            raise _error(answer.error_code, f"the coordinator of the group {heartbeat.group_id} is not ready")
-        return bool(answer.error_code == ErrorCode.FENCED_INSTANCE_ID)
+            coordinator = await self.find_coordinator(group)
+            _, answer = await self._cluster.ask(coordinator, DESCRIBE_STATIC_MEMBERS, DescribeGroupsRequest([group]))
+        except (UnsupportedError, GroupAuthorizationFailedError):
+            return None
+        (described,) = answer.groups
+        if described.error_code in NO_COORDINATOR:
+            raise _error(described.error_code, f"the coordinator of the group {group} is not ready")
+        return next((member.member_id for member in described.members if member.group_instance_id == instance_id), None)
 
     async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str]) -> None:
         """Create a topic with the cluster's default replication factor, if it does not exist."""

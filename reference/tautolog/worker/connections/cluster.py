@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import itertools
 import logging
 from collections.abc import Collection, Iterable, Mapping
@@ -32,7 +33,10 @@ RELIABLE_IDS = 12
 """The first version of Metadata whose topic ids are used. Stores have the names of the topics of older brokers."""
 ASK_SECONDS = 10.0
 """The longest wait for an answer without records."""
+SILENT_SECONDS = 1.0
+"""A fenced broker counts as silent if it neither responds nor refuses the connection in this time."""
 WARN_SECONDS = 60.0
+ONLY_BROKERS = MetadataRequest([], allow_auto_topic_creation=False)
 
 Item = TypeVar("Item")
 
@@ -102,11 +106,8 @@ class KnownCluster:
         try:
             if node not in self.brokers:
                 raise NoAnswerError("a partition has no leader" if node < 0 else f"the broker {node} is not known")
-            async with until_fenced(node, self._live_brokers, wait_seconds or 0.0):
+            async with until_fenced(lambda: self._if_fenced(node), wait_seconds or 0.0):
                 return await self._ask(self.brokers[node], api, request, wait_seconds)
-        except TimeoutError:
-            self.stale.set()
-            raise NoAnswerError(f"the broker {node} does not answer, and has left the cluster") from None
         except KafkaError:
             self.stale.set()
             raise
@@ -148,6 +149,19 @@ class KnownCluster:
         self._answering = [address]
         return address
 
+    async def fenced_and_silent(self, brokers: Mapping[int, Address]) -> int | None:
+        """Return one of these brokers that has left the cluster and is silent. A client notices any other departure by itself."""
+        for node in sorted(brokers.keys() - await self._live_brokers(self._answering)):
+            with contextlib.closing(BrokerConnection(brokers[node], self.settings)) as connection:
+                try:
+                    async with asyncio.timeout(SILENT_SECONDS):
+                        await connection.ask(METADATA, ONLY_BROKERS, ASK_SECONDS)
+                except TimeoutError:
+                    return node
+                except KafkaError:
+                    continue
+        return None
+
     def ask_another_broker_next(self) -> None:
         """A broker that is cut off from the controller still answers, with old facts. Let the next `refresh` ask the one after it."""
         addresses = [address for _, address in sorted(self.brokers.items())]
@@ -186,9 +200,13 @@ class KnownCluster:
         if not task.cancelled():
             task.exception()  # or else asyncio logs the error of a request that another broker has served
 
-    async def _live_brokers(self, node: int) -> list[int]:
+    async def _if_fenced(self, node: int) -> int | None:
+        """The broker itself is asked first, so that another one with old metadata cannot end the wait for a broker that responds."""
         first = [self.brokers[node]] if node in self.brokers else []
-        _, (_, answer) = await self.ask_any(first, METADATA, MetadataRequest([], allow_auto_topic_creation=False))
+        return None if node in await self._live_brokers(first) else node
+
+    async def _live_brokers(self, first: Iterable[Address]) -> list[int]:
+        _, (_, answer) = await self.ask_any(first, METADATA, ONLY_BROKERS)
         return [broker.node_id for broker in answer.brokers]
 
     async def _ask(self, address: Address, api: Api, request: Message, wait: float | None = None) -> tuple[int, Any]:

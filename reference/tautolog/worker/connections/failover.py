@@ -8,37 +8,46 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 from aiokafka.errors import KafkaError
+
+from tautolog.worker.connections.refusals import NoAnswerError
 
 CHECK_SECONDS = 2.0
 
 
+class BrokerFencedError(NoAnswerError):
+    """A wait was ended because a broker has left the cluster. The broker may have received the request."""
+
+
 @contextlib.asynccontextmanager
 async def until_fenced(
-    node: int, live_brokers: Callable[[int], Awaitable[Collection[int]]], normal_seconds: float = 0.0
+    fenced_broker: Callable[[], Awaitable[int | None]], normal_seconds: float = 0.0
 ) -> AsyncIterator[None]:
-    """Raise `TimeoutError` if the block is overdue, and `live_brokers(node)` lacks the broker.
-
-    `live_brokers` asks that broker first, so that another one with old metadata cannot end the wait for a broker that responds.
-    """
+    """Cancel the block and raise `BrokerFencedError` if the block is overdue, and `fenced_broker` returns a node id."""
+    node: int | None = None
     watching: list[asyncio.Task[None]] = []
 
     async def watch() -> None:
+        nonlocal node
         while True:
             with contextlib.suppress(KafkaError):
-                if (live := await live_brokers(node)) and node not in live:
+                if (node := await fenced_broker()) is not None:
                     limit.reschedule(0)
                     return
             await asyncio.sleep(CHECK_SECONDS)
 
     loop = asyncio.get_running_loop()
-    async with asyncio.timeout(None) as limit:
-        timer = loop.call_later(normal_seconds + CHECK_SECONDS, lambda: watching.append(loop.create_task(watch())))
-        try:
+    timer = loop.call_later(normal_seconds + CHECK_SECONDS, lambda: watching.append(loop.create_task(watch())))
+    try:
+        async with asyncio.timeout(None) as limit:
             yield
-        finally:
-            timer.cancel()
-            for task in watching:
-                task.cancel()
+    except TimeoutError:
+        if node is None:
+            raise
+        raise BrokerFencedError(f"the broker {node} does not answer, and has left the cluster") from None
+    finally:
+        timer.cancel()
+        for task in watching:
+            task.cancel()

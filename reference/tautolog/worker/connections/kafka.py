@@ -7,15 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from typing import Any
 
 from aiokafka import AIOKafkaClient, AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.abc import AbstractTokenProvider
-from aiokafka.errors import KafkaConnectionError, NodeNotReadyError
+from aiokafka.errors import KafkaConnectionError, KafkaError, NodeNotReadyError
 
-from tautolog.worker.connections.hedged_client import HedgedClient
+from tautolog.worker.connections.cluster import KnownCluster
+from tautolog.worker.connections.connection import Address
+from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import NULL
 
@@ -31,7 +33,68 @@ TRANSACTION_APIS = {0, 24, 25, 26, 28}
 """Produce, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and TxnOffsetCommit."""
 
 
-class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka has no types
+class _Bootstrap:
+    """The `bootstrap_servers` of one client. aiokafka tries them in random order, and waits `request_timeout_ms` for a silent one.
+
+    It reads the list when the client starts. If a later version copies it earlier, all servers remain, and `test_silent_brokers.py` fails.
+    """
+
+    def __init__(self, bootstrap: str, settings: Mapping[str, Any]) -> None:
+        self.servers = bootstrap.split(",")
+        defaults = {name: parameter.default for name, parameter in inspect.signature(AIOKafkaClient).parameters.items()}
+        self._settings = {**defaults, **settings}
+
+    @asynccontextmanager
+    async def narrowed(self) -> AsyncIterator[KnownCluster]:
+        """Keep only the server that responds first. If none does, all remain, because aiokafka waits longer for a slow one."""
+        with closing(KnownCluster(",".join(self.servers), self._settings, ())) as cluster:
+            if len(self.servers) > 1:
+                with suppress(KafkaError):
+                    self.servers[:] = [str(await cluster.refresh_from_any())]
+            yield cluster
+
+
+class Consumer(AIOKafkaConsumer):  # type: ignore[misc]  # aiokafka has no types
+    """A consumer that starts with a broker that responds."""
+
+    def __init__(self, bootstrap_servers: str, **settings: Any) -> None:
+        self.bootstrap = _Bootstrap(bootstrap_servers, settings)
+        super().__init__(bootstrap_servers=self.bootstrap.servers, **settings)
+
+    async def start(self) -> None:
+        async with self.bootstrap.narrowed():
+            await super().start()
+
+
+class Producer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka has no types
+    """A producer that starts with a broker that responds."""
+
+    def __init__(self, bootstrap_servers: str, **settings: Any) -> None:
+        self.bootstrap = _Bootstrap(bootstrap_servers, settings)
+        super().__init__(bootstrap_servers=self.bootstrap.servers, **settings)
+        self._seen_brokers: dict[int, Address] = {}
+
+    async def start(self) -> None:
+        """Raises `BrokerFencedError` if a new producer would be ready sooner: aiokafka asks a random broker for the producer id."""
+        async with (
+            self.bootstrap.narrowed() as cluster,
+            until_fenced(lambda: cluster.fenced_and_silent(self.brokers())),
+        ):
+            await super().start()
+        self._seen_brokers = self.brokers()
+
+    def brokers(self) -> dict[int, Address]:
+        """The brokers that this producer may wait for. Newer metadata end no request, so those of its start count, too."""
+        current = {broker.nodeId: Address(broker.host, broker.port) for broker in self.client.cluster.brokers()}
+        return self._seen_brokers | current
+
+    def refresh_if_outdated(self, live_brokers: Collection[int]) -> None:
+        """Look for the new leaders while a request waits. After its timeout, the search could cost a second timeout."""
+        if any(broker.nodeId not in live_brokers for broker in self.client.cluster.brokers()):
+            self.client.force_metadata_update()
+
+
+class TransactionalProducer(Producer):
     """A producer that knows when it must not begin another transaction.
 
     aiokafka silently repeats a request that got no response, and keeps its epoch. The first copy may still arrive, and the broker takes
@@ -42,7 +105,6 @@ class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
-        _hedge(self.client, settings)
         send = self.client.send
 
         async def send_and_note(node_id: int, request: Any, **options: Any) -> Any:
@@ -84,19 +146,7 @@ def consumer(bootstrap: str, group: str, settings: Mapping[str, Any]) -> AIOKafk
         "consumer_timeout_ms": ALL_TOPICS_MS,
     }
     with refused_settings():
-        new = AIOKafkaConsumer(**_accepted(AIOKafkaConsumer, settings) | own)
-    _hedge(client_of(new), settings)
-    return new
-
-
-def client_of(group_consumer: AIOKafkaConsumer) -> AIOKafkaClient:
-    """The connections of a consumer."""
-    return group_consumer._client  # noqa: SLF001  # only the producer has a public name for it
-
-
-def _hedge(client: AIOKafkaClient, settings: Mapping[str, Any]) -> None:
-    defaults = {name: parameter.default for name, parameter in inspect.signature(AIOKafkaClient).parameters.items()}
-    HedgedClient.adopt(client, defaults | usable(settings))
+        return Consumer(**_accepted(AIOKafkaConsumer, settings) | own)
 
 
 def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str | None = None) -> AIOKafkaProducer:
@@ -104,12 +154,9 @@ def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str | No
     settings = _accepted(AIOKafkaProducer, more)
     settings |= {"acks": "all", "enable_idempotence": True, "max_request_size": MAX_REQUEST_BYTES}
     settings["value_serializer"] = lambda value: None if value is NULL else value
+    kind = Producer if transactional_id is None else TransactionalProducer
     with refused_settings():
-        if transactional_id is not None:
-            return TransactionalProducer(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
-        new = AIOKafkaProducer(bootstrap_servers=bootstrap, **settings)
-    _hedge(new.client, settings)
-    return new
+        return kind(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
 
 
 async def started(new: AIOKafkaProducer) -> AIOKafkaProducer:

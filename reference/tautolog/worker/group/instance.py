@@ -1,22 +1,18 @@
 """Ends a worker whose `group_instance_id` another worker has taken, as Kafka's own clients do (KIP-345).
 
 aiokafka's heartbeats lack the instance id. So the replaced member hears UNKNOWN_MEMBER_ID instead of FENCED_INSTANCE_ID, joins again and
-replaces the other one, and both read the same partitions for ever. Therefore the worker sends a heartbeat with the id before each join.
+replaces the other one, and both read the same partitions for ever. Therefore the worker asks the coordinator which member has the id,
+after each join and before the next one.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from aiokafka import AIOKafkaConsumer
 from aiokafka.errors import KafkaError
 
-from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import api_keys
-from tautolog.protocol.messages.heartbeat import HeartbeatRequest
-from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.errors import WorkerError
 
@@ -29,40 +25,66 @@ class GroupInstance:
     def __init__(self, group: str, instance_id: str | None) -> None:
         self._group = group
         self._id = instance_id
-        self._heartbeat: HeartbeatRequest | None = None
+        self._member_ids: set[str] = set()  # also the earlier ones, which a former coordinator may still report
+        self._knows_member_id = False
+        self._joins = 0
         self._is_fenced = False
 
-    def guard(self, consumer: AIOKafkaConsumer, admin: Admin, leave: Callable[[WorkerError], None]) -> None:
-        """Once the id belongs to another member, let this consumer call `leave` instead of joining."""
+    def guarded(self, settings: Mapping[str, Any], is_closed: Callable[[], bool]) -> Mapping[str, Any]:
+        """The settings for a consumer that does not join once it is fenced or closed, because it would replace its successor."""
         if self._id is None:
-            return
-        client = kafka.client_of(consumer)
-        send = client.send
+            return settings
 
-        async def send_unless_fenced(node_id: int, request: Any, **options: Any) -> Any:
-            if request.API_KEY not in {api_keys.JOIN_GROUP, api_keys.SYNC_GROUP}:
-                return await send(node_id, request, **options)
-            if is_join := request.API_KEY == api_keys.JOIN_GROUP:
-                await self._check(admin)
-            if not self._is_fenced:
-                response = await send(node_id, request, **options)
-                if is_join and not response.error_code:
-                    member = response.generation_id, response.member_id
-                    self._heartbeat = HeartbeatRequest(self._group, *member, self._id)
-                if response.error_code != ErrorCode.FENCED_INSTANCE_ID:
-                    return response
-                self._is_fenced = True
-            error = WorkerError(
-                f"another worker has joined the group {self._group} with the same group_instance_id {self._id!r}, "
-                "so this one stops (FENCED_INSTANCE_ID): give each worker an id of its own, or none"
-            )
-            leave(error)
-            await asyncio.sleep(RETRY_SECONDS)  # aiokafka tries again until the handlers have ended
-            raise KafkaError(str(error))
+        def before_join() -> None:
+            if self._is_fenced or is_closed():
+                raise KafkaError(f"this consumer no longer has the group_instance_id {self._id!r}")
+            self._joins += 1
+            self._knows_member_id = False  # the join may change it, even if its response is lost
 
-        client.send = send_unless_fenced
+        assignors = [_GuardedAssignor(assignor, before_join) for assignor in settings["partition_assignment_strategy"]]
+        return {**settings, "partition_assignment_strategy": assignors}
 
-    async def _check(self, admin: Admin) -> None:
-        if self._heartbeat is not None:
-            self._is_fenced |= await admin.is_fenced(self._heartbeat)
-            self._heartbeat = None  # the join may replace this member id, even if its response is lost
+    async def learn_member_id(self, admin: Admin) -> None:
+        """Call this after a join."""
+        joins = self._joins
+        if member_id := await self._holder(admin, lambda: self._joins != joins):
+            self._member_ids.add(member_id)
+            self._knows_member_id = True
+
+    async def is_taken(self, admin: Admin, is_closed: Callable[[], bool]) -> bool:
+        """Whether another worker has the id. Call this before a join."""
+        if self._is_fenced:
+            return True
+        holder = await self._holder(admin, is_closed) if self._knows_member_id else None
+        return holder is not None and holder not in self._member_ids
+
+    def fence(self) -> WorkerError:
+        """Prevent further joins, and return the error with which the worker ends."""
+        self._is_fenced = True
+        return WorkerError(
+            f"another worker has joined the group {self._group} with the same group_instance_id {self._id!r}, "
+            "so this one stops (FENCED_INSTANCE_ID): give each worker an id of its own, or none"
+        )
+
+    async def _holder(self, admin: Admin, is_obsolete: Callable[[], bool]) -> str | None:
+        while self._id is not None and not is_obsolete():
+            try:
+                member_id = await admin.static_member(self._group, self._id)
+            except KafkaError:
+                await asyncio.sleep(RETRY_SECONDS)
+            else:
+                return None if is_obsolete() else member_id
+        return None
+
+
+class _GuardedAssignor:
+    """An assignor that can prevent a join, which needs its metadata. A rebalance listener cannot: aiokafka only logs its errors."""
+
+    def __init__(self, assignor: Any, before_join: Callable[[], None]) -> None:
+        self.name, self.assign, self.on_assignment = assignor.name, assignor.assign, assignor.on_assignment
+        self._assignor = assignor
+        self._before_join = before_join
+
+    def metadata(self, topics: Any) -> Any:
+        self._before_join()
+        return self._assignor.metadata(topics)

@@ -16,10 +16,17 @@ from functools import partial
 from typing import Any
 
 from aiokafka import ConsumerRebalanceListener, TopicPartition
-from aiokafka.errors import InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError, KafkaError
+from aiokafka.errors import (
+    BrokerResponseError,
+    InconsistentGroupProtocolError,
+    InvalidGroupIdError,
+    InvalidSessionTimeoutError,
+    KafkaError,
+)
 
 from tautolog.client.watchdog import Watchdog
 from tautolog.history.operations import Operations
+from tautolog.protocol.errors import ErrorCode
 from tautolog.worker import settings
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
@@ -113,11 +120,11 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         fences = options.guarantee.in_kafka or any(one.delayed for one in subscriptions.values())
         unique = uuid.uuid4().hex[:8]
         self._handovers = Handovers(int(unique, 16), needs_leases=options.guarantee.excludes_by_lease)
-        announced = self._handovers.announced(all_settings)
+        self._instance = instance
+        announced = self._handovers.announced(instance.guarded(all_settings, self._is_closed))
         self._consumer = kafka.consumer(
             options.bootstrap, options.group, self._fencing.announced(announced) if fences else announced
         )
-        instance.guard(self._consumer, self._admin, self.leave)
         self._topics = Topics(subscriptions, self._cluster, self._consumer, self)
         new_producer = partial(kafka.producer, options.bootstrap, options.kafka)
         self._dead_letters = DeadLetters(new_producer, options.group)
@@ -133,7 +140,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 self._refused,
                 unbatched,
                 PauseChecks(options.group, options.bootstrap, all_settings, self._admin),
-                self._cluster.warn,
+                self._cluster,
             )
             if options.guarantee.in_kafka
             else None
@@ -208,6 +215,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         """Prepare all partitions for any assignment. aiokafka sends heartbeats until this returns."""
         self._assigned, self._rebalancing = [], True
         await self._hand_over()
+        if await self._instance.is_taken(self._admin, self._is_closed):
+            self.leave(self._instance.fence())
         busy = [one.topic_partition for one in self._owned.all if one.jobs.running or not one.lost]
         self._handovers.busy = busy if self._handovers.agreed else ()  # or else they have had their time
 
@@ -236,6 +245,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 "assigned", [f"{partition.topic}-{partition.partition}" for partition in sorted(assigned)]
             )
         self._assigned = sorted(assigned)
+        self._begin(self._instance.learn_member_id(self._admin))
         self._start_reading()
 
     async def _work(self) -> None:
@@ -309,6 +319,9 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         """A second call waits for the first one, which aiokafka's own method does not."""
         self._consumer_stop = self._consumer_stop or asyncio.ensure_future(self._consumer.stop())
         await self._consumer_stop
+
+    def _is_closed(self) -> bool:
+        return self._consumer_stop is not None
 
     def _begin(self, routine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task that is cancelled at the end of the membership."""
@@ -493,7 +506,10 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             except FATAL as error:
                 self.leave(WorkerError(f"group {self._options.group} refuses this worker: {describe(error)}"))
             except KafkaError as error:
-                self.leave(CutOff(f"this worker is not in the group {self._options.group}: {error}"))
+                if isinstance(error, BrokerResponseError) and error.errno == ErrorCode.FENCED_INSTANCE_ID:
+                    self.leave(self._instance.fence())
+                else:
+                    self.leave(CutOff(f"this worker is not in the group {self._options.group}: {error}"))
 
     async def _watch_coordinator(self) -> None:
         """Keep the partitions of long jobs while the group may expel this worker. It would learn of that too late."""

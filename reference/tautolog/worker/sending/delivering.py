@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
 from typing import Any, TypeVar
 
 from aiokafka import AIOKafkaProducer
@@ -24,6 +24,7 @@ from aiokafka.errors import KafkaError, MessageSizeTooLargeError, UnknownError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import WARN_SECONDS, KnownCluster
+from tautolog.worker.connections.failover import BrokerFencedError
 from tautolog.worker.connections.refusals import DENIED, AnswerError, describe
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal
@@ -53,7 +54,11 @@ class _NoPartitionError(AnswerError):
 
 
 class _Producers:
-    """One producer at a time. It is replaced after any error, because its sequence numbers then have a gap."""
+    """One producer at a time. It is replaced after any error, because its sequence numbers then have a gap.
+
+    It is not replaced while it waits for a silent broker. That broker may have replicated a record, and Kafka recognizes the repetition
+    only if it comes from the same producer.
+    """
 
     def __init__(self, new_producer: Callable[[], AIOKafkaProducer]) -> None:
         self._new_producer = new_producer
@@ -80,19 +85,19 @@ class _Producers:
             self._current = None
         self._stop_unused()
 
+    def refresh_if_outdated(self, live_brokers: Collection[int]) -> None:
+        for producer in self._users:
+            producer.refresh_if_outdated(live_brokers)
+
     async def close(self) -> None:
         self.replace()
         if self._stopping:
             await asyncio.wait(self._stopping, timeout=kafka.LEAVE_SECONDS)
 
     async def _started(self) -> AIOKafkaProducer:
-        producer = self._new_producer()
-        try:
-            await producer.start()
-        except BaseException:
-            await kafka.close(producer.stop)
-            raise
-        return producer
+        while True:
+            with contextlib.suppress(BrokerFencedError):  # here, so that the waiting records keep their order
+                return await kafka.started(self._new_producer())
 
     def _stop_unused(self) -> None:
         for producer in [one for one, users in self._users.items() if not users and one is not self._current]:
@@ -200,6 +205,7 @@ class Sender:
             with contextlib.closing(self._new_cluster(topic)) as cluster:
                 async with asyncio.timeout(LOOK_SECONDS):
                     await cluster.refresh()
+                self._shared.refresh_if_outdated(cluster.brokers)
                 return topic in cluster.missing
         except (KafkaError, TimeoutError) as error:
             self.problem = describe(error) if isinstance(error, KafkaError) else "no answer"

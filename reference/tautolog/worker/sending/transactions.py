@@ -32,6 +32,8 @@ from aiokafka.errors import (
 
 from tautolog.common import descriptors
 from tautolog.worker.connections import kafka
+from tautolog.worker.connections.cluster import KnownCluster
+from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.pauses import FIRST_DELAY, LONGEST_DELAY, Pause, PauseChecks
@@ -61,7 +63,7 @@ class Transactions:
     """The transactions of one worker. `failed` is called with a partition and the reason if its transaction cannot be committed.
 
     `refused` is called instead if the cause was a record, and the next transaction will not have it.
-    `start_producer` returns the started producer of a partition. `warn` logs a problem that lasts.
+    `start_producer` returns the started producer of a partition.
     `unbatched` has the topics that refuse the producer's batches. The caller keeps it for the next membership.
 
     Attributes:
@@ -78,12 +80,12 @@ class Transactions:
         refused: Callable[[Assigned], None],
         unbatched: set[str],
         evidence: PauseChecks,
-        warn: Callable[[str], None],
+        cluster: KnownCluster,
     ) -> None:
         self.paused: dict[Assigned, Pause] = {}
         self._running: dict[Assigned, asyncio.Task[None]] = {}
         self._evidence = evidence
-        self._warn = warn
+        self._cluster = cluster
         self._unbatched = unbatched
         self._group = group
         self._start_producer = start_producer
@@ -174,7 +176,10 @@ class Transactions:
         first = sum(one.topic in doubtful for _, one in records) if doubtful else -1
         sent: list[asyncio.Future[object]] = []
         try:
-            async with asyncio.timeout(TRANSACTION_SECONDS):
+            async with (
+                asyncio.timeout(TRANSACTION_SECONDS),
+                until_fenced(lambda: self._cluster.fenced_and_silent(producer.brokers())),
+            ):
                 if first > 0:
                     await self._evidence.check_leaders([one for _, one in records[:first]])
                 await _check_destinations(producer, records)
@@ -218,7 +223,7 @@ class Transactions:
         why = f"{partition} is paused until {', '.join(sorted(topics))} can be written: {describe(cause)}"
         delay = min(2 * last.delay, LONGEST_DELAY) if last else FIRST_DELAY
         self.paused[partition] = Pause(topics, why, delay, asyncio.get_running_loop().time() + delay)
-        self._warn(why)
+        self._cluster.warn(why)
         return True
 
     async def _recover(
