@@ -6,8 +6,6 @@ import time
 from types import ModuleType
 from typing import Any
 
-import attrs
-
 from tautolog_checkers.gc_pause import gc_paused
 from tautolog_checkers.history.events import History
 from tautolog_checkers.kafka.allowances import Allowances
@@ -115,7 +113,7 @@ def check_kafka(
         cause=cause,
         model="kafka",
         algorithm="one pass per guarantee",
-        rules=attrs.evolve(kafka.rules, forbidden=frozenset(forbidden)).describe(anomalies),
+        rules=Rules(kafka.rules.name, frozenset(forbidden)).describe(anomalies),
         anomalies=anomalies,
         forbidden=forbidden,
         examples={name: found.examples.get(name) or found.allowed_examples[name] for name in anomalies},
