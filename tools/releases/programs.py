@@ -23,6 +23,8 @@ def write(checkout: Path, target: Path) -> None:
                 programs[name] = code if "from tautolog.worker" in code else _IMPORT + code
             elif name and "@worker.on" in code:
                 programs[name] += f"\n\n{code}"
+    # These are several files of a Django project, which do not run as one program.
+    programs = {name: code for name, code in programs.items() if "from shop." not in code}
     if programs:
         (target / "programs.json").write_text(json.dumps(programs, indent=1) + "\n", encoding="utf-8")
 
