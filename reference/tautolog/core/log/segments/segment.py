@@ -412,17 +412,21 @@ class Segment:
         base_offset, magic, delta = _ENTRY.unpack_from(header)
         return bool(magic == MAGIC and base_offset + delta - self.base_offset == relative_offset)
 
-    def largest_before(self, position: int) -> tuple[int, int]:
+    def largest_before(self, position: int, end_offset: int) -> tuple[int, int]:
         """Return `largest` of the batches before `position`. A truncation calls this before it changes the file, because it can fail."""
         self.load()
         start, tip = self.index.position_before(position - 1, MAX_RELATIVE_OFFSET)
         timestamp, relative = self.times.last_up_to(tip)
-        offset = self.base_offset + relative
+        offset, last = self.base_offset + relative, self.base_offset - 1
         try:
             for _, batch, chunk in scan(self.storage, self.log_path, start, position, verify=False):
                 correct_max_timestamp(chunk, batch)
+                if last < batch.base_offset <= batch.last_offset < end_offset:
+                    last = batch.last_offset
+                else:  # no checksum covers the offset, and a corrupt one would stay in the time index after the repair
+                    last = min(max(last + 1 + max(batch.last_offset_delta, 0), self.base_offset + tip), end_offset - 1)
                 if batch.max_timestamp > timestamp:
-                    timestamp, offset = batch.max_timestamp, batch.last_offset
+                    timestamp, offset = batch.max_timestamp, last
         except RecordsError as error:
             raise LostBoundary(f"{self.log_path} is damaged after position {start}: {error}") from None
         return timestamp, offset

@@ -87,7 +87,7 @@ class TailTruncation:
         # 1. Read all that is needed, so that a read error changes nothing.
         segment, position, end = self._integrity.find_end(offset)
         require(local.start_offset <= end <= offset, "a truncation keeps no record from its offset on", offset, end)
-        producers, largest = checkpoints.producers_at(end), segment.largest_before(position)
+        producers, largest = checkpoints.producers_at(end), segment.largest_before(position, end)
 
         # 2. Withdraw what other files say about these offsets, because a recovery would apply it to the records that get them next.
         self._marker.set()
