@@ -421,7 +421,7 @@ class Segment:
         try:
             for _, batch, chunk in scan(self.storage, self.log_path, start, position, verify=False):
                 correct_max_timestamp(chunk, batch)
-                if last < batch.base_offset <= batch.last_offset < end_offset:
+                if self.base_offset <= batch.base_offset <= batch.last_offset < end_offset:
                     last = batch.last_offset
                 else:  # no checksum covers the offset, and a corrupt one would stay in the time index after the repair
                     last = min(max(last + 1 + max(batch.last_offset_delta, 0), self.base_offset + tip), end_offset - 1)
