@@ -142,7 +142,8 @@ class Opener:
         held: dict[str, int] = {}
         if self._guarantee.leases:
             held = await self._leases.take(list(map(str, logs.values())), force=self._guarantee.takes_leases_over)
-            self.leased |= {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
+            refused = {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
+            self.leased = refused if self._guarantee.excludes_by_lease else self.leased | refused
             logs = {topic_partition: one for topic_partition, one in logs.items() if topic_partition not in self.leased}
         restarts = list(map(_restarts_of, logs.values()))
         known = await self._store.load([*logs.values(), *restarts])
@@ -237,10 +238,10 @@ class Opener:
 
     async def _handed_over(self, logs: dict[TopicPartition, Partition]) -> dict[TopicPartition, Partition]:
         """Leave out the partitions on which the handlers of another worker still run."""
-        self.leased = set()
-        if logs and not self._guarantee.excludes_by_lease:
-            free = await self._leases.free(list(map(handover_of, logs.values())))
-            self.leased = {name for name, one in logs.items() if handover_of(one) not in free}
+        if logs and self._guarantee.excludes_by_lease:
+            return logs  # `leased` stays until the store has responded, or a report in between would restart the wait
+        free = await self._leases.free(list(map(handover_of, logs.values()))) if logs else ()
+        self.leased = {name for name, one in logs.items() if handover_of(one) not in free}
         return {name: one for name, one in logs.items() if name not in self.leased}
 
     async def _replaced(
