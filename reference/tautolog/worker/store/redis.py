@@ -287,6 +287,8 @@ class RedisStore(Store):
     @asynccontextmanager
     async def _server(self, client: Redis | None = None) -> AsyncIterator[Redis]:
         """Yield the client of the primary, and convert its errors: `StoreUnavailable` if a retry can help, else `StoreError`."""
+        task = asyncio.current_task()
+        cancellations = task.cancelling() if task else 0
         client = client or await self._client()
         try:
             yield client
@@ -312,6 +314,8 @@ class RedisStore(Store):
                 raise StoreUnavailable(f"{self._name} cannot be used now ({code}): {error}") from error
             what = "a permission" if code == "NOPERM" else "a command"
             raise StoreError(f"{self._name} refused {what}: {error}") from error
+        if task and task.cancelling() > cancellations:  # redis-py has swallowed it, so the worker would never stop
+            raise asyncio.CancelledError
 
 
 async def _unwatch(pipe: Pipeline) -> None:
