@@ -248,3 +248,18 @@ def test_request_without_a_response_excuses_only_what_it_can_have_done(story, ki
     blame = story.model.blame()
     assert [violation.number for violation in blame.of_protocol] == excused
     assert len(blame.of_brokers) == 2 - len(excused)
+
+
+def test_only_a_case_that_a_check_compares_counts_as_its_work(story):
+    def tested():
+        return {name for name, _ in story.model.violations.work}
+
+    story.send(1, status="unknown")
+    story.fetch(None)
+    assert not tested()
+    story.send(2, 0)
+    assert tested() == {"reordered-record"}
+    story.last_read(2)
+    story.commit(1)
+    story.fetch(1)
+    assert tested() == {"reordered-record", "lost-record", "wrong-offset", "lost-commit"}

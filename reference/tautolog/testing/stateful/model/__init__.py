@@ -26,14 +26,14 @@ from tautolog.testing.stateful.model.late_requests import Blame, blame
 from tautolog.testing.stateful.model.processing import ProcessingModel
 from tautolog.testing.stateful.model.records import RecordsModel
 from tautolog.testing.stateful.model.transactions import TransactionsModel
-from tautolog.testing.stateful.model.violations import Violation
+from tautolog.testing.stateful.model.violations import Violations
 
 
 class Model:
     """The model of one run."""
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
-        self.violations: list[Violation] = []
+        self.violations = Violations()
         self.moment = count(1).__next__
         """Returns a larger number at each call, which orders the events of all clients."""
         self.records = RecordsModel(self.violations, self.moment, now_ms)

@@ -17,7 +17,7 @@ from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.records import RecordsModel
 from tautolog.testing.stateful.model.transactions import Transaction
-from tautolog.testing.stateful.model.violations import Suspicion, Violation
+from tautolog.testing.stateful.model.violations import Suspicion, Violation, Violations
 from tautolog.testing.stateful.results import Status
 
 
@@ -84,7 +84,7 @@ class GroupPartition:
 class GroupsModel:
     """All groups of a run."""
 
-    def __init__(self, violations: list[Violation], moment: Callable[[], int], records: RecordsModel) -> None:
+    def __init__(self, violations: Violations, moment: Callable[[], int], records: RecordsModel) -> None:
         self.progress: dict[tuple[str, TopicPartition], GroupPartition] = defaultdict(GroupPartition)
         self.renumbered: set[str] = set()
         """The groups whose generations may have started again: an empty group can be deleted, or replaced by one of the other protocol."""
@@ -109,6 +109,9 @@ class GroupsModel:
         progress, owner.generation = self.progress[owner.group, owner.place], generation
         self._claims[owner.group][member_id, generation].append(claim := Claim(owner, member_id, generation))
         if owner not in progress.owners:
+            if progress.owners and progress.owners[-1].started != owner.started and owner.group not in self.renumbered:
+                self._violations.tested("two-owners", "handovers")
+                self._violations.tested("early-handover", "handovers", self._protocols.get(owner.group) == "consumer")
             for earlier in progress.owners:
                 if not earlier.has_revoked and earlier.generation < generation:
                     self._overtaken[earlier.started].append((earlier, claim))
@@ -153,6 +156,10 @@ class GroupsModel:
             if any(owner.started != claim.owner.started for owner in later_owners(claim))
         ]
 
+    def refused(self) -> None:
+        """The coordinator has refused a commit with one of the `outdated_claims`."""
+        self._violations.tested("zombie-commit", "commits of former owners")
+
     def accepted(self, outdated: Claim) -> None:
         """The coordinator has accepted a commit with one of the `outdated_claims`."""
         owner = outdated.owner
@@ -181,6 +188,7 @@ class GroupsModel:
     def committed(self, commit: Commit, status: Status, *, may_arrive_again: bool = False) -> None:
         """A commit has ended. An attempt without a response can still replace a later commit, because commits have no sequence."""
         if status == "refused":
+            self._violations.tested("zombie-commit", "commits of former owners", commit.successor is not None)
             commit.confirmed, commit.ended = inf, -inf
         elif status == "ok":
             commit.confirmed = self._moment()
@@ -192,10 +200,20 @@ class GroupsModel:
                 text = f"group {owner.group} got back an older offset of {key_of(owner.place)} while {commit.offset} was pending"
                 self._violated("unstable-offset", text, owner.place, commit.transaction.if_missing())
 
+    def asks_for_offset(self, group: str, place: TopicPartition) -> None:
+        """A client asks for the stable committed offset. While one is pending, a correct broker does not tell it."""
+        commits = self.progress[group, place].commits if (group, place) in self.progress else []
+        is_pending = any(
+            commit.pending_since < inf and commit.transaction and commit.transaction.state == "open"
+            for commit in commits
+        )
+        self._violations.tested("unstable-offset", "fetches of pending offsets", is_pending)
+
     def fetched_offset(self, group: str, place: TopicPartition, offset: int | None, asked: int) -> None:
         """A client has asked for the stable committed offset at the moment `asked`."""
         progress, topic = self.progress[group, place], self._records.topics[place[0]]
         last = next(commit for commit in reversed(progress.commits) if commit.is_known_before(asked))
+        self._violations.tested("lost-commit", "fetched offsets", last.offset is not None and topic.is_intact_since(0))
         sources = [commit for commit in progress.commits if commit.offset == offset]
         for commit in sources:
             if commit.ended >= last.began and (commit.transaction is None or commit.transaction.may_commit):
@@ -242,7 +260,9 @@ class GroupsModel:
             for commit in self.progress[group, place].commits
             for began, ended in topic.losses
         )
-        if offset > end and topic.loses_in_order and not topic.was_deleted and not is_its_own_doing:
+        applies = topic.loses_in_order and not topic.was_deleted and not is_its_own_doing
+        self._violations.tested("commit-beyond-end", "offsets after a loss", applies and bool(topic.losses))
+        if applies and offset > end:
             text = f"group {group} resumes at offset {offset} of {key_of(place)}, which ends at {end}"
             self._violations.append(Violation("commit-beyond-end", text, place))
 

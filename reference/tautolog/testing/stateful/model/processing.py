@@ -10,13 +10,13 @@ from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.groups import GroupsModel
 from tautolog.testing.stateful.model.records import RecordsModel, Sent
 from tautolog.testing.stateful.model.transactions import Transaction
-from tautolog.testing.stateful.model.violations import Violation
+from tautolog.testing.stateful.model.violations import Violation, Violations
 
 
 class ProcessingModel:
     """The consume-transform-produce loops of a run."""
 
-    def __init__(self, violations: list[Violation], records: RecordsModel, groups: GroupsModel) -> None:
+    def __init__(self, violations: Violations, records: RecordsModel, groups: GroupsModel) -> None:
         self.at_least_once: set[str] = set()
         """The groups that have also polled or committed outside of such a loop."""
         self._outputs: dict[str, dict[int, dict[int, Transaction]]] = defaultdict(lambda: defaultdict(dict))
@@ -40,6 +40,7 @@ class ProcessingModel:
         outputs = [number for number, transaction in attempts.items() if transaction.state == "committed"]
         expected = int((sent.offset or 0) < committed)
         may_have_none = self._records.may_be_removed(sent) or any(map(self._is_undecided, attempts.values()))
+        self._violations.tested("not-exactly-once", "processed inputs", bool(attempts))
         if len(outputs) == expected or (not outputs and may_have_none):
             return
         suspicions = [what for transaction in attempts.values() for what in transaction.if_missing()]

@@ -14,7 +14,7 @@ from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.contents import Content
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.transactions import Transaction
-from tautolog.testing.stateful.model.violations import Suspicion, Violation
+from tautolog.testing.stateful.model.violations import Suspicion, Violation, Violations
 from tautolog.testing.stateful.results import NumberedRecord, Status
 
 CLOCK_ERROR_MS: Final = 60_000
@@ -113,7 +113,7 @@ class Topic:
 class RecordsModel:
     """All topics of a run."""
 
-    def __init__(self, violations: list[Violation], moment: Callable[[], int], now_ms: Callable[[], int]) -> None:
+    def __init__(self, violations: Violations, moment: Callable[[], int], now_ms: Callable[[], int]) -> None:
         self.topics: dict[str, Topic] = defaultdict(Topic)
         self.clock_error_ms = CLOCK_ERROR_MS
         self.healthy_since: float = 0
@@ -201,9 +201,12 @@ class RecordsModel:
             return
         if status == "refused" and sent.offset is not None:
             self._violated("forbidden-record", sent, "was refused after a consumer got it")
-        if status == "ok" and sent.is_of_zombie and not self.topics[sent.place[0]].reuses_offsets:
-            self._violated("zombie-write", sent, "was acknowledged, although its producer had been replaced")
+        if sent.is_of_zombie and not self.topics[sent.place[0]].reuses_offsets:
+            self._violations.tested("zombie-write", "sends of replaced producers")
+            if status == "ok":
+                self._violated("zombie-write", sent, "was acknowledged, although its producer had been replaced")
         if status == "ok" and offset is not None:
+            self._violations.tested("reordered-record", "acknowledged records")
             self._seen_at(sent, offset)
             acknowledged = self._partition(sent.place).acknowledged[sent.producer]
             index = bisect(acknowledged, (sent.moment,))
@@ -215,6 +218,7 @@ class RecordsModel:
     def _seen_at(self, sent: Sent, offset: int) -> None:
         partition = self._partition(sent.place)
         other = partition.log.setdefault(offset, sent)
+        self._violations.tested("moved-record", "records seen again", sent.offset is not None)
         if other is not sent:
             self._violated("moved-record", other, f"was at offset {offset}, and now record {sent.number} is there")
         elif sent.offset not in {None, offset}:
@@ -233,10 +237,12 @@ class RecordsModel:
         place = record.topic, record.partition
         partition = self._partition(place)
         sent = partition.sent.get(record.number) or partition.log.get(record.offset)
+        self._violations.tested("forbidden-record", "polled records")
         if sent is None:
             text = f"offset {record.offset} of {key_of(place)} has a record that nobody has sent there"
             self._violations.append(Violation("forbidden-record", text, place))
             return
+        self._violations.tested("changed-record", "polled records")
         if difference := sent.content.difference(content):
             self._violated("changed-record", sent, f"was read with {difference}")
             return
@@ -251,8 +257,10 @@ class RecordsModel:
         if sent.tracked:
             sent.was_read = True
             self._seen_at(sent, record.offset)
-        if record.offset < position and not self.topics[record.topic].reuses_offsets:
-            self._violated("skipped-record", sent, f"was read again by a consumer at offset {position}")
+        if not self.topics[record.topic].reuses_offsets:
+            self._violations.tested("skipped-record", "polled records")
+            if record.offset < position:
+                self._violated("skipped-record", sent, f"was read again by a consumer at offset {position}")
         self.passed(place, position, record.offset)
 
     def passed(self, place: TopicPartition, first: int, end: int) -> None:
@@ -297,6 +305,7 @@ class RecordsModel:
             if end < partition.listed_end and not self.topics[place[0]].reuses_offsets:
                 text = f"the end of {key_of(place)} has gone back from {partition.listed_end} to {end}"
                 self._violations.append(Violation("wrong-offset", text, place))
+            self._violations.tested("wrong-offset", "reads to the end of a partition")
             partition.listed_end = end
         for record in records:
             self._track_survivor(record)
@@ -307,6 +316,7 @@ class RecordsModel:
         """A read up to the `ends` must have found each durable record among the `seen` ones."""
         found = {record.number for record in records}
         for sent in seen:
+            self._violations.tested("lost-record", "records read again", sent.is_durable and sent.number in found)
             if sent.is_durable and sent.number not in found:
                 if (end := ends.get(sent.place, 0)) <= (sent.offset or 0):  # neither retention nor compaction lowers it
                     self._violated("lost-record", sent, f"was at offset {sent.offset}, but the partition ends at {end}")
@@ -336,6 +346,7 @@ class RecordsModel:
         visible = {sent.transaction: sent for sent in found if sent.transaction is not None}
         for name, topic in self.topics.items():
             for sent in self.acknowledged_records(name):
+                self._violations.tested("forbidden-record", "aborted records", sent.tracked and sent.is_void)
                 if sent.offset is None and sent.is_durable and not self.may_be_removed(sent):
                     self._missing("lost-record", sent, "was acknowledged without an offset, and no consumer got it")
             # A slow read may get a value, and then miss its tombstone.

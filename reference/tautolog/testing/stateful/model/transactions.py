@@ -9,7 +9,7 @@ from typing import Literal
 
 import attrs
 
-from tautolog.testing.stateful.model.violations import RequestKind, Suspicion, Violation
+from tautolog.testing.stateful.model.violations import RequestKind, Suspicion, Violation, Violations
 from tautolog.testing.stateful.results import Status
 
 
@@ -63,7 +63,7 @@ class Transaction:
 class TransactionsModel:
     """All transactions of a run."""
 
-    def __init__(self, violations: list[Violation]) -> None:
+    def __init__(self, violations: Violations) -> None:
         self.begun: list[Transaction] = []
         """By their numbers."""
         self._violations = violations
@@ -83,6 +83,7 @@ class TransactionsModel:
         """The producer knows the outcome: `ok` is a commit, and `refused` an abort."""
         transaction.status = status
         if status != "unknown":
+            self._violations.tested("torn-transaction", "transactions")
             state: Literal["committed", "aborted"] = "committed" if status == "ok" else "aborted"
             if transaction.state not in {"committing", state}:
                 text = f"a transaction of {transaction.transactional_id} was {transaction.state}, and then {state}"

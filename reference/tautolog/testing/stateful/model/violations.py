@@ -1,7 +1,11 @@
-"""The guarantees that the model checks, and what it reports when one is broken."""
+"""The guarantees that a run checks, the work that has tested each, and what the model reports when one is broken.
+
+`tautolog test-broker` prints a row for each of `GUARANTEES`. A row holds only if `Violations.tested` has counted work for it.
+"""
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from tautolog.protocol.topic_partition import TopicPartition
@@ -23,7 +27,24 @@ GUARANTEES: Final = {
     "early-handover": "a member gets a partition only after its owner has revoked it, or has left the group",
     "zombie-commit": "a member must not commit a partition that another member has taken over",
     "not-exactly-once": "a loop that commits its offsets with its outputs writes one output for each input",
+    "unconverged": "when faults have ended and nothing new is sent, all work must finish",
+    "history-anomaly": "the checkers find no other anomaly in the history",
+    "wrong-response": "a broker serves each API that it advertises, and its responses follow the protocol",
+    "broker-failed": "a broker must not stop because of its own bug, or break one of its invariants",
 }
+NEEDED_FEATURES: Final = {
+    "torn-transaction": ("transactions",),
+    "zombie-write": ("transactions",),
+    "lost-commit": ("groups",),
+    "unstable-offset": ("offsets in transactions",),
+    "commit-beyond-end": ("accepted losses",),
+    "two-owners": ("groups",),
+    "early-handover": ("groups", "consumer protocol"),
+    "zombie-commit": ("groups",),
+    "not-exactly-once": ("offsets in transactions",),
+    "broker-failed": ("simulator",),
+}
+"""The features without which nothing can test a guarantee. A report gives the reason why one was missing."""
 
 RequestKind: TypeAlias = Literal["commit", "abort", "offsets"]
 """The requests that can change a transaction to which they do not belong: EndTxn with either outcome, and TxnOffsetCommit."""
@@ -39,3 +60,18 @@ class Violation(NamedTuple):
     place: TopicPartition | None = None
     number: int | None = None
     suspicions: tuple[Suspicion, ...] = ()
+
+
+class Violations(list[Violation]):
+    """The violations of a run in the order of time, and in `work` the cases in which each check could have found one."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.work: Counter[tuple[str, str]] = Counter()
+        """By guarantee and by unit."""
+
+    def tested(self, guarantee: str, unit: str, count: int = 1) -> None:
+        """Count cases that a check compares. `unit` is a plural, as in "holds: 120 polled records"."""
+        assert guarantee in GUARANTEES
+        if count:
+            self.work[guarantee, unit] += count
