@@ -1,8 +1,13 @@
 nav:
   - index.md
   - tutorial/first-ten-minutes.md
-  - how-to/replace-the-kafka-container.md
-  - Test an application:
+  - Test a broker:
+      - how-to/test-a-broker.md
+      - how-to/check-your-kafka.md
+      - reference/checkers.md
+      - reference/anomalies.md
+      - reference/histories.md
+  - Test your application:
       - how-to/test-my-application.md
       - how-to/test-with-pytest.md
       - reference/testing.md
@@ -10,30 +15,8 @@ nav:
       - reference/simulated-python.md
       - reference/simulated-confluent-kafka.md
       - explanation/experiments.md
-      - how-to/check-your-kafka.md
-      - reference/checkers.md
-      - reference/anomalies.md
-      - reference/histories.md
-  - Write a worker:
-      - tutorial/survive-a-burst-and-failures.md
-      - how-to/write-a-worker.md
-      - how-to/come-from-celery-or-faststream.md
-      - how-to/choose-a-guarantee.md
-      - how-to/use-postgresql.md
-      - how-to/use-the-inbox-with-postgresql.md
-      - how-to/send-from-a-worker.md
-      - how-to/delay-messages.md
-      - how-to/route-records.md
-      - how-to/handle-dead-letters.md
-      - how-to/scale-workers.md
-      - reference/managed-kafka.md
-      - how-to/use-a-topic-as-a-queue.md
-      - reference/handlers.md
-      - reference/schemas.md
-      - reference/postgresql.md
-      - explanation/workers.md
-      - explanation/which-queue.md
-  - Run a cluster:
+  - Run a broker:
+      - how-to/replace-the-kafka-container.md
       - how-to/run-a-broker.md
       - how-to/deploy-on-three-hosts.md
       - reference/deployment.md
@@ -56,6 +39,25 @@ nav:
           - reference/full-and-stalled-disks.md
           - reference/clocks-and-identity.md
       - explanation/scaling.md
+  - Write a worker:
+      - tutorial/survive-a-burst-and-failures.md
+      - how-to/write-a-worker.md
+      - how-to/come-from-celery-or-faststream.md
+      - how-to/choose-a-guarantee.md
+      - how-to/use-postgresql.md
+      - how-to/use-the-inbox-with-postgresql.md
+      - how-to/send-from-a-worker.md
+      - how-to/delay-messages.md
+      - how-to/route-records.md
+      - how-to/handle-dead-letters.md
+      - how-to/scale-workers.md
+      - reference/managed-kafka.md
+      - how-to/use-a-topic-as-a-queue.md
+      - reference/handlers.md
+      - reference/schemas.md
+      - reference/postgresql.md
+      - explanation/workers.md
+      - explanation/which-queue.md
   - Why you can trust it:
       - explanation/evidence.md
       - explanation/replication.md
@@ -65,7 +67,6 @@ nav:
       - explanation/security.md
       - explanation/benchmarks.md
       - explanation/benchmark-method.md
-      - how-to/test-a-broker.md
       - explanation/models
   - Reference:
       - reference/cli.md
@@ -79,7 +80,6 @@ nav:
       - ARCHITECTURE.md
       - how-to/simulate.md
       - reference/faults.md
-      - reference/simulator-checks.md
       - reference/models.md
       - reference/traces.md
       - decisions
