@@ -3,6 +3,8 @@
 A broker uses one core, so its CPU time for a request limits its throughput. Brokers with and without metrics get the same short loads
 in turn. A figure is the median ratio of their CPU times. A second broker without metrics shows the noise. Processes of the same program
 differ a little, so the brokers are started several times.
+
+`--slow-request-ms` costs more than metrics alone, because the broker then times every request instead of a sample.
 """
 
 from __future__ import annotations

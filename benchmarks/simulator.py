@@ -5,6 +5,10 @@ The figures are per second of CPU time.
 * **idle**: virtual seconds of a broker and a group of three members that poll once a second;
 * **idle cluster**: virtual seconds of three brokers with Kafka's timeouts, three replicated partitions, and no client;
 * **small**, **small-cluster**: runs of these profiles. A run takes about 60 virtual seconds.
+
+A single process is hard to speed up, because each request passes through the real codec, server and log, and no module dominates. Longer
+timeouts would save requests, but then few faults would cause an election. The clients pause for up to 3 seconds, because with shorter
+pauses the `small` profile finds fewer bugs in the same time. PyPy 7.3.19 is slower than CPython.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Each side runs the stock machine with Hypothesis's default settings in a process of its own. The counts come from the histories of
 the examples, so both sides are counted in the same way, and without the work that ends an example.
+
+The counts include Hypothesis's first examples, which `search` leaves out.
 """
 
 from __future__ import annotations

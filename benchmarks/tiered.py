@@ -3,6 +3,16 @@
 The store has the last core, and the brokers and the client share the others. It needs Linux, `weed` on the PATH and 8 GB of disk.
 `--only lasting` needs neither: it uploads to a store that discards the data.
 The exit code is 1 if a goal is missed.
+
+A plain topic and a tiered one take turns, both with segments of 16 MiB that are deleted as early as possible. The command measures bursts
+of writes, reads of old data, and the time and memory that a broker with a new disk needs to get in sync. Each figure is the median of three
+rounds. On a machine with spare cores, only the CPU time of the event loop slows producers, because other threads sign and send the objects.
+SeaweedFS cannot keep up with a burst, so most uploads happen after it. Under a sustained load above the store's rate, the broker throttles
+the producers.
+
+In `lasting`, one producer writes records of 1,000 bytes to one partition as fast as the broker permits, and the upload backlog must not
+grow. Uploads carry a CRC-64 checksum; `--signed` signs each payload, as the broker does on a network without TLS. On a processor without
+SHA-256 instructions, signing can double the broker's CPU time.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
-"""`docs/reference/removals.md` names each module of the broker that removes or overwrites stored data."""
+"""The docstring of `tautolog.core` names each module of the broker that removes or overwrites stored data."""
 
 import re
 from pathlib import Path
+
+from tautolog import core
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "reference" / "tautolog"
@@ -14,10 +16,9 @@ REMOVES = re.compile(
 
 
 def test_each_module_that_removes_data_is_listed_and_each_listed_one_exists():
-    page = (ROOT / "docs" / "reference" / "removals.md").read_text(encoding="utf-8")
-    listed = set(re.findall(r"`((?:core|net)/[\w/]+\.py)`", page))
+    listed = set(re.findall(r"`((?:core|net)/[\w/]+\.py)`", core.__doc__))
     modules = [path for folder in ("core", "net") for path in (PACKAGE / folder).rglob("*.py")]
     removing = {path.relative_to(PACKAGE).as_posix() for path in modules if REMOVES.search(path.read_text("utf-8"))}
     examples = {"core/runtime/slices.py"}  # only in its docstring
-    assert removing - examples - listed == set(), "say in removals.md on which evidence it acts"
+    assert removing - examples - listed == set(), "list it, and say in removals.md on which evidence it acts"
     assert {name for name in listed if not (PACKAGE / name).exists()} == set()

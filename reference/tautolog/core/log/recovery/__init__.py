@@ -34,5 +34,16 @@ That covers a healthy disk. Skip the calls of these modules at first:
 * `headers`, `salvage`, `lost_segments` and `lost_checkpoint` in `corrupt/`: bit rot, and files that were durable but are missing.
 * `foreign` in `restored/`: directories that somebody has copied, so that they mix files of different ages.
 
+The two files can themselves be lost:
+
+* Without its checkpoint, a log is scanned from its start. A file is then foreign if the segment before it has its offsets, and a later one
+  continues that segment. For this scan, the cleaner keeps the last batch of each segment, if necessary without its records: a gap between
+  two segments is then always a loss. Consumers do not get these batches. A checkpoint from before data version 5 has no list of segments, so
+  the first recovery trusts the files.
+* Without the manifest, the recovery point is the synced end, and records that a former leader sets aside count as acknowledged. If it is
+  corrupt, the broker counts as one whose power has failed. While the disk refuses to read it, no log opens.
+
+While a broker of release 0.3 or older runs, no log is reported, so a replica with a loss can be elected, as in Kafka.
+
 `docs/decisions/0021-a-node-knows-what-it-has-stored.md` gives the reasons for this design, and its limits.
 """

@@ -1,8 +1,11 @@
 """Checks the base offset and the leader epoch of the batches in the tail.
 
 The broker assigns these two fields, so the producer's checksum does not cover them. But they decide which log wins an election: one
-flipped bit could make a stale replica look like the most complete one. So each batch is compared with its neighbours. Decision 21 explains
-why the manifest cannot replace this comparison.
+flipped bit could make a stale replica look like the most complete one. So each batch is compared with its neighbours and the metadata.
+
+Recording each log's last epoch in the manifest would not replace that comparison: a new epoch can begin after the synced end, where a batch
+that is ahead of the manifest may be either valid or corrupt, unless the first append after each election waited for an extra sync. Even
+then, directories of data versions 1 to 5, and those that have lost their manifest, would need the comparison to open after a crash.
 """
 
 from __future__ import annotations
