@@ -2,6 +2,17 @@
 
 A conversation sends typed requests over named connections. Each answer is normalised (ids, times, generated names, message
 texts) and noted in order. The same conversation with Apache Kafka and with Tautolog must give the same notes.
+
+These parts of a response are not compared exactly:
+
+* `throttle_time_ms`, `rack`, `finalized_features_epoch`, `cluster_authorized_operations` and `topic_authorized_operations` are ignored.
+* Fetched records are compared by offset, key and value. Timestamps and headers are ignored, and a null key or value is treated as empty.
+* The header of a fetched batch is compared by offsets, leader epoch, attributes, sequence and count, but not its timestamps and its producer.
+* Of a timestamp in another field, only its presence counts.
+* Of the latency, only whether the response is immediate or comes after the request's wait time.
+* Of error messages and the documentation of configs, only whether they are null, empty or a text.
+* Of generated ids, hosts, ports and folders, only whether the value is new or repeats an earlier one.
+* Lists of topics, partitions, groups, configs and the like are compared without their order.
 """
 
 from __future__ import annotations
