@@ -94,7 +94,7 @@ def _machine(seed: int, without: Sequence[str]) -> Finding:
 
     try:
         with TemporaryDirectory() as folder, chdir(folder):
-            KafkaMachine.search(SimulatedKafka(without=without), seconds=1e-9, seed=seed)
+            KafkaMachine.search(SimulatedKafka(without=without, check_invariants=True), seconds=1e-9, seed=seed)
     except AssertionError as failure:
         return Finding(Outcome.VIOLATED, str(failure).splitlines()[:2][-1])
     return Finding(Outcome.HOLDS)

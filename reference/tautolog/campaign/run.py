@@ -42,33 +42,28 @@ from tautolog.campaign.workload import Workload
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.runtime.limits import SHIPPED
-from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.situations import Situation
 from tautolog.history.recorder import Recorder
-from tautolog.invariants import Check, Heard, Running, loading, steps
+from tautolog.invariants import Check, steps
+from tautolog.invariants.attaching import AttachedChecks, all_checks
 from tautolog.invariants.basic import BasicChecks
-from tautolog.invariants.choice import Checks, Seldom
-from tautolog.invariants.log.tiering import RemoteObjects
+from tautolog.invariants.choice import Checks
 from tautolog.invariants.observer import Observer, Rule
 from tautolog.invariants.refinement.lines import files_of, why_shortened
 from tautolog.invariants.refinement.remote_storage import RemoteStorageTrace
 from tautolog.invariants.refinement.share import ShareTrace
 from tautolog.invariants.refinement.stored_records import StoredRecords
 from tautolog.invariants.refinement.traces import Traces, documents_of
-from tautolog.invariants.requests.connections import Connections
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices, Seeded
 from tautolog.sim.clients.admin import Admin
-from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.process import ClientProcess
-from tautolog.sim.disk import SimDisk
 from tautolog.sim.faults import Fault
 from tautolog.sim.guarantees import OF_MODELS, CheckFailed, guarantee_of
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.sim.process import NodeFailed, State
-from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog_checkers import Outcome, Verdict, check_history
@@ -84,9 +79,6 @@ STOP_MS: Final = 12_000
 """The maximum virtual time for the stop of the brokers."""
 EVENT_WAIT_MS: Final = 2_000
 """How long a fixed workload goes on for a fault whose event has not happened yet."""
-
-CHECK_MS: Final = 100
-"""The virtual time between two checks of the invariants of a cluster."""
 
 RULES: Final = "simulation"
 """The rules of the checkers for a run. The history names them, so that `tautolog check` gives the same verdict."""
@@ -209,7 +201,6 @@ class Run:
             self._stored = StoredRecords(make_broker)
             make_broker = self._stored.make_broker
         self.participants: Participants
-        make_broker = partial(self._watched, make_broker)
         if mix is None:
             self.participants = Workload(self.world, self.shared, profile, self.fsync, make_broker, configs, members)
         elif mix.focus is Focus.HEALING:
@@ -219,9 +210,9 @@ class Run:
             prepare_world(self.world, [broker.name for broker in self.participants.brokers])
         self._has_blackouts = self._draw_blackouts(plan, checks) if blackouts is None else blackouts
         self.checks = Checks.ALL if self._has_blackouts else checks or self._usual_checks()
-        self._checks = self._make_checks()
+        self._attached = AttachedChecks(self.world, self.participants.brokers, self._make_checks())
         if not self._healing:  # its clients may get any error, also from a clone that is none of the brokers
-            self.participants.on_answer = self._heard
+            self.participants.on_answer = self._attached.heard
         self.participants.wanted = clients
         self.brokers = [broker.name for broker in self.participants.brokers]
         self.world.on_report = self._reported
@@ -258,10 +249,6 @@ class Run:
             return []
         if self.checks is Checks.DAMAGE:
             return [BasicChecks()]
-        loads = loading.checks()
-        if self.mix is None:  # such a run is many times longer, and would spend most of its time in loads
-            loads = [Seldom(check, max(self.profile.seconds // 5, 1)) for check in loads]
-        servers = Connections(self.participants.brokers)
         more: list[Callable[[Observer], Rule]] = []
         if self._has_blackouts:
             more.append(partial(Blackouts, participants=self.participants, inject=self._inject))
@@ -269,24 +256,12 @@ class Run:
         if self.mix is not None and Feature.GROUP_EXPIRY in self.mix:
             more.append(partial(ExpiryAllowances, shared=self.shared))
         self._observer = steps.observer(self.fsync, self.world, Interruptions, *more)
-        return [self._observer, *loads, RemoteObjects(self.world.store), servers]
+        # A fixed workload is many times longer, and would spend most of its time in loads.
+        loads_every = max(self.profile.seconds // 5, 1) if self.mix is None else 1
+        return all_checks(self.world, self.participants.brokers, self._observer, loads_every=loads_every)
 
     def _inject(self, fault: Fault) -> None:
         self.nemesis.inject(fault)  # the checks are created before the nemesis that has the plan
-
-    def _watched(self, make_broker: Callable[..., Broker], disk: SimDisk, *arguments: Any, **options: Any) -> Broker:
-        broker = make_broker(disk, *arguments, **options)
-        for check in self._checks:
-            check.watch(broker, disk)
-        return broker
-
-    def _heard(self, client: str, sender: Destination, request: Request, answer: Any) -> None:
-        heard = Heard(client, self.brokers.index(sender.host) + 1, request, answer)
-        try:
-            for check in self._checks:
-                check.heard(heard)
-        except CheckFailed as error:
-            self.world.fail(NodeFailed(sender.host, error))
 
     def _reported(self, process: str, level: str, text: str) -> None:
         self.recorder.note(process, "report", {"level": level, "text": text})
@@ -324,7 +299,7 @@ class Run:
         try:
             self._set_up()
             if len(self.brokers) > 1 or self.checks is Checks.ALL:
-                self._check_invariants()
+                self._attached.keep_looking()
             self._safety_phase()
             self._quiet_phase()
             self._check_records()
@@ -417,19 +392,6 @@ class Run:
         last_ms = max((fault.at_ms + fault.for_ms for fault in struck), default=0)
         self.world.run_for(max(last_ms + 1 - self.world.now_ms, 0))
 
-    def _check_invariants(self, _: object = None) -> None:
-        """Check the cluster now, and again and again until the end of the run."""
-        self._check_cluster([check.look for check in self._checks])
-        self.world.scheduler.after(CHECK_MS * MILLISECOND, self._check_invariants)
-
-    def _check_cluster(self, checks: Iterable[Callable[[Running], None]]) -> None:
-        running = [(broker.node, broker.disk) for broker in self.participants.brokers if broker.node is not None]
-        try:
-            for check in checks:
-                check(running)
-        except CheckFailed as error:
-            raise NodeFailed(self.brokers[error.node_id - 1], error) from error
-
     def _check_records(self) -> None:
         """Each run checks single records with the models `share` and `remote-storage`."""
         try:
@@ -457,16 +419,16 @@ class Run:
         waiting: list[str] = []
         if isinstance(self.participants, Healing):
             ending = HealingEnding(self.participants, self.nemesis)
-            self._check_cluster([lambda _: ending.run()])
+            self._attached.run([lambda _: ending.run()])
         elif isinstance(self.participants, Swarm):
-            look = partial(self._check_cluster, [check.before_restart for check in self._checks])
-            waiting = SwarmEnding(self.participants, self.nemesis, self._observer.rule(Interruptions)).run(look)
+            interruptions = self._observer.rule(Interruptions)
+            waiting = SwarmEnding(self.participants, self.nemesis, interruptions).run(self._attached.before_restart)
         else:
             waiting = Ending(self.participants, self.nemesis, committed_only=self.profile.transactions).run()
         if not waiting:
             if self._has_blackouts and (broken := next(self._observer.rule(Blackouts).broken(self._share), None)):
                 raise NodeFailed(self.brokers[0], broken) from broken
-            self._check_cluster([check.finish for check in self._checks])
+            self._attached.finish()
         value = {"converged": not waiting, "waiting": waiting, "after_ms": (self.world.now_ns - began_ns) // 1_000_000}
         self.recorder.note("cluster", "quiet", value)
         self.reached = self.reached.copy()  # without the situations of the stop, which are not rare

@@ -25,7 +25,7 @@ from tautolog.sim.plan import from_json
 def run_with_checks(runs, seed):
     """Run a seed with only these checks, so that no other one reports the bug first."""
     run = prepare(runs, seed)
-    run._checks = loading.checks()
+    run._attached.checks = loading.checks()
     return run.execute()
 
 

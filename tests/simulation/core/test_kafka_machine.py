@@ -17,7 +17,7 @@ from tautolog.testing import KafkaMachine, SimulatedKafka, Workload
 )
 def test_simulated_brokers_keep_the_guarantees_of_the_model(brokers, protocol):
     class Machine(KafkaMachine):
-        target = SimulatedKafka(brokers)
+        target = SimulatedKafka(brokers, check_invariants=True)
         group_protocol = protocol
 
     options = settings(
@@ -62,7 +62,7 @@ class PowerCuts(only("power_off", "kill", "fail_over_and_inspect", "heal", "tran
 @pytest.mark.slow
 @pytest.mark.parametrize("brokers", [1, 3])
 def test_power_cuts_with_the_shipped_syncs_tear_no_transaction_and_let_no_group_skip(brokers):
-    run(lambda: PowerCuts(SimulatedKafka(brokers, fsync="interval")), size(4, 9), size(10, 30))
+    run(lambda: PowerCuts(SimulatedKafka(brokers, fsync="interval", check_invariants=True)), size(4, 9), size(10, 30))
 
 
 @pytest.mark.slow

@@ -11,12 +11,13 @@ import sys
 import warnings
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import wraps
-from typing import Any, Concatenate, Final, ParamSpec, Self, cast
+from typing import Any, Concatenate, Final, NoReturn, ParamSpec, Self, cast
 
 from tautolog.common.fault_names import FaultNames
 from tautolog.drawing.watching import Watch
 from tautolog.sim.choices import Seeded
 from tautolog.sim.plan import Plan, PlanError
+from tautolog.sim.process import NodeFailed
 from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful import admin, aiming, failures, inspection, shrinking, under_hypothesis, workload
 from tautolog.testing.stateful.arguments import (
@@ -39,7 +40,7 @@ from tautolog.testing.stateful.results import CallResult, NumberedRecord
 from tautolog.testing.stateful.session import LAST_PRODUCER, READER, Session
 from tautolog.testing.stateful.simulator import SimulatorTransport
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
-from tautolog.testing.stateful.transport import BROKERS, Part, Transport
+from tautolog.testing.stateful.transport import BROKERS, Part, Transport, WrongStepError
 from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 P = ParamSpec("P")
@@ -77,8 +78,12 @@ def _step(method: Callable[Concatenate[Cluster, P], CallResult]) -> Callable[Con
         except ArgumentError:
             steps.pop()
             raise
-        steps[-1].returned(result)
-        return result
+        except WrongStepError:
+            pass  # the report comes outside of this block, so that it does not look like an error in the handler
+        else:
+            steps[-1].returned(result)
+            return result
+        return cluster._end_at_a_wrong_step()  # noqa: SLF001  # same
 
     return recorded
 
@@ -122,6 +127,8 @@ class Cluster:
             self._begin(SimulatedKafka() if target is None else target, seed, None)
         except UnusableKafkaError as error:
             raise under_hypothesis.ending_the_search(error) from None
+        except (NodeFailed, WrongStepError) as error:
+            raise AssertionError(f"a broker has failed before the first step, with seed {seed}: {error}") from error
 
     def _begin(self, target: SimulatedKafka | Kafka | ExternalKafka, seed: int, watch: Watch | None) -> None:
         require(type(seed) is int and seed >= 0, f"seed={seed!r}: expected a whole number from 0 on")
@@ -144,7 +151,7 @@ class Cluster:
             self._session.model.records.clock_error_ms = SIMULATED_CLOCK_ERROR_MS
         self._steps: list[failures.TakenStep] = []
         self._work: workload.BackgroundWork | None = None
-        self._ended = False
+        self._ended = self._took_wrong_step = False
         self._earlier_error = sys.exception()
 
     def __enter__(self) -> Self:
@@ -613,6 +620,11 @@ class Cluster:
         elif findings.known_flaw is not None:
             under_hypothesis.warn_of_known_flaw(findings.known_flaw)
 
+    def _end_at_a_wrong_step(self) -> NoReturn:
+        __tracebackhide__ = True
+        self._took_wrong_step = True
+        raise AssertionError(self._report(self._finish(None)))
+
     def _report(self, findings: failures.Findings) -> str:
         if (simulated := self._simulated) is None or under_hypothesis.will_run_again():
             return failures.report(findings, None)
@@ -622,7 +634,7 @@ class Cluster:
 
     def _finish(self, own_failure: str | None) -> failures.Findings:
         try:
-            last_read = inspection.finish(self._session, self._work)
+            last_read = None if self._took_wrong_step else inspection.finish(self._session, self._work)
             return failures.Findings(
                 self._session,
                 self._steps,
@@ -714,6 +726,10 @@ class Replay(Cluster):
         if watch is not None:
             watch.clients = self._session.history.clients
 
+    def _end_at_a_wrong_step(self) -> NoReturn:
+        self._took_wrong_step = True
+        raise WrongStepError
+
     def run(self) -> failures.Findings:
         """Raises `PlanError` if a step has a wrong argument."""
         for number, step in enumerate(self._plan.workload["steps"], 1):
@@ -722,5 +738,7 @@ class Replay(Cluster):
             except ArgumentError as error:
                 self._close()
                 raise PlanError(f"has a wrong step {number}: {error}") from error
+            except WrongStepError:
+                return self._finish(None)
         failure = self._plan.workload.get("failure")
         return self._finish(None if failure is None else str(failure))

@@ -81,7 +81,7 @@ class Findings:
         self,
         session: Session,
         steps: Sequence[TakenStep],
-        last_read: CallResult,
+        last_read: CallResult | None,
         simulated: tuple[SimulatedKafka, int] | None,
         own_failure: str | None,
         *,
@@ -121,7 +121,7 @@ class Findings:
             return attrs.evolve(self._anomaly(self._blame.of_protocol[0]), text=self.known_flaw)
         return None
 
-    def _story(self, steps: Sequence[TakenStep], last_read: CallResult) -> list[str]:
+    def _story(self, steps: Sequence[TakenStep], last_read: CallResult | None) -> list[str]:
         """The steps, and the sends of the records that the finding names, if no step has sent them."""
         text = self.own_failure or "" if self.cause is None else self.cause.text
         named = {int(number) for number in re.findall(r"record (\d+)", text)}
@@ -132,9 +132,11 @@ class Findings:
             if not any(result is call.result for result in results):
                 lines.append((call.at_ms, _background_send(call)))
         lines += self._background_holds(named)
+        lines.sort(key=lambda line: line[0])
+        if last_read is None:
+            return [line for _, line in lines]
         if len(last_read.value) > _LISTED_RECORDS:
             last_read = attrs.evolve(last_read, value=f"{len(last_read.value)} records")
-        lines.sort(key=lambda line: line[0])
         return [*(line for _, line in lines), f"   at last  all faults end, and a new consumer reads -> {last_read}"]
 
     def _background_holds(self, named: Collection[int]) -> list[tuple[int, str]]:
@@ -196,7 +198,12 @@ class Findings:
             return Plan(0, settings={"real": True, "tautolog": __version__}, workload=workload)
         (target, seed), transport = simulated, self.session.transport
         assert isinstance(transport, SimulatorTransport)
-        settings = {"fsync": str(target.fsync), "configs": as_text(target.config), "tautolog": __version__}
+        settings: dict[str, Any] = {
+            "fsync": str(target.fsync),
+            "configs": as_text(target.config),
+            "tautolog": __version__,
+        }
+        settings |= {"check_invariants": True} if target.check_invariants else {}
         digest = sha256(self.whole_history + "".join([*self.story, transport.disks()]).encode()).hexdigest()[:32]
         return Plan(seed, (), settings, tuple(map(str, target.without)), workload, digest).with_checksums()
 

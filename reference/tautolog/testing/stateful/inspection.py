@@ -14,6 +14,8 @@ from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import LAST_PRODUCER, RECOVERY_MS, Session
+from tautolog.testing.stateful.simulator import SimulatorTransport
+from tautolog.testing.stateful.transport import WrongStepError
 from tautolog.testing.stateful.unusable import UnusableKafkaError
 from tautolog.testing.stateful.workload import BackgroundWork
 
@@ -86,15 +88,19 @@ def _ask_every_broker(session: Session, places: Mapping[str, TopicPartition]) ->
             session.model.groups.fetched_offset(group, place, result.value, asked)
 
 
-def finish(session: Session, work: BackgroundWork | None) -> CallResult:
+def finish(session: Session, work: BackgroundWork | None) -> CallResult | None:
     """End the faults, let the clients finish their work, read everything, and try each kind of work once more. Return that read.
 
-    Raises `UnusableKafkaError`, unless the brokers had broken a guarantee before they became unusable.
+    Return None if a wrong step of a broker ends the run. Raises `UnusableKafkaError`, unless the brokers had broken a guarantee before they became unusable.
     """
     try:
         last_read = _finish(session, work)
         if session.unfinished and session.transport.is_real:
             session.admin.await_brokers(RECOVERY_MS)  # the work may have failed because a broker has just died
+        if isinstance(session.transport, SimulatorTransport) and not session.has_failed():
+            session.transport.check_stored_state()
+    except WrongStepError:
+        return None
     except UnusableKafkaError as error:
         if not session.model.blame().of_brokers:
             raise

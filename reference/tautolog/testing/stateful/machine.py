@@ -55,6 +55,7 @@ REBALANCE_MS: Final = 1300
 SETUP_MS: Final = 30_000
 FIRST_TRANSACTIONAL: Final = "transactional-1"
 """The setup must not read the state of the machine, because the rule that starts the cluster may have changed it already."""
+_STOCK_TARGET: Final = SimulatedKafka(check_invariants=True)
 
 
 def _faults(target: SimulatedKafka | Kafka | ExternalKafka) -> Collection[str]:
@@ -204,7 +205,8 @@ class KafkaMachine(RuleBasedStateMachine):
     A subclass leaves a rule out by setting its name to None. Without the rule of a fault, no other rule injects that fault. A warning names the rules whose fault the target lacks.
 
     Args:
-        target: as for `Cluster`. By default it is the attribute `target` of the class.
+        target: as for `Cluster`. By default it is the attribute `target` of the class. The stock machine has
+            `SimulatedKafka(check_invariants=True)`, and a subclass `SimulatedKafka()`.
 
     Attributes:
         group_protocol: the protocol of the consumers, `classic` by default.
@@ -213,14 +215,17 @@ class KafkaMachine(RuleBasedStateMachine):
 
     """
 
-    target: SimulatedKafka | Kafka | ExternalKafka = SimulatedKafka()
+    target: SimulatedKafka | Kafka | ExternalKafka = _STOCK_TARGET
     group_protocol = "classic"
     background_workload: Workload | None = Workload()
     fail_on_known_flaws = False
 
     def __init__(self, target: SimulatedKafka | Kafka | ExternalKafka | None = None) -> None:
         super().__init__()
-        self.target = self.target if target is None else target
+        if target is not None:
+            self.target = target
+        elif self.target is _STOCK_TARGET and type(self) is not KafkaMachine:
+            self.target = SimulatedKafka()  # the rules of a subclass may rely on a run that goes on after a wrong step
         if not isinstance(self.target, SimulatedKafka | Kafka | ExternalKafka):
             raise TypeError(
                 f"target={self.target!r}: expected a SimulatedKafka, a Kafka, or ExternalKafka('HOST:PORT')"
@@ -325,6 +330,8 @@ class KafkaMachine(RuleBasedStateMachine):
         Return the number of `examples`, and the sums of `Cluster.counts`. The same `seed` draws the same rules.
         """
         __tracebackhide__ = True
+        if target is None and cls is KafkaMachine:
+            target = cls.target  # the search runs a subclass
         return search(cls, [] if target is None else [target], seconds, steps, seed)
 
     def teardown(self) -> None:

@@ -1,7 +1,7 @@
 """Runs the steps of a failed `Cluster` again in the simulator, for `tautolog replay`. No code of the test runs.
 
 The `workload` of such a plan has the number of `brokers`, the `steps`, and perhaps the `failure` that the test itself has raised, and `fail_on_known_flaws`.
-The `settings` are `fsync`, `configs` and the version of Tautolog. With `real`, the steps come from real brokers.
+The `settings` are `fsync`, `configs`, `check_invariants` and the version of Tautolog. With `real`, the steps come from real brokers.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tautolog.testing.stateful.cluster import STEPS, Cluster, Replay
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog_checkers import Outcome
 
-_SETTINGS: Final = ("fsync", "configs", "tautolog", "checksums", "real")
+_SETTINGS: Final = ("fsync", "configs", "check_invariants", "tautolog", "checksums", "real")
 _WORKLOAD: Final = ("brokers", "steps", "failure", "fail_on_known_flaws")
 
 
@@ -48,6 +48,7 @@ def _target(plan: Plan) -> SimulatedKafka:
         if not isinstance(plan.settings.get(name, {}), dict):
             raise PlanError(f"has a wrong setting {name!r}: {plan.settings[name]}")
     options = {"config": plan.settings.get("configs", {}), "fsync": plan.settings.get("fsync", "always")}
+    options["check_invariants"] = plan.settings.get("check_invariants", False)
     try:
         return SimulatedKafka(plan.workload.get("brokers", 0), without=plan.without, **options)
     except ValueError as error:

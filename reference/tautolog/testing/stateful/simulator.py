@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
@@ -14,6 +15,8 @@ from tautolog.core.configs.broker import REPLICATION_FACTORS
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.protections import Protection
 from tautolog.drawing.watching import Watch
+from tautolog.invariants import steps
+from tautolog.invariants.attaching import AttachedChecks, all_checks
 from tautolog.net.server.answers import OpenRequest
 from tautolog.net.server.node import Fsync
 from tautolog.sim import probes
@@ -32,7 +35,7 @@ from tautolog.sim.triggers import Triggers
 from tautolog.sim.world import World
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.stateful.targets import SimulatedKafka
-from tautolog.testing.stateful.transport import BROKERS, OBSERVERS, Part
+from tautolog.testing.stateful.transport import BROKERS, OBSERVERS, Part, WrongStepError
 
 
 class _Effect(NamedTuple):
@@ -81,6 +84,8 @@ SETTINGS: Final = {
 }
 """A run lasts about a minute. With Kafka's defaults, it would see no expired session, no retention, no compaction, no checkpoint and no
 snapshot, and each follower would catch up with one fetch. A third of the requests of an idle cluster would be empty fetches of followers."""
+_LOADS_EVERY: Final = 5
+"""The checks that load stored state get one look in so many, because they would otherwise take most of the time."""
 
 
 @attrs.define(eq=False)
@@ -109,7 +114,7 @@ class SimulatorTransport:
         self.struck: list[Fault] = []
         """The faults that have ended, each with its duration."""
         self.failures: list[NodeFailed] = []
-        """The bugs that have stopped a broker. The run goes on, so that it shows what they mean for the clients."""
+        """The bugs that have stopped a broker. Without `check_invariants` the run goes on, and shows what they mean for the clients."""
         least = str(min(2, target.brokers))
         settings = SETTINGS | dict.fromkeys(REPLICATION_FACTORS, str(min(3, target.brokers)))
         settings |= {"min.insync.replicas": least, "transaction.state.log.min.isr": least, **as_text(target.config)}
@@ -117,6 +122,12 @@ class SimulatorTransport:
             Broker if watch is None else watch.make_broker, without=frozenset(map(Protection, target.without))
         )
         self._cluster = Cluster(self.world, target.brokers, settings, Fsync(target.fsync), make)
+        self._checks: AttachedChecks | None = None
+        if target.check_invariants:
+            brokers, observer = self._cluster.brokers, steps.observer(Fsync(target.fsync), self.world)
+            checks = all_checks(self.world, brokers, observer, loads_every=_LOADS_EVERY)
+            self._checks = AttachedChecks(self.world, brokers, checks)
+            self._checks.keep_looking()
         self.bootstrap: Sequence[tuple[str, int]] = self._cluster.bootstrap
         self._nodes: dict[str, ClientNode] = {}
         self._clients: dict[str, ClientProcess] = {}
@@ -151,13 +162,26 @@ class SimulatorTransport:
         return self._clients[name]
 
     def run(self, duration_ms: int, done: Callable[[], bool]) -> None:
-        """Return early, too, if a broker fails."""
-        try:
+        """Return early, too, if a broker fails. With `check_invariants`, raise `WrongStepError` then."""
+        with self._noting_failures():
             self.world.run_for(duration_ms, done)
+
+    def check_stored_state(self) -> None:
+        """With `check_invariants`, load all that the brokers have stored. During a run, the checks load only samples."""
+        if self._checks is not None:
+            with self._noting_failures():
+                self._checks.before_restart()
+
+    @contextmanager
+    def _noting_failures(self) -> Iterator[None]:
+        try:
+            yield
         except NodeFailed as failure:
             if not isinstance(self.world.processes.get(failure.process), ServerProcess):
                 raise
             self.failures.append(failure)
+            if self._checks is not None:
+                raise WrongStepError(str(failure)) from failure
 
     def _received(self, _now: Any, _sender: Peer, request: Request) -> None:
         for observe in self.on_request[request.client_id].values():

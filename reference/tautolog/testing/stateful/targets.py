@@ -37,6 +37,8 @@ class SimulatedKafka:
         without: protections that are switched off; `tautolog simulate --without list` prints their names.
         config: broker configs, by their names in Kafka.
         fsync: as for `tautolog serve`; `always` by default. With another value, the fault `power-off` can lose records.
+        check_invariants: whether the checks of `tautolog simulate` look into the brokers. Then the call during which a broker
+            takes a wrong step ends the run, and raises `AssertionError`. It is off by default, except in the stock `KafkaMachine`.
 
     """
 
@@ -44,6 +46,7 @@ class SimulatedKafka:
     without: Sequence[str] = attrs.field(default=(), converter=_names, kw_only=True)
     config: Mapping[str, object] = attrs.field(factory=dict, kw_only=True)
     fsync: str = attrs.field(default="always", kw_only=True)
+    check_invariants: bool = attrs.field(default=False, kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         if type(self.brokers) is not int or not 1 <= self.brokers <= MOST_BROKERS:
@@ -53,6 +56,8 @@ class SimulatedKafka:
                 raise ValueError(f"there is no protection {name!r}; `tautolog simulate --without list` prints them")
         if self.fsync not in list(Fsync):
             raise ValueError(f"fsync={self.fsync!r}: choose one of {', '.join(Fsync)}")
+        if type(self.check_invariants) is not bool:
+            raise ValueError(f"check_invariants={self.check_invariants!r}: expected True or False")
         if complaint := BrokerConfig.check(as_text(self.config)):
             raise ValueError(complaint)
 

@@ -15,6 +15,10 @@ BROKERS: Final = "@brokers"
 """Stands for the client in a hold of a request between two simulated brokers."""
 
 
+class WrongStepError(Exception):
+    """With `check_invariants`, a simulated broker has failed. The run cannot go on, because the checks have lost track of it."""
+
+
 class ClientHost(Protocol):
     """Runs one client node, as `tautolog.sim.clients.process.ClientProcess` does."""
 
