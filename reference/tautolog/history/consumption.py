@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-Kind = Literal["delivered", "committed", "refused", "produced", "requested", "noted", "fault", "ended", "outage"]
+Kind = Literal[
+    "delivered", "committed", "refused", "produced", "requested", "noted", "fault", "hung", "ended", "outage"
+]
 
 
 def actor_prefix(command: str) -> str:
@@ -36,6 +38,7 @@ class Event(NamedTuple):
     | `requested` | it sent a request to the dependency `text` |
     | `noted` | another step, such as a produce that Kafka refused; `text` is a sentence without its subject |
     | `fault` | a fault began or ended; the same |
+    | `hung` | it seems to hang after an error, so the test kills it next; the same |
     | `ended` | its process ended; the same |
     | `outage` | a fault of a server, whose name is `actor` |
     """
