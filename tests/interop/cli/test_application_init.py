@@ -74,6 +74,7 @@ def test_service_with_replicas_and_a_server_gets_from_its_command_to_a_verdict(t
     (tmp_path / "tautolog.toml").write_text(text.replace("dependency.", "# ").replace(', "server"', ""))
     code, said, warned = tautolog_test(*QUICK)
     assert (code, warned.count("asks for 3 replicas and gets 1")) == (0, 1), said + warned
+    assert "only briefly" in said
 
 
 @pytest.fixture
@@ -103,7 +104,9 @@ def test_server_with_short_connections_gets_faults_without_being_asked_for(tauto
 @traces
 def test_verdict_names_a_server_from_a_config_file_and_its_advice_finds_the_loss(tautolog_test, tmp_path, hook):
     (tmp_path / "hook.conf").write_text(f"http://{hook}/")
-    code, said, warned = tautolog_test(*HOOKED, *QUICK, "--junit-xml", "report.xml", *PICKY, "hook", "idle")
+    traced = ["--env", "TAUTOLOG_TRACE_CONNECTS=1", "--junit-xml", "report.xml"]
+    code, said, warned = tautolog_test(*HOOKED, *QUICK, *traced, *PICKY, "hook", "idle")
+    assert "only briefly" not in said
     advice = re.search(
         rf"(?m)^holds.*; but (no faults were injected at {hook}.* add --dependency (\S+), .* to (\S+) .*)", said
     )

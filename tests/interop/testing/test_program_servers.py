@@ -7,8 +7,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from support.served import wait_for
 from tautolog.local.ports import free_port
 from tautolog.local.proxy import HEADER, Proxy
+from tautolog.protocol.messages import api_keys
+from tautolog.testing.application.setup.service import Service
 
 pytestmark = [
     pytest.mark.slow,
@@ -46,7 +49,7 @@ def test_one_short_connection_counts_but_only_from_the_program_to_a_foreign_serv
     folder = tmp_path_factory.mktemp("s")
     used, other, registry = (listening().getsockname()[1] for _ in range(3))
     listening(str(folder / "db"), family=socket.AF_UNIX)
-    env = {"SCHEMA_REGISTRY_URL": f"http://localhost:{registry}"}
+    env = {"SCHEMA_REGISTRY_URL": f"http://localhost:{registry}", "TAUTOLOG_TRACE_CONNECTS": 1}
     program = kafka.run([sys.executable, "-c", CLIENT, used, other, free_port()], env=env, cwd=folder)
     with socket.create_connection(("127.0.0.1", other)):
         until_done(program)
@@ -56,14 +59,44 @@ def test_one_short_connection_counts_but_only_from_the_program_to_a_foreign_serv
         ]
 
 
-@pytest.mark.parametrize(("env", "starts"), [({}, 2), ({"TAUTOLOG_TRACE_CONNECTS": 0}, 1)])
-def test_program_that_cannot_start_while_it_is_traced_runs_without_tracing(kafka, env, starts):
+def test_program_without_tracing_has_the_servers_of_a_sample_and_of_its_settings(kafka, listening):
+    server, named = listening(), free_port()
+    server.settimeout(60)
+    used = server.getsockname()[1]
+    code = f"import socket; link = socket.create_connection(('127.0.0.1', {used})); print('done'); link.recv(1); link.close()"
+    env = {"HOOK": f"http://127.0.0.1:{named}/", "BROKERS": kafka.bootstrap}
+    program = kafka.run([sys.executable, "-c", f"{code}; print('closed'); import time; time.sleep(600)"], env=env)
+    with server.accept()[0]:
+        until_done(program)
+        program._control("arm", "", [], 30)
+    wait_for(lambda: "closed" in program.output)
+    assert [server.described for server in program._servers_without_faults()] == [
+        f"127.0.0.1:{used}, which the program uses",
+        f"127.0.0.1:{named}, which the program's settings name",
+    ]
+
+
+@pytest.mark.parametrize(("env", "starts"), [({}, 1), ({"TAUTOLOG_TRACE_CONNECTS": 1}, 2)])
+def test_program_is_traced_only_on_request_and_only_if_it_can_start_so(kafka, env, starts):
+    """The filter cancels a `connect` that a signal interrupts, which breaks correct programs."""
     filters = "$(grep Seccomp /proc/{}/status)"
     program = kafka.run(
         f'test "{filters.format("$$")}" = "{filters.format("$PPID")}" && echo done && sleep 600', env=env
     )
     until_done(program)
     assert program.output.count("starts") == starts
+
+
+def test_requests_of_an_old_client_are_named(tmp_path):
+    with Service(commands={}).kafka(tmp_path) as broker:
+        host, port = broker.bootstrap.split(":")
+        with socket.create_connection((host, int(port)), 60) as client:
+            client.sendall(HEADER.pack(HEADER.size - 4, api_keys.OFFSET_COMMIT, 1, 0, 0))
+            assert not client.recv(1)
+        wait_for(broker.notices)
+        [notice] = broker.notices()
+    assert "refused OffsetCommit version 1" in notice
+    assert "upgrade the Kafka client" in notice
 
 
 def loopbacks():

@@ -100,7 +100,7 @@ def dependencies(survey):
     ],
 )
 def test_address_in_a_setting_is_a_question_until_its_use_is_known(setting, port, redirected, monkeypatch):
-    monkeypatch.setenv("INHERITED", "redis://localhost:62")
+    monkeypatch.setenv("INHERITED", "http://localhost:62")
     service = Service(commands={"shop": [setting, "--listen=127.0.0.1:63", "localhost:9092"]})
     survey = Survey(service, SAMPLE, ports=[63], runs=[Sampled(SENT, lines([1]), [])])
     assert dependencies(survey) == [(True, f"localhost:{port}")]

@@ -29,7 +29,7 @@ class World:
     def kafka(self, service):
         self.service, self.reads_at, self.sent = service, self.now + self.start_s, []
         contacts = Contacts(connections=1, groups=list(self.groups), unknown_topics=["orders"])
-        return nullcontext(Mock(ask=self.ask, bootstrap=":1", contacts=lambda: contacts, complaints=list))
+        return nullcontext(Mock(ask=self.ask, bootstrap=":1", contacts=lambda: contacts, complaints=list, notices=list))
 
     def ask(self, command, *_):
         exists = bool(self.service.topics or self.sent)

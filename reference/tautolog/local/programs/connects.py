@@ -4,8 +4,9 @@ Sampling the open sockets misses a connection that lasts a millisecond, and a so
 Linux can notify a parent of the system calls of its descendants, without privileges (seccomp_unotify(2)). The filter here selects only
 `connect`, and every call continues unchanged.
 
-This has two side effects, so a test traces no more runs than it needs. A traced process cannot gain privileges through a setuid
-program. And a signal that arrives just before the notification is read can make `connect` fail with EINTR.
+This has two side effects, so only `--init` traces, unless the user asks for it. A traced process cannot gain privileges through a
+setuid program. And a signal that arrives before the notification is read cancels the `connect`, while the program believes, as POSIX
+says, that an interrupted `connect` continues. So a correct program with a profiler or with child processes loses connections.
 """
 
 from __future__ import annotations

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -18,6 +19,8 @@ from tautolog.net.addresses import join
 _OF_THE_SYSTEM: Final = re.compile(r"/(nscd|nslcd|sss|systemd|d?bus|avahi-daemon|\.X11-unix)(/|$)|^/dev/log$")
 """The Unix sockets through which any process looks up names and users, or writes its log."""
 _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104  # a connect to these reaches the loopback
+SAMPLE_S: Final = 5.0
+"""The least time between two samples during a test, each of which stops the proxies for tens of milliseconds."""
 
 
 class Peers:
@@ -31,6 +34,7 @@ class Peers:
         self.own: set[int | str] = set()
         """The ports and paths at which the program itself or a proxy listens."""
         self._found: set[Peer] = set()
+        self._sample_due = 0.0
         self._hosts: set[str] = set()
         with suppress(OSError):  # a sandbox may hide the interfaces
             self._hosts = {entry.address for entries in psutil.net_if_addrs().values() for entry in entries}
@@ -64,6 +68,12 @@ class Peers:
             self.sample(processes())
             if self._is_served(peer):  # otherwise the sample may have missed a listener of the program itself
                 self._found.add(peer)
+
+    def sample_if_due(self, processes: Callable[[], Iterable[psutil.Process]]) -> None:
+        """Take a sample, unless this method has lately taken one."""
+        if time.monotonic() >= self._sample_due:
+            self.sample(processes())
+            self._sample_due = time.monotonic() + SAMPLE_S
 
     def sample(self, processes: Iterable[psutil.Process]) -> None:
         """Note the listeners and the connections that are open now."""

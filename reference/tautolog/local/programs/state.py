@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
+from typing import Any, Final
 
 import attrs
+
+TRACE: Final = "TAUTOLOG_TRACE_CONNECTS"
+"""The variable of a program that asks for the tracing of its `connect` calls, unless it is 0."""
 
 
 @attrs.frozen

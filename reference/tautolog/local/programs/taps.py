@@ -26,6 +26,7 @@ from tautolog.local.programs.dependencies import Dependency
 from tautolog.local.programs.faults import Fault, Route
 from tautolog.local.programs.refusals import Refusals
 from tautolog.local.programs.sessions import Sessions, Tell
+from tautolog.local.programs.state import TRACE
 from tautolog.local.proxy import CHUNK, Tap
 from tautolog.protocol.messages import api_keys
 
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
 AWAITED: Final = COMMITS | HEARTBEATS | {api_keys.JOIN_GROUP, api_keys.PRODUCE}
 """The answers that matter after the end of a run: they say whether its commit or produce counts, and under which id it is a member."""
 LAST_ANSWER_S: Final = 60.0
-TRACE: Final = "TAUTOLOG_TRACE_CONNECTS"
 
 
 class ClientTap(Tap):
@@ -167,7 +167,7 @@ class Programs:
         proxies = await self._open_proxies({name: Route(*route) for name, route in (dependencies or {}).items()})
         routes = {name: Route(*proxy.target, proxy.port) for name, proxy in proxies.items()}
         launches = {name: redirect(words, environment, routes) for name, words in commands.items()}
-        peers = self._peers.setdefault(log, Peers(may_trace=environment.get(TRACE) != "0"))
+        peers = self._peers.setdefault(log, Peers(may_trace=environment.get(TRACE, "") not in {"", "0"}))
 
         def start(name: str, instance: int, output: IO[bytes]) -> Run:
             self._runs[name] += 1
@@ -227,6 +227,7 @@ class Programs:
                 raise BrokerError(f"{fault}: the program has no dependency {fault.dependency}")
         if parsed:  # the runs until now show the servers, so later ones are spared the side effects of tracing
             self._peers[log].may_trace = False
+        self._peers[log].sample_if_due(program.processes)  # now, because the pause must not fall into a fault
         program.injector.arm(topic, parsed, timeout_s)
 
     async def disarm(self, log: str) -> None:
@@ -255,6 +256,10 @@ class Programs:
         if log in self._programs:
             peers.sample(self._programs[log].processes())
         return peers.servers, peers.is_traced
+
+    async def own_ports(self, log: str) -> list[int]:
+        """Return the ports at which a program or a proxy has been seen to listen."""
+        return [port for port in self._peers[log].own if isinstance(port, int)]
 
     async def state(self, log: str) -> dict[str, Any]:
         """Return the fields of a `ProgramState`."""

@@ -152,8 +152,17 @@ class Program:
     def _servers_without_faults(self) -> list[UsedServer]:
         from tautolog.testing.application import servers  # noqa: PLC0415  # other tests need not load it
 
-        used = servers.undeclared(self._control("servers")[0], self._dependencies, self._registry)
-        return servers.as_dependencies(used, self._commands, self._environment, self._dependencies)
+        def proposed(addresses: list[str]) -> list[UsedServer]:
+            others = servers.undeclared(addresses, self._dependencies, self._registry)
+            return servers.as_dependencies(others, self._commands, self._environment, self._dependencies)
+
+        seen, is_traced = self._control("servers")
+        used = proposed(seen)
+        if is_traced:
+            return used
+        given = {name: text for name, text in self._environment.items() if os.environ.get(name) != text}
+        in_settings = servers.in_settings(self._commands, given, os.environ, self._control("own_ports"))
+        return [server._replace(is_seen=server in used) for server in proposed([*seen, *in_settings])]
 
     @property
     def output(self) -> str:
@@ -257,6 +266,7 @@ class Program:
         from tautolog.testing.application import checks  # noqa: PLC0415  # other tests need not load it
         from tautolog.testing.application.arguments import Arguments  # noqa: PLC0415  # same
         from tautolog.testing.application.forecast import Forecast  # noqa: PLC0415  # same
+        from tautolog.testing.application.servers import SHORT_CONNECTIONS  # noqa: PLC0415  # same
 
         faults, moments = (one if one is None or isinstance(one, str) else list(one) for one in (faults, moments))
         kinds, times = choose(faults, moments, has_dependencies=bool(self._dependencies))
@@ -322,7 +332,7 @@ class Program:
             warnings.warn(text, stacklevel=2)
         self.not_tried = [server.not_tried for server in self._servers_without_faults()]
         self.not_tried += arguments.not_tried(coverage.struck, self._instances, self._dependencies)
-        self.not_tried += coverage.undecided
+        self.not_tried += [SHORT_CONNECTIONS] * (not self._control("servers")[1]) + coverage.undecided
         options.note_not_tried(self.not_tried)
         return dict(coverage.struck)
 

@@ -11,12 +11,21 @@ from urllib.parse import urlsplit
 
 from tautolog.local.programs.addresses import DEFAULT_PORTS, aliases, named, redirect
 from tautolog.local.programs.faults import DEPENDENCY, LOOPBACK, Route, variable_of
+from tautolog.local.programs.state import TRACE
 from tautolog.local.proxy import listen_on_localhost
 from tautolog.net.addresses import join
+from tautolog.testing.application.setup.diagnosis import other_kafkas
 
 IN_PYTHON, IN_TOML, AS_OPTION = 'dependencies={{"{}": "{}"}}', 'dependency.{} = "{}"', "--dependency {}={}"
 FIXED_PORTS: Final = range(10_000, 32_768)
 """Below the ephemeral ports, which any outgoing connection may take."""
+SHORT_CONNECTIONS: Final = (
+    "finding the servers to which the program connects only briefly, because the test only samples its sockets: "
+    f"--init, or --env {TRACE}=1"
+)
+"""The entry in `Program.not_tried` for a program that was not traced."""
+_URL_START: Final = re.compile(r"(jdbc:)?[\w+]+://")
+_DATA_SCHEMES: Final = DEFAULT_PORTS.keys() - {"http", "ws"}
 
 
 class UsedServer(NamedTuple):
@@ -26,6 +35,13 @@ class UsedServer(NamedTuple):
     name: str
     route: str
     edit: str = ""
+    is_seen: bool = True
+    """Whether the test has seen a connection. Otherwise it only knows the address from the program's settings."""
+
+    @property
+    def described(self) -> str:
+        """The address, and how the test knows it."""
+        return f"{self.address}, which the program" + (" uses" if self.is_seen else "'s settings name")
 
     def advice(self, form: str) -> str:
         """Say what to add. `form` has a place for the name, and one for the route."""
@@ -35,7 +51,7 @@ class UsedServer(NamedTuple):
     @property
     def not_tried(self) -> str:
         """The entry in `Program.not_tried`."""
-        return f"faults at {self.address}, which the program uses: {self.advice(IN_PYTHON)}"
+        return f"faults at {self.described}: {self.advice(IN_PYTHON)}"
 
 
 def split(address: str) -> tuple[str, int]:
@@ -51,6 +67,32 @@ def undeclared(addresses: Iterable[str], dependencies: Mapping[str, Route], regi
         url = urlsplit(registry or "")
         known.append((url.hostname or "", url.port or 80))
     return [address for address in addresses if not any(is_same(server, address) for server in known)]
+
+
+def in_settings(
+    commands: Mapping[str, Sequence[str]],
+    given: Mapping[str, str],
+    inherited: Mapping[str, str],
+    own_ports: Collection[int | None],
+) -> list[str]:
+    """Return the servers that the arguments and the variables of a program name, apart from those at the usual ports of Kafka.
+
+    An `inherited` variable counts only if it is the URL of a database or a queue, because a shell names many unrelated web servers.
+
+    >>> shell = {"CACHE": "redis://localhost", "PIP_INDEX_URL": "http://mirror:8080"}
+    >>> in_settings({"shop": ["--size=window:60", "localhost:9092", "localhost:63"]}, {"HOOK": "127.0.0.1:61"}, shell, [63])
+    ['127.0.0.1:61', 'localhost:6379']
+    """
+    words = [word for command in commands.values() for word in command]
+    of_shell = {name: text for name, text in inherited.items() if name not in given and _URL_START.match(text)}
+    settings = [*named(words, given), *(setting for setting in named([], of_shell) if setting[0] in _DATA_SCHEMES)]
+    found = [
+        join(host, port)
+        for label, (host, port) in settings
+        if 0 < port < 1 << 16 and port not in own_ports
+        if label or "." in host or host in LOOPBACK or port in DEFAULT_PORTS.values()
+    ]
+    return [address for address in dict.fromkeys(found) if address not in other_kafkas(found)]
 
 
 def is_same(server: tuple[str, int], address: str) -> bool:

@@ -445,7 +445,7 @@ def _add_servers(verdict: Verdict, program: Program) -> None:
     is_typed = context.get_parameter_source("dependencies") is ParameterSource.COMMANDLINE  # that overrides the file
     form = IN_TOML if option_file.has_file(context) and not is_typed else AS_OPTION
     for server in program._servers_without_faults():  # noqa: SLF001  # users need not see it
-        verdict.servers[server.address] = server.advice(form)
+        verdict.servers[server.address] = server.described, server.advice(form)
         verdict.not_tried = [text for text in verdict.not_tried if text != server.not_tried]
 
 

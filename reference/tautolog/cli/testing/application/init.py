@@ -100,7 +100,7 @@ def _write(path: Path, text: str) -> None:
 
 def _findings(survey: Survey) -> list[str]:
     if survey.trouble:
-        return [f"unknown: {survey.trouble}", f"All its output is in {survey.log}."]
+        return [f"unknown: {survey.trouble}", *survey.notices, f"All its output is in {survey.log}."]
     outputs = survey.runs[0].outputs if survey.runs else []
     found = [
         f"The program has started in {survey.start_s:.1f} s.",
@@ -119,6 +119,8 @@ def _findings(survey: Survey) -> list[str]:
     ]
     if survey.runs and not survey.has_results:
         found += [without_results(survey), *survey.evidence]
+    elif survey.never_commits:
+        found += survey.reasons
     return found
 
 

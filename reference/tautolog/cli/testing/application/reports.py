@@ -35,8 +35,8 @@ class Verdict:
     failure: str | None = None
     warnings: list[str] = attrs.field(factory=list)
     not_tried: list[str] = attrs.field(factory=list)
-    servers: dict[str, str] = attrs.field(factory=dict)
-    """The servers that the program has used without a proxy, each with what to add."""
+    servers: dict[str, tuple[str, str]] = attrs.field(factory=dict)
+    """The addresses of the program's servers without a proxy, each with its description and with what to add."""
     output: str = ""
     log: str | None = None
 
@@ -57,10 +57,7 @@ class Verdict:
 
     @property
     def _gaps(self) -> list[str]:
-        return [
-            f"no faults were injected at {address}, which the program uses: {advice}"
-            for address, advice in self.servers.items()
-        ]
+        return [f"no faults were injected at {server}: {advice}" for server, advice in self.servers.values()]
 
     def document(self) -> dict[str, Any]:
         """Return what `--json` prints."""
@@ -73,7 +70,7 @@ class Verdict:
             "warnings": self.warnings,
             "not_tried": self.not_tried,
             "servers_without_faults": [
-                {"address": address, "advice": advice} for address, advice in self.servers.items()
+                {"address": address, "advice": advice} for address, (_, advice) in self.servers.items()
             ],
             "output": "\n".join(self.last_output),
             "log": self.log,

@@ -45,6 +45,20 @@ def refused_at_once(contacts: Contacts, complaints: Sequence[str], *, has_login:
     return ""
 
 
+def refused_version(warning: str) -> str:
+    """Name the request whose version a warning of the broker refuses, or return nothing. The client only sees its connection close."""
+    found = re.search(r"(\w+) version (\d+) is outside (\d+)-(\d+)", warning)
+    if found is None:
+        return ""
+    request, version, oldest, newest = found.groups()
+    advice = (
+        "Like Apache Kafka 4, it lacks the oldest versions: upgrade the Kafka client, or raise the Kafka version in its settings."
+        if int(version) < int(oldest)
+        else "Lower the Kafka version in the client's settings."
+    )
+    return f"The broker has refused {request} version {version}, because it has only versions {oldest} to {newest}. {advice}"
+
+
 def refused_user(complaints: Sequence[str]) -> str:
     """Return the user whose login the broker has refused, or nothing."""
     found = re.search(r'^login-refused .* user="?([^\s"]+)', "\n".join(complaints), re.MULTILINE)

@@ -17,12 +17,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tautolog.common.text import count, escaped
-from tautolog.local.programs.addresses import named
 from tautolog.local.programs.faults import LOOPBACK, read_dependencies
-from tautolog.net.addresses import join
 from tautolog.testing.application import servers
 from tautolog.testing.application.equality.lines import lines_of
-from tautolog.testing.application.setup.diagnosis import MECHANISMS, other_kafkas
+from tautolog.testing.application.setup.diagnosis import MECHANISMS
 from tautolog.testing.application.setup.findings import id_field, keeps_state, varying
 from tautolog.testing.application.setup.sampling import COMMAND, FILE, TOPIC, Output
 from tautolog.testing.application.setup.survey import Survey
@@ -168,24 +166,14 @@ def dependencies_for(survey: Survey, addresses: Sequence[str]) -> list[servers.U
 
 
 def _candidates(survey: Survey) -> list[str]:
-    """Return the servers that the program's settings name, unless the survey would have seen any use of them.
-
-    Inherited variables do not count, because a shell names many servers that have nothing to do with the program.
-    """
+    """Return the servers that the program's settings name, unless the survey would have seen any use of them."""
     if survey.is_traced and survey.has_results:
         return []
     service = survey.service
-    words = [word for command in service.commands.values() for word in command]
-    own = {
-        service.port,
-        *survey.ports,
-        *(route.proxy_port for route in read_dependencies(service.dependencies).values()),
-    }
-    found = [
-        join(host, port) for _, (host, port) in named(words, service.env) if 0 < port < 1 << 16 and port not in own
-    ]
-    found = servers.undeclared(found, read_dependencies(service.dependencies), service.env.get(REGISTRY))
-    return [address for address in found if address not in other_kafkas(found)]
+    routes = read_dependencies(service.dependencies)
+    own = {service.port, *survey.ports, *(route.proxy_port for route in routes.values())}
+    found = servers.in_settings(service.commands, service.env, os.environ, own)
+    return servers.undeclared(found, routes, service.env.get(REGISTRY))
 
 
 def _servers(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:

@@ -36,12 +36,15 @@ class OwnKafka(Kafka):
         return Contacts(**self._ask("contacts.fields"))
 
     def complaints(self) -> list[str]:
-        """Return the different warnings in its log."""
-        return [text for text in self._warnings() if _CAP not in text and "no effect" not in text]
+        """Return the different warnings in its log, apart from the `notices`."""
+        others = (text for text in self._warnings() if not diagnosis.refused_version(text))
+        return [text for text in others if _CAP not in text and "no effect" not in text]
 
     def notices(self) -> list[str]:
-        """Return the sentence that says that a topic has got fewer replicas, if there is one."""
-        return [f"the broker of the test: {text}" for text in self._warnings() if _CAP in text][:1]
+        """Return what the user must know whatever the verdict is: a topic has got fewer replicas, or a client is too old."""
+        warnings = self._warnings()
+        fewer_replicas = [f"the broker of the test: {text}" for text in warnings if _CAP in text][:1]
+        return fewer_replicas + list(filter(None, map(diagnosis.refused_version, warnings)))
 
     def _warnings(self) -> list[str]:
         found = _COMPLAINT.findall(self._log.read_text(encoding="utf-8", errors="replace"))

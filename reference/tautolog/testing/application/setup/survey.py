@@ -5,6 +5,7 @@ Each start has a new broker. The reset runs before each start, but only if the u
 
 from __future__ import annotations
 
+import os
 import re
 import secrets
 import time
@@ -17,6 +18,7 @@ import attrs
 
 from tautolog.common.text import count
 from tautolog.core.metadata import names
+from tautolog.local.programs.state import TRACE
 from tautolog.testing.application.servers import is_free, split
 from tautolog.testing.application.setup import diagnosis
 from tautolog.testing.application.setup.findings import id_field, keeps_state
@@ -65,6 +67,8 @@ class Survey:
     runs: list[Sampled] = attrs.field(factory=list)
     notices: list[str] = attrs.field(factory=list)
     evidence: list[str] = attrs.field(factory=list)
+    reasons: list[str] = attrs.field(factory=list)
+    """The part of the evidence that says what the broker has refused."""
 
     @property
     def never_commits(self) -> bool:
@@ -199,7 +203,8 @@ class Surveyor:
         folder = self._folder / f"start-{self._starts}"
         folder.mkdir()
         of_load = {topic: file.partitions.get(topic) for file in sample.load_files() for topic in file.topics}
-        service = attrs.evolve(service, topics={**dict.fromkeys(sample.topics), **service.topics, **of_load})
+        topics = {**dict.fromkeys(sample.topics), **service.topics, **of_load}
+        service = attrs.evolve(service, topics=topics, env={TRACE: os.environ.get(TRACE, "1"), **service.env})
         timeout_s = sample.start_timeout_s or START_S
         with service.kafka(folder) as kafka:
             if sample.reset is not None:
@@ -229,8 +234,9 @@ class Surveyor:
         survey.has_group |= bool(contacts.groups) or contacts.asks_for_offsets
         survey.has_committed |= any(standing.committed >= 0 for standing in watch.backlog)
         survey.exits_when_idle |= watch.exits_when_idle
-        survey.notices = survey.notices or kafka.notices()
+        survey.notices = list(dict.fromkeys([*survey.notices, *kafka.notices()]))
         survey.evidence = watch.evidence()
+        survey.reasons = diagnosis.reasons(contacts, kafka.complaints())
         survey.starts_at_end |= watch.starts_at_end()
         counts = {topic: kafka.ask("partitions", topic) for topic in contacts.created if not names.problem(topic)}
         survey.own_partitions |= {topic: number for topic, number in counts.items() if number}
