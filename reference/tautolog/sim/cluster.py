@@ -23,6 +23,7 @@ CLUSTER_ID: Final = "c2ltdWxhdGVkLWNsdXN0ZXI"
 CONTROLLER_ID: Final = 100
 """The node id of a separate controller."""
 WAIT_MS: Final = 180_000
+RACKS: Final = ("east", "west", "north")
 
 
 class Topic(NamedTuple):
@@ -39,7 +40,7 @@ class Cluster:
     `brokers` are their names, or their number: `broker-1`, `broker-2`, and so on. Their node ids begin with 1. All brokers are
     controllers, too, unless `controller` names a separate one. `make_broker` creates the node of each run, with the arguments of
     `Broker`. It may add a defect, or an observer. With `discovery`, the nodes know only the addresses of the controllers, as with
-    `controller.quorum.bootstrap.servers`.
+    `controller.quorum.bootstrap.servers`. With `racks`, the nodes are spread over `RACKS`.
     """
 
     def __init__(
@@ -52,6 +53,7 @@ class Cluster:
         *,
         controller: str | None = None,
         discovery: bool = False,
+        racks: bool = False,
     ) -> None:
         self.world = world
         self.store = world.store
@@ -66,7 +68,8 @@ class Cluster:
         """The separate controller, if there is one, and the brokers."""
         for name, node_id in (voters | ids).items():
             role = {} if controller is None else {"process.roles": "broker" if name in ids else "controller"}
-            make = partial(self._node, node_id, {**(settings or {}), **role})
+            rack = {"broker.rack": RACKS[node_id % len(RACKS)]} if racks else {}
+            make = partial(self._node, node_id, {**rack, **(settings or {}), **role})
             process = world.add_server(name, PORT, make, node_port=NODE_PORT, fsync=fsync)
             process.refuses_empty = refuses_empty(settings or {})
             if discovery:

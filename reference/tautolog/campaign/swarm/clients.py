@@ -48,7 +48,7 @@ from tautolog.sim.clients.producer import Producer
 from tautolog.sim.clients.restless import RestlessConsumer
 from tautolog.sim.clients.share_consumer import ShareConsumer
 from tautolog.sim.clients.transactions import TransactionalProducer
-from tautolog.sim.cluster import Cluster
+from tautolog.sim.cluster import RACKS, Cluster
 from tautolog.sim.faults import Fault
 from tautolog.sim.world import World
 
@@ -61,7 +61,6 @@ _GROUPS: Final = {
 """The features that add a group. It is named after its protocol."""
 GROUPS: Final = (*_GROUPS.values(), COPIERS, sharing.GROUP)
 """All groups that the workload can have."""
-_RACKS: Final = ("east", "west", "north")
 
 
 def rules_of(mix: Mix, *, sees_expiry: bool) -> str:
@@ -74,19 +73,12 @@ def rules_of(mix: Mix, *, sees_expiry: bool) -> str:
     return rules
 
 
-def _in_rack(make_broker: Callable[..., Broker], *arguments: Any, **options: Any) -> Broker:
-    options["settings"] = {**options["settings"], "broker.rack": _RACKS[options["node_id"] % len(_RACKS)]}
-    return make_broker(*arguments, **options)
-
-
 class Swarm(Participants):
     """The processes of one seed. Each client has its own stream, so a plan with fewer clients keeps the habits of the others."""
 
     def __init__(self, world: World, shared: SharedState, mix: Mix, make_broker: Callable[..., Broker]) -> None:
-        if Feature.RACKS in mix:
-            make_broker = partial(_in_rack, make_broker)
-        discovery = Feature.BOOTSTRAP_SERVERS in mix
-        cluster = Cluster(world, mix.brokers, mix.settings, mix.fsync, make_broker, discovery=discovery)
+        discovery, racks = Feature.BOOTSTRAP_SERVERS in mix, Feature.RACKS in mix
+        cluster = Cluster(world, mix.brokers, mix.settings, mix.fsync, make_broker, discovery=discovery, racks=racks)
         super().__init__(cluster, shared, mix.settings)
         self.mix = mix
         self._timeout_ms = mix.timeout_ms
@@ -234,7 +226,7 @@ class Swarm(Participants):
         min_bytes, max_partition_bytes = stream.pick([(1, 1_048_576), (1, 300), (1, 1), (500, 1_048_576)])
         return {
             "auto_offset_reset": "earliest",
-            "rack": stream.pick(_RACKS) if Feature.RACKS in self.mix else "",
+            "rack": stream.pick(RACKS) if Feature.RACKS in self.mix else "",
             "max_wait_ms": self._timeout_ms,
             "min_bytes": min_bytes,
             "max_partition_bytes": max_partition_bytes,

@@ -262,13 +262,19 @@ def topic_configs(choices: Choices, mix: Mix, *, expiring: bool) -> dict[str, st
 def limits(choices: Choices, mix: Mix) -> NodeLimits:
     """Draw the limits that are tiny in this run."""
     chosen: dict[str, int] = dict(neighbours.LIMITS) if mix.slow_links else {}
+    return NodeLimits(**chosen | small_limits(choices, mix.focus, all_kinds=Feature.SMALL_LIMITS in mix))
+
+
+def small_limits(choices: Choices, focus: Focus = Focus.ANY, *, all_kinds: bool = True) -> dict[str, int]:
+    """Draw tiny values for about half of the fields of `NodeLimits`."""
+    chosen = {}
     for field, (values, names, of_producers) in _LIMITS.items():
-        if Feature.SMALL_LIMITS not in mix and (not of_producers or mix.focus is Focus.ANY):
+        if not all_kinds and (not of_producers or focus is Focus.ANY):
             continue
         stream = choices.stream(f"workload/{names.split()[0]}")
-        if stream.below(2) or (of_producers and mix.focus is Focus.MOVES and stream.below(2)):
+        if stream.below(2) or (of_producers and focus is Focus.MOVES and stream.below(2)):
             chosen[field] = stream.pick(values)
-    return NodeLimits(**chosen)
+    return chosen
 
 
 def tiny(drawn: NodeLimits) -> dict[str, int]:

@@ -71,6 +71,7 @@ class ClusterClient(ClientNode):
         self._allow_auto_create = allow_auto_create
         self.brokers: dict[int, Destination] = {}
         self.controller_id = -1
+        self.max_age_ms = MAX_AGE_MS
         self.topics: dict[str, TopicView] = {}
         self._leaders: dict[TopicPartition, Destination] = {}
         self._wanted: dict[str, None] = {}
@@ -171,7 +172,7 @@ class ClusterClient(ClientNode):
         self._metadata_changed()
 
     def _expire_later(self) -> None:
-        due = self.now.monotonic_ms + MAX_AGE_MS
+        due = self.now.monotonic_ms + self.max_age_ms
         if self._fresh_until_ms < self.now.monotonic_ms:
             self.timers.at(due, self._aged)
         self._fresh_until_ms = due

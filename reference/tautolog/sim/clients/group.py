@@ -11,7 +11,7 @@ has removed the member, its partitions are *lost*: other members may already own
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, Protocol
 
@@ -32,6 +32,8 @@ from tautolog.sim.clients.protocol import VERSION, Subscription, read_subscripti
 
 JOIN_GRACE_MS: Final = 5000
 """The timeout of a JoinGroup request is the rebalance timeout and this time, as in Kafka's consumer."""
+_SKIPS_ASSIGNMENT: Final = 9
+"""From this version of JoinGroup on, a static leader that returns is told that it still leads (KIP-814)."""
 
 
 class Phase(StrEnum):
@@ -110,6 +112,16 @@ class Membership:
         """Partition counts at the last join. When they change, the group needs a rebalance."""
         self._unknown_topics: list[str] = []
         """The topics that it could not assign as the leader. It must watch them, even if only other members read them."""
+        self._lazy_from: Mapping[str, int] | None = None
+        self._watches_partitions = True
+
+    def rely_on_leader(self, first_counts: Mapping[str, int]) -> None:
+        """Join again for new partitions only as the leader, as Java's consumer does. Otherwise each member does, as with librdkafka.
+
+        A static leader that returns cannot know which partitions the assignment covers. Java's consumer assumes all, and misses those
+        that were added during its restart, whatever the broker does. So this member assumes the `first_counts` of its topics.
+        """
+        self._lazy_from = first_counts
 
     @property
     def cooperative(self) -> bool:
@@ -127,7 +139,7 @@ class Membership:
         """Join the group if necessary. The application must call this within `max_poll_interval_ms`."""
         now_ms = self.client.now.monotonic_ms
         self._polled_ms = now_ms
-        if self.phase is Phase.STABLE and (self._rejoin or self._counts() != self._seen):
+        if self.phase is Phase.STABLE and (self._rejoin or (self._watches_partitions and self._counts() != self._seen)):
             self._to_unjoined()
         if self.phase is Phase.UNJOINED and self.topics and now_ms >= self._not_before_ms:
             if self.coordinator is None:
@@ -192,6 +204,10 @@ class Membership:
 
         def request(version: int) -> Message:
             self.joined_as = self.instance_id if version >= 5 else None
+            if self._lazy_from is not None:
+                self._watches_partitions = self.joined_as is not None and version < _SKIPS_ASSIGNMENT
+                if self.joined_as is not None and not self.member_id:
+                    self._seen = {topic: self._lazy_from[topic] for topic in self.topics}
             return JoinGroupRequest(
                 self.group_id,
                 self.session_timeout_ms,
@@ -230,6 +246,7 @@ class Membership:
             self.generation = outcome.generation_id
             self.protocol = outcome.protocol_name or ""
             self._attempt = 0
+            self._watches_partitions |= outcome.leader == outcome.member_id
             leads = outcome.leader == outcome.member_id and not outcome.skip_assignment
             if leads:
                 self._lead(coordinator, epoch, outcome)
@@ -255,6 +272,8 @@ class Membership:
         counts = {topic: len(known[topic].leaders) for topic in topics if topic in known and known[topic].error == 0}
         self._unknown_topics = [topic for topic in topics if topic not in counts]
         self._seen = dict.fromkeys(self._unknown_topics, 0) | self._seen
+        if self._lazy_from is not None:
+            self._seen |= {topic: count for topic, count in counts.items() if topic in self._seen}
         given = ASSIGNORS[self.protocol](members, counts)
         return [SyncGroupRequestAssignment(member, write_assignment(VERSION, given[member])) for member in members]
 

@@ -79,7 +79,7 @@ ClientEffect: TypeAlias = Send | Hangup
 class Call:
     """One request without a result."""
 
-    __slots__ = ("address", "answered", "build", "finish", "highest", "key", "sent", "timer")
+    __slots__ = ("address", "answered", "build", "finish", "highest", "key", "request", "sent", "timer")
 
     def __init__(self, address: Destination, key: int, build: Build, finish: Finish) -> None:
         self.address = address
@@ -89,6 +89,7 @@ class Call:
         self.highest = 32767
         self.answered = True
         self.sent = False
+        self.request: Request | None = None
         self.timer: Timer | None = None
 
 
@@ -128,6 +129,10 @@ class ClientNode:
         self.unsupported: set[tuple[Destination, int]] = set()
         """The brokers and API keys of the calls that have failed for lack of a common version."""
         self.speaks = {**SPOKEN, **(speaks or {})}
+        self.before_request: list[Callable[[Request], None]] = []
+        """Each of these gets each request of `call` just before it leaves, and may set optional fields of its body."""
+        self.after_response: list[Callable[[Request, Outcome], None]] = []
+        """Each of these gets the outcome of each such request, before its caller does."""
         self._lines: dict[Destination, _Line] = {}
         self._calls: dict[int, Call] = {}
         self._correlation = 0
@@ -258,8 +263,10 @@ class ClientNode:
             self._finish(number, Failure("unsupported version", sent=False))
             return
         call.sent = True
-        body = call.build(version)
-        self.outbox.append(Send(call.address, Request(call.key, version, self.client_id, body, number)))
+        call.request = Request(call.key, version, self.client_id, call.build(version), number)
+        for observe in self.before_request:
+            observe(call.request)
+        self.outbox.append(Send(call.address, call.request))
         if call.answered:
             line.pending.append(number)
         else:
@@ -278,6 +285,9 @@ class ClientNode:
         call = self._calls.pop(number)
         if call.timer is not None:
             call.timer.cancel()
+        if call.request is not None:
+            for observe in self.after_response:
+                observe(call.request, outcome)
         call.finish(outcome)
 
     def _expired(self, number: int) -> None:

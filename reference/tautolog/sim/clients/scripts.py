@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
-from tautolog.core.runtime.ports import Chance
+from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages._base import Message
 from tautolog.sim.clients.link import ClientNode, Destination, Outcome
@@ -55,6 +55,11 @@ class ScriptClient(ClientNode):
         return self
 
     def _begin(self) -> None:
+        self._resume(None)
+
+    def run(self, now: Instant, script: Script[None]) -> None:
+        """Run another script on the same connections. The last one must be `done`."""
+        self.now, self._script, self.done = now, script, False
         self._resume(None)
 
     def _resume(self, outcome: Outcome | None) -> None:
