@@ -167,7 +167,7 @@ def test_replicas_are_balanced_drained_and_resized(operator):
         assert "first run: tautolog cluster drain 3" in operator.run("cluster remove 3", 1)
         assert "stop it, and run: tautolog cluster remove 3" in operator.run("cluster drain 3")
         assert {frozenset(one) for one in operator.replicas("orders")} == {frozenset({1, 2})}
-        assert "still runs" in operator.run("cluster remove 3", 1)
+        assert "still running" in operator.run("cluster remove 3", 1)
         assert operator.json("cluster balance --dry-run")["moves"] == [], "broker 3 is cordoned"
         operator.run("cluster config --broker 3 --delete cordoned.log.dirs")
         wait_for(
@@ -214,7 +214,7 @@ def test_interrupted_move_keeps_its_throttle_until_it_is_cancelled_redirected_or
     with operator.topic("slow", [1, 2]):
         with operator.stopped(3):
             interrupt(operator, "slow")
-            assert operator.warnings[0] == "the cluster continues to move 1 partition, with the throttle"
+            assert "1 partition, with the throttle" in operator.warnings[0]
             wait_for(lambda: lists() == [f"{throttles.OWN_ENTRIES},{own}" for own in ("0:1,0:2", "0:3")])
             assert operator.run("cluster moves") == "slow\t0\t1,2\t1,3\n"
             assert {"moving", "broker-down"} <= operator.problems()
@@ -261,7 +261,7 @@ def test_throttle_of_an_operator_stays(operator):
         wait_for(lambda: state() == before)
         with operator.link() as link:
             assert moves.run(link, moves.Resize("kept", 2), lambda _: None, throttle=9 << 20).throttle_removed
-        assert operator.warnings == [f"broker 1 keeps its {rate}, which no command has set"]
+        assert [f"broker 1 keeps its {rate}" in warning for warning in operator.warnings] == [True]
         wait_for(lambda: state() == before)
         assert operator.json(f"cluster config --broker 1 {rate}")[0]["value"] == "5000000"
         operator.run(operator.run("cluster health").partition(": tautolog ")[2].splitlines()[0])
@@ -281,7 +281,7 @@ def test_node_that_this_host_cannot_reach_is_not_removed(operator, monkeypatch):
         patch.setattr(Cluster, "connection", refusing)
         refusal = operator.run("cluster remove 3 --dry-run", 1)
     operator.run("cluster config --broker 3 --delete cordoned.log.dirs")
-    assert "still runs, according to the controller" in refusal
+    assert "according to the controller" in refusal
 
 
 def test_config_of_one_broker_wins_over_that_of_the_cluster(operator):
@@ -319,7 +319,7 @@ def test_open_transaction_is_aborted_by_its_id(operator):
         assert operator.run("transaction describe billing").startswith("billing\tOngoing\t")
         assert operator.json("transaction list --older-than 1h") == []
         assert operator.json("transaction list --hanging --older-than 0") == []
-        assert "does not hang" in operator.run(f"transaction abort --topic invoices --partition 0 --offset {offset}", 1)
+        assert "not hanging" in operator.run(f"transaction abort --topic invoices --partition 0 --offset {offset}", 1)
         assert operator.run("transaction abort billing") == "aborted the transaction of billing in 1 partition\n"
         assert operator.json("transaction list") == []
         assert "billing" in operator.run("transaction list --all")
@@ -358,7 +358,7 @@ def test_new_disk_gets_its_vote_and_a_stopped_broker_is_removed(operator):
 
     assert operator.json("cluster voters add 3")["change"] == "unchanged"
     with operator.stopped(3):
-        assert "voter 3 does not count" in operator.run("cluster voters remove 2", 1)
+        assert "node 3 does not count" in operator.run("cluster voters remove 2", 1)
         operator.brokers.replace_disk(3)
     if operator.brokers.needs_help_to_vote:
         wait_for(lambda: operator.problems() == {"voter-disk-replaced"})

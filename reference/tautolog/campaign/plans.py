@@ -103,7 +103,7 @@ def run_plan(
         raise PlanError(f"has a wrong setting 'guarantee': {plan.settings['guarantee']}")
     unknown = set(plan.without) - set(Protection)
     if unknown:
-        raise PlanError(f"switches off {min(unknown)}, which the broker does not have")
+        raise PlanError(f"disables {min(unknown)}, but the broker has no such protection")
     unknown = work.keys() - WORKLOAD
     if unknown:
         raise PlanError(f"has a workload with an unknown entry: {min(unknown)}")
@@ -218,10 +218,10 @@ def differences(plan: Plan, again: Plan) -> list[str]:
         return []
     if not plan.digest:
         return ["the plan has no digest"]
-    found = [f"{name} is switched on" for name in plan.without if name not in again.without]
+    found = [f"{name} is enabled" for name in plan.without if name not in again.without]
     version = plan.settings.get("tautolog")
     if version != __version__:
-        found.append(f"the version of Tautolog is {__version__}, and was {version}")
+        found.append(f"the plan was saved by Tautolog {version}, and this is {__version__}")
     edited = plan.edited()
     if edited is None:
         return found or ["the plan was edited, or the code of Tautolog has changed"]

@@ -93,7 +93,7 @@ def without_subcommand(command: Callable[..., None]) -> Callable[..., None]:
             return
         for option in context.command.params:
             if context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
-                raise Usage(f"{option.opts[0]} stands before {context.invoked_subcommand}: write options after it")
+                raise Usage(f"{option.opts[0]} must come after the subcommand {context.invoked_subcommand}")
 
     return wrapped
 

@@ -63,9 +63,7 @@ def _describe(link: Link, topic: str) -> tuple[Header, dict[TopicPartition, int]
     """Return the topic, and the start and the last stable offset of each partition."""
     cluster, found = link.cluster, describe_topic(link, topic)
     if not found["configs"]:
-        raise Failed(
-            f"{cluster} does not show the configs of topic {topic}: the user needs the permission DescribeConfigs"
-        )
+        raise Failed(f"{cluster} does not show the configs of topic {topic}: the user needs DescribeConfigs permission")
     configs = {
         name: entry["value"]
         for name, entry in found["configs"].items()

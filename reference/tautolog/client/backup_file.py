@@ -58,7 +58,7 @@ def write(file: IO[bytes], header: Header, consumed: Iterable[Any]) -> int:
             if len(line) > MAX_LONG_LINE:
                 place = f"offset {record.offset} of partition {record.partition}"
                 raise Failed(
-                    f"the record at {place} needs more than the {MAX_LONG_LINE >> 20} MiB of a line of a backup"
+                    f"the record at {place} exceeds the limit of {MAX_LONG_LINE >> 20} MiB for one line of a backup"
                 )
             out.write(line)
             count += 1

@@ -42,7 +42,7 @@ TIMEOUT_SECONDS: Final = 10.0
 """The time for retries after a temporary error, such as a missing coordinator. A larger `request.timeout.ms` extends it."""
 BACKOFF_MS: Final = 100
 """The default of `retry.backoff.ms`."""
-LIMIT_HINT: Final = "it may also have reached a limit of connections"
+LIMIT_HINT: Final = "it may also have reached a connection limit"
 _CLOSED: Final = (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError, ProtocolError)
 """The peer has closed the connection. The error depends on whether our request arrived before that."""
 BROKEN: Final = (OSError, ProtocolError, LoginError, SettingsError)
@@ -104,7 +104,7 @@ class Cluster:
         """Leave out client configs that would make this command wrong. A file of an application may have them."""
         for name in names:
             if self.properties.pop(name, None) is not None and name in self._by_hand:
-                self.warn(f"-X {name} is ignored, because this command chooses it")
+                self.warn(f"-X {name} is ignored, because this command sets it")
 
     def take(self, name: str, *, from_file: bool = True) -> str | None:
         """Return the value of a config that the command applies itself. No client gets it."""
@@ -157,7 +157,7 @@ class Cluster:
             code, text = error.errno, str(error.args[0]) if error.args else ""
             raise Failed(self.refusal("the request", code, text)) from None
         except KafkaTimeoutError as error:
-            raise Failed(f"{self} did not answer in time: {error.args[0] if error.args else error}") from None
+            raise Failed(f"{self} did not respond in time: {error.args[0] if error.args else error}") from None
         except KafkaError as error:
             raise Failed(f"{self} cannot be used: {error}") from None
 
@@ -245,7 +245,7 @@ class Cluster:
             try:
                 return client(**options | servers)
             except (KafkaConfigurationError, AssertionError, ValueError) as error:
-                raise InvalidInput(f"the client refuses its configuration: {error}") from None
+                raise InvalidInput(f"the client configuration is invalid: {error}") from None
             except (KafkaError, OSError):
                 continue
         raise Failed(self.why_silent())
@@ -312,7 +312,9 @@ class Cluster:
         if refusals := [error for error in errors if isinstance(error, Failed)]:
             raise refusals[-1]
         last = errors[-1]
-        reason = "no answer in time" if isinstance(last, TimeoutError) else getattr(last, "strerror", None) or str(last)
+        reason = (
+            "no response in time" if isinstance(last, TimeoutError) else getattr(last, "strerror", None) or str(last)
+        )
         raise Failed(f"no broker can be reached at {self}: {reason.lower()}")
 
     def _probe(self, address: Address) -> None:
@@ -332,17 +334,17 @@ class Cluster:
                     raise Failed(self.why_silent()) from None
         except _CLOSED:
             check = "check security.protocol and the certificate of this client"
-            raise Failed(f"{host}:{port} closes the connection; {check}; {LIMIT_HINT}") from None
+            raise Failed(f"{host}:{port} closed the connection; {check}; {LIMIT_HINT}") from None
         except (ssl.SSLError, LoginError, SettingsError) as error:
             why = tls.explain(error) if isinstance(error, ssl.SSLError) else error
             raise Failed(f"cannot connect to {host}:{port}: {why}") from None
 
     def why_silent(self) -> str:
         """Return the message for a cluster that has answered no request."""
-        hint = "if it needs TLS or a login, use --command-config"
+        hint = "if it requires TLS or SASL, use --command-config"
         if self.security is not None:
             hint = "check security.protocol"
-        return f"{self} accepts connections but does not answer as a Kafka broker; {hint}; {LIMIT_HINT}"
+        return f"{self} accepts connections but does not respond like a Kafka broker; {hint}; {LIMIT_HINT}"
 
 
 _PLAIN: Final[dict[int, str]] = {

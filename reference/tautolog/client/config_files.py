@@ -67,14 +67,14 @@ def read_properties(where: str, text: str) -> dict[str, str]:
 def _hidden(key: str, value: str, source: str) -> str | None:
     """Say why a config has become a part of this value. Java would lose it in silence, even if it asks for security."""
     if key.lower() in {"export", "set"}:
-        return f"this is a line for a shell: write NAME=VALUE without {key}, with Kafka's name of the config"
+        return f"this is shell syntax: write NAME=VALUE without {key}, with Kafka's name of the config"
     found = _SWALLOWED.search(value)
     if key.endswith("jaas.config"):  # up to the last semicolon, a login module has options that look like configs
         value, source = (text.rpartition(";")[2] if ";" in text else "" for text in (value, source))
     if continued := _CONTINUED.search(source):
         return f"the backslash at the end makes {continued[1]} a part of {key}: write a backslash as \\\\"
     if found := found or _SWALLOWED_OPTION.search(value):
-        return f"{found[1]} is a part of the value of {key}: write each config in its own line"
+        return f"{found[1]} is a part of the value of {key}: write each config on its own line"
     return None
 
 

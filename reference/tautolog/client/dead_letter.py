@@ -70,7 +70,7 @@ class DeadLetterRecord:
         """The reason why it cannot be redriven. The dead letter of a share group can have only headers."""
         if (self.id, self.omitted, self.record.key, self.record.value) != (None, None, None, None):
             return None
-        return f"{self.place} is not sent, because it has no copy of its message; read it at {self.origin}"
+        return f"{self.place} was not sent, because it has no copy of its message; read it at {self.origin}"
 
     def row(self) -> tuple[Any, ...]:
         """The row of the list."""

@@ -67,8 +67,8 @@ NO_CONTROLLER: Final = HealthProblem(
     Severity.ERROR,
     "no-controller",
     "there is no active controller, so no leader can be elected and no topic can change",
-    "start the voters that are down, and check the network between them: more than half of them must run with their own disks; "
-    "if these are gone for ever, read: tautolog recover --help",
+    "start the voters that are down, and check the network between them, because a majority must be "
+    "running with their own disks; if those disks are lost for good, read: tautolog recover --help",
 )
 
 
@@ -112,15 +112,17 @@ def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
     except Unanswered:
         found.insert(0, NO_CONTROLLER)  # the advice for the other problems needs a controller
     except Failed as error:
-        advice = "use a user with the permission Describe on the cluster"
+        advice = "connect as a user with Describe permission on the cluster"
         found.append(
-            HealthProblem(Severity.UNKNOWN, "not-checked", f"voters and moves are not checked: {error}", advice)
+            HealthProblem(
+                Severity.UNKNOWN, "not-checked", f"voters and reassignments were not checked: {error}", advice
+            )
         )
     with suppress(Unanswered):  # the next check shows this broker as down
         if hidden := visibility.hidden(link, ResourceType.TOPIC, by_acls=False):
-            advice = "use a user with the permission Describe on all topics"
+            advice = "connect as a user with Describe permission on all topics"
             found.append(
-                HealthProblem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice)
+                HealthProblem(Severity.UNKNOWN, "not-checked", f"some partitions were not checked: {hidden}", advice)
             )
     found += of_brokers(view, moves, explained)
     found += of_internal_topics(view)
@@ -181,8 +183,8 @@ def wait(cluster: Cluster, seconds: float, seen: Callable[[list[HealthProblem]],
 def unreachable(error: Failed) -> HealthProblem:
     """The only problem of a cluster that cannot be asked."""
     advice = "start the brokers, or check --bootstrap and the client configs; "
-    advice += "a broker takes no clients until there is a controller, and its output says what it waits for; "
-    advice += "if it says that the metadata is damaged or lost, and no voter is intact, it names the command that accepts this: "
+    advice += "a broker accepts no clients until there is a controller, and its log says what it is waiting for; "
+    advice += "if the log says that the metadata is damaged or lost, and no voter is intact, accept the loss with the command that it names: "
     advice += f"tautolog recover DIRECTORY --accept-data-loss; {CHECK_AGAIN}"
     return HealthProblem(Severity.ERROR, "unreachable", error.message, advice)
 
@@ -205,8 +207,8 @@ def _hanging(link: Link, view: View) -> list[transactions.OpenInPartition]:
 def of_transactions(hanging: Sequence[transactions.OpenInPartition]) -> Iterator[HealthProblem]:
     """The transactions that nothing will end. An unclean election leaves one if the new leader lacks its marker."""
     for one in hanging:
-        text = f"the transaction at offset {one.offset} of {one.topic}:{one.partition} hangs, "
-        text += "so consumers with read_committed get no later record"
+        text = f"the transaction at offset {one.offset} of {one.topic}:{one.partition} is hanging, "
+        text += "so read_committed consumers cannot read past it"
         advice = "its producer may have committed it, so first read its records with read_uncommitted if you need them; then run: "
         advice += f"tautolog transaction abort --topic {one.topic} --partition {one.partition} --offset {one.offset}"
         yield HealthProblem(Severity.ERROR, "hanging-transaction", text, advice, (), ((one.topic, one.partition),))
@@ -225,30 +227,30 @@ def of_reported(found: Iterable[own_problems.Reported]) -> Iterator[HealthProble
 
 def of_quorum(found: QuorumStanding) -> Iterator[HealthProblem]:
     """The voters that do not count."""
-    spare = "; the cluster has no spare voter" if found.spare <= 0 else ""
+    spare = "; the quorum cannot tolerate another failure" if found.spare <= 0 else ""
     for node_id, voter in found.voters.items():
         if voter.state is FollowingState.NEW_DISK:
-            kind, text = "voter-disk-replaced", "runs with a new disk, so its vote does not count"
-            advice = "wait: Tautolog gives it the vote when it has copied the metadata; if this stays, run: "
+            kind, text = "voter-disk-replaced", "is running with a new disk, so its vote does not count yet"
+            advice = "wait until it has replicated the metadata log and rejoins the quorum automatically; if this persists, run: "
             advice += f"tautolog cluster voters add {node_id}"
         elif voter.state is FollowingState.SILENT:
-            kind, text = "voter-silent", "does not fetch the metadata, so its vote does not count"
+            kind, text = "voter-silent", "is not fetching the metadata log, so its vote does not count"
             advice = f"start node {node_id}, or check its network; if it will not return, run: "
             advice += f"tautolog cluster voters remove {node_id}"
         elif voter.state is FollowingState.BEHIND:
-            kind, text = "voter-behind", "lacks records of the metadata log"
-            advice = f"wait; if this stays, look at the disk and the log of node {node_id}; {CHECK_AGAIN}"
+            kind, text = "voter-behind", "is lagging behind the metadata log"
+            advice = f"wait for it to catch up; if this persists, check the disk and the log of node {node_id}; {CHECK_AGAIN}"
         else:
             continue
         yield HealthProblem(Severity.ERROR, kind, f"voter {node_id} {text}{spare}", advice, (node_id,))
     if len(found.voters) == 2:
-        text = "the quorum has 2 voters, so the cluster has no controller if one of them fails"
-        advice = "add a third one: tautolog cluster voters add ID"
+        text = "the quorum has 2 voters, so the cluster loses its controller if either one fails"
+        advice = "add a third voter: tautolog cluster voters add ID"
         yield HealthProblem(Severity.WARNING, "two-voters", text, advice, tuple(found.voters))
     elif others := found.candidates:
-        text = f"node {ids(found.voters)} is the only voter, so the cluster has no controller if it fails"
+        text = f"node {ids(found.voters)} is the only voter, so the cluster loses its controller if it fails"
         steps = ", then ".join(f"tautolog cluster voters add {node_id}" for node_id in others)
-        advice = f"give a vote to two more nodes, which need the role controller: {steps}"
+        advice = f"add two more voters, which need the controller role: {steps}"
         yield HealthProblem(Severity.WARNING, "one-voter", text, advice, tuple(found.voters))
 
 
@@ -261,11 +263,11 @@ def of_brokers(
         if view.brokers.get(node_id) is None:
             advice = f"start it, if necessary with a new disk; if it will not return, {_retirement(view, node_id)}"
             waiting = sum(node_id in move.added for move in moves.values())
-            text = f"broker {node_id} is down or does not answer"
+            text = f"broker {node_id} is down or not responding"
             if node_id in explained:
-                text = f"broker {node_id} runs, but is fenced"
-                advice = f"follow the advice for its own problem; {CHECK_AGAIN}"
-            text += f", and it holds up {count(waiting, 'move')}" if waiting else ""
+                text = f"broker {node_id} is running, but fenced"
+                advice = f"first fix the error that this broker reports; {CHECK_AGAIN}"
+            text += f", which blocks {count(waiting, 'reassignment')}" if waiting else ""
             yield HealthProblem(Severity.ERROR, "broker-down", text, advice, (node_id,))
 
 
@@ -294,7 +296,7 @@ def of_partitions(
             advice = f"start the brokers with these replicas: {ids(down)}; if their disks are lost, accept the loss of "
             advice += f"records with: tautolog cluster give-up {' '.join(f'--broker {node_id}' for node_id in down)}"
         else:
-            advice = f"all their brokers run, so follow the advice for the problems of these, or wait for the election; {CHECK_AGAIN}"
+            advice = f"all their brokers are running, so fix the problems that those brokers report, or wait for the leader election; {CHECK_AGAIN}"
         yield about(offline, nodes, "no-leader", text, advice)
     missing: dict[TopicPartition, set[int]] = {}
     refusing: list[PartitionState] = []
@@ -313,7 +315,7 @@ def of_partitions(
         if group:
             nodes = sorted(set().union(*(missing[partition.topic_partition] for partition in group)))
             text = f"{count(len(group), 'partition')} {what}: {names(group)}"
-            advice = f"wait until these brokers run and have caught up: {ids(nodes)}; to see their lag, run: tautolog cluster"
+            advice = f"wait until these brokers are running and have caught up: {ids(nodes)}; to see their lag, run: tautolog cluster"
             yield about(group, nodes, kind, text, advice)
 
 
@@ -322,7 +324,10 @@ def of_internal_topics(view: View) -> Iterator[HealthProblem]:
     possible = min(topic_names.INTERNAL_REPLICAS, len(view.running))
     few = [one for one in view.partitions if one.topic in topic_names.INTERNAL and len(one.replicas) < possible]
     if topics := sorted({one.topic for one in few}):
-        text = f"these internal topics have fewer than {possible} replicas, so groups or transactions survive fewer failures than the cluster"
+        text = (
+            f"these internal topics have fewer than {possible} replicas, "
+            "so groups or transactions tolerate fewer broker failures than the cluster could"
+        )
         steps = ", then ".join(f"tautolog topic alter {topic} --replication-factor {possible}" for topic in topics)
         problem = about(few, (), "few-internal-replicas", f"{text}: {', '.join(topics)}", f"run: {steps}")
         yield attrs.evolve(problem, severity=Severity.WARNING)
@@ -333,23 +338,23 @@ def of_moves(
 ) -> Iterator[HealthProblem]:
     """The moves that have not ended, and a throttle that has outlived its moves."""
     if moves:
-        text = f"{count(len(moves), 'partition')} being moved{', with a throttle' if throttled else ''}: {names(moves)}"
-        text += f"; this cannot end while {', and '.join(obstacles)}" if obstacles else ""
+        text = f"{count(len(moves), 'partition')} being reassigned{', with a throttle' if throttled else ''}: {names(moves)}"
+        text += f"; this cannot finish while {', and '.join(obstacles)}" if obstacles else ""
         advice = (
-            "to give up, run: tautolog cluster moves --cancel"
+            "to cancel the reassignments, run: tautolog cluster moves --cancel"
             if obstacles
-            else "to follow them, run: tautolog cluster moves --wait"
+            else "to watch their progress, run: tautolog cluster moves --wait"
         )
         yield HealthProblem(Severity.WARNING, "moving", text, advice, (), tuple(move.topic_partition for move in moves))
     elif throttled:
-        text = f"no partition is being moved, but replication is still throttled on these brokers: {ids(throttled)}"
+        text = f"no reassignment is in progress, but replication is still throttled on these brokers: {ids(throttled)}"
         steps = ["tautolog cluster moves --wait"] * any(found.own for found in throttled.values())
         steps += (
             f"tautolog cluster config --broker {node_id} --delete {' --delete '.join(found.others)}"
             for node_id, found in throttled.items()
             if found.others
         )
-        advice = f"remove the throttle, because it slows a recovery: {', then '.join(steps)}"
+        advice = f"remove the throttle, because it slows down replicas that need to catch up: {', then '.join(steps)}"
         yield HealthProblem(Severity.WARNING, "throttle-left", text, advice, tuple(throttled))
 
 

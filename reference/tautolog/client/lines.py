@@ -44,7 +44,7 @@ def of_data(stream: IO[bytes], warn: Warn, *, raw: bool = False, separator: byte
     head = buffered.peek(1)
     for kind, start in _DOUBTFUL.items():
         if start.match(head):
-            warn(f"the input looks like {kind}, and is taken as it is: convert it first if it is text")
+            warn(f"the input looks like {kind}, and is sent unchanged: convert it first if it is text")
     found = _refusing(byte_lines(buffered, keep_cr=True)) if _is_marked_text(head) else _unchanged(buffered)
     began_as_text: bool | None = None
     only_crlf, warned = True, False
@@ -59,7 +59,7 @@ def of_data(stream: IO[bytes], warn: Warn, *, raw: bool = False, separator: byte
         if is_text != began_as_text and not warned:
             warned = True
             effect = f"line {number} {'keeps' if keeps_cr else 'loses'} the CR at its end"
-            warn(f"the input has both text and other bytes, and {effect}: with --raw, each line keeps it")
+            warn(f"the input has both text and binary data, and {effect}: with --raw, each line keeps it")
         if keeps_cr:
             yield number, line
         elif number == 1 and b"\n" not in head and not buffered.peek(1):  # the whole input, with CR for each line end

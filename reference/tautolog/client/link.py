@@ -105,7 +105,7 @@ class Link:
             return found
         if not self._brokers and FIRST in self._addresses and self._bootstrap_again():
             return self.metadata(topics)
-        raise Unanswered(f"no broker of {self.cluster} answers" if self._brokers else self.cluster.why_silent())
+        raise Unanswered(f"no broker of {self.cluster} is responding" if self._brokers else self.cluster.why_silent())
 
     def _first_metadata(
         self, nodes: list[int], topics: list[MetadataRequestTopic] | None
@@ -223,7 +223,7 @@ class Link:
                 connections.pop(node_id).close()
             if reused and not once and node_id != FIRST and not isinstance(error, TimeoutError):
                 return self._ask(connections, node_id, api, body)
-            raise Unanswered(f"{broker} does not answer: {error}") from None
+            raise Unanswered(f"{broker} is not responding: {error}") from None
 
     def to_controller(self) -> int:
         """Return a broker that is the controller or forwards requests to it. Raises `Unanswered`."""
@@ -236,7 +236,7 @@ class Link:
         try:
             return self._first_metadata(nodes, [])[0]
         except AllFailed:
-            raise Unanswered(f"no broker of {self.cluster} answers") from None
+            raise Unanswered(f"no broker of {self.cluster} is responding") from None
 
     def _note_not_controller(self) -> None:
         """Ask the named controller next, even if another broker responds sooner."""
@@ -275,7 +275,7 @@ class Link:
         def attempt() -> list[Any] | Unanswered:
             node_id = self.to_controller()
             if self.maybe(node_id, METADATA, MetadataRequest([], allow_auto_topic_creation=False)) is None:
-                raise Unanswered(f"broker {node_id} of {self.cluster} does not answer")
+                raise Unanswered(f"broker {node_id} of {self.cluster} is not responding")
             try:
                 found = list(results(self.ask(node_id, api, body, once=True)))
             except Unanswered as error:  # the change may have happened

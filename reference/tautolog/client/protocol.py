@@ -89,7 +89,7 @@ class Session:
         key, version, number = self._asked
         answered, answer = decode_response(key, version, frame)
         if answered != number:
-            raise ProtocolError(f"the answer to request {number} has the number {answered}")
+            raise ProtocolError(f"the response to request {number} has correlation id {answered}")
         self.answers += 1
         return answer
 

@@ -182,7 +182,7 @@ def from_json(line: str | bytes, where: str) -> NewRecord:
         raise InvalidInput(f'{where} is not a JSON object such as {{"key": "k", "value": "v"}}')
     document = dict(members)
     if len(document) < len(members):
-        raise InvalidInput(f"{where} has a field twice: write one record in each line")
+        raise InvalidInput(f"{where} has a field twice: write one record per line")
     for of_kcat, name in (("payload", "value"), ("ts", "timestamp")):
         if of_kcat in document:
             if name in document:

@@ -95,7 +95,7 @@ class Sources:
         """Return what must be sent for a dead letter. Raises `NotRedrivable`."""
         topic = self._topic(letter.source)
         if topic.error:
-            raise NotRedrivable(f"{letter.place} is not sent, because {topic.error}")
+            raise NotRedrivable(f"{letter.place} was not sent, because {topic.error}")
         named = letter.source in self._allowed or letter.record.topic == f"{letter.source}.dead"
         message = letter.record if letter.omitted is None else self._of_stub(letter, topic)
         if not named:
@@ -113,18 +113,18 @@ class Sources:
         return Redrive(letter, NewRecord(message.key, message.value, [*own, *ours.items()], partition))
 
     def _of_stub(self, letter: DeadLetterRecord, topic: _Topic) -> Fetched:
-        stub = f"{letter.place} is not sent, because it is a stub, and"
+        stub = f"{letter.place} was not sent, because it is a stub without a copy of its message, and"
         partitions = {f"{name}:{letter.partition}:{letter.offset}".encode() for name in (topic.id, letter.source)}
         if letter.header(ORIGINAL) not in partitions:
-            raise NotRedrivable(f"{stub} its message was in another topic than today's {letter.source}")
+            raise NotRedrivable(f"{stub} that message was not in the topic that is now named {letter.source}")
         try:
             original = self._original(letter)
         except Failed as error:
-            raise NotRedrivable(f"{stub} its message cannot be read: {error.message}") from None
+            raise NotRedrivable(f"{stub} that message cannot be read: {error.message}") from None
         if original is None:
-            raise NotRedrivable(f"{stub} the cluster no longer has its message at {letter.origin}")
+            raise NotRedrivable(f"{stub} the cluster no longer has that message at {letter.origin}")
         if letter.header(DIGEST) not in {None, _digest(original)}:
-            raise NotRedrivable(f"{stub} {letter.origin} is another message")
+            raise NotRedrivable(f"{stub} {letter.origin} holds a different message")
         return original
 
     def _confirmed(self, letter: DeadLetterRecord) -> Fetched:
@@ -140,19 +140,19 @@ class Sources:
             if original is None and not (letter.source in read and dead_letter_topic == letter.record.topic):
                 doubt = f"the cluster has no message at {letter.origin}"
             elif original is not None and claimed != _digest(original):
-                doubt = f"it is no copy of the message at {letter.origin}"
+                doubt = f"it is not a copy of the message at {letter.origin}"
             elif letter.source not in read:
                 doubt = f"no group {letter.group!r} is known to read that topic"
             else:
                 return original or letter.record
         raise NotRedrivable(
-            f"{letter.place} is not sent, because only its header names the topic {letter.source} ({doubt}); "
+            f"{letter.place} was not sent, because only its header names the topic {letter.source} ({doubt}); "
             f"if you trust it, run dead-letters redrive with --allow-topic {letter.source}"
         )
 
     def _read_topic(self, name: str) -> _Topic:
         if not _TOPIC.fullmatch(name):
-            return _Topic(name, {}, f"{name[:300]!r} is no name of a topic")
+            return _Topic(name, {}, f"{name[:300]!r} is not a valid topic name")
         metadata = self._link.metadata([name])
         found = metadata.topics[0]
         if found.error_code:
@@ -164,7 +164,7 @@ class Sources:
         leader = {partition: self._topic(partition[0]).leaders[partition]}
         end = partitions.offsets(self._link, leader, LATEST, committed=True).get(partition)
         if end is None:
-            raise Failed(f"the leader of {partition[0]}:{partition[1]} does not answer")
+            raise Failed(f"the leader of {partition[0]}:{partition[1]} is not responding")
         return end
 
     def _original(self, letter: DeadLetterRecord) -> Fetched | None:

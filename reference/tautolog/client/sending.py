@@ -124,7 +124,7 @@ class CountingSender:
         # When its time is over, kafka-python reports a timeout, or the last error if that arrives just then.
         if isinstance(failure, KafkaTimeoutError) or code == ErrorCode.KAFKA_STORAGE_ERROR:
             raise Failed(f"{self._cluster} did not acknowledge a record in time. {HINT}")
-        missing = f"the user needs the permission Write on topic {self._topic}"
+        missing = f"the user needs Write permission on topic {self._topic}"
         # a user that may write to no topic gets no producer id; kafka-python reports this only as text
         if "ClusterAuthorizationFailed" in str(failure):
             raise Failed(f"{self._cluster} refused a record: {missing}")

@@ -75,9 +75,7 @@ class SetAside:
             answers = own_problems.ask(link, view)
         codes = {result.error_code for answer in answers.values() for result in (answer.results if answer else ())}
         if ErrorCode.CLUSTER_AUTHORIZATION_FAILED in codes:
-            raise Failed(
-                f"{cluster} does not list these records: the user needs the permission Describe on the cluster"
-            )
+            raise Failed(f"{cluster} does not list these records: the user needs Describe permission on the cluster")
         self._holders = sorted({one.node_id for one in own_problems.of(answers) if one.kind in SET_ASIDE.values()})
         self.unasked = [node_id for node_id in sorted(view.brokers) if answers.get(node_id) is None]
 
@@ -137,9 +135,11 @@ class SetAside:
                 self._connections[node_id] = self._stack.enter_context(closing(connection))
             answer = self._connections[node_id].ask(key, 0, body)
         except BROKEN as error:
-            raise Failed(f"broker {node_id} of {self._cluster} does not answer: {error}") from None
+            raise Failed(f"broker {node_id} of {self._cluster} is not responding: {error}") from None
         if answer.error_code == ErrorCode.RESOURCE_NOT_FOUND:
-            raise Failed(f"the records of {what} on broker {node_id} have changed meanwhile: run the command again")
+            raise Failed(
+                f"the records of {what} on broker {node_id} have changed in the meantime: run the command again"
+            )
         if answer.error_code:
             raise Failed(self._cluster.refusal(what, answer.error_code, None))
         return answer

@@ -47,7 +47,7 @@ def _http(connected: socket.socket, proxy: SplitResult, host: str, port: int) ->
         head += receive(connected, 1)
     status = head.partition(b"\r\n")[0].partition(b" ")[2]
     if not status.startswith(b"2"):
-        raise ConnectionRefusedError(f"the proxy answers {status.decode(errors='replace')}")
+        raise ConnectionRefusedError(f"the proxy responded with {status.decode(errors='replace')}")
 
 
 def _socks(connected: socket.socket, proxy: SplitResult, host: str, port: int) -> None:
@@ -62,7 +62,7 @@ def _socks(connected: socket.socket, proxy: SplitResult, host: str, port: int) -
         connected.sendall(b"\x01" + login)
         accepted = not receive(connected, 2)[1]
     if not accepted:
-        raise ConnectionRefusedError("the proxy refuses the login")
+        raise ConnectionRefusedError("the proxy rejected the credentials")
     if proxy.scheme == "socks5h":  # the proxy looks the name up
         target = b"\x03" + sized(host)
     else:
@@ -71,5 +71,5 @@ def _socks(connected: socket.socket, proxy: SplitResult, host: str, port: int) -
     connected.sendall(b"\x05\x01\x00" + target + port.to_bytes(2))
     _, error, _, kind = receive(connected, 4)
     if error:
-        raise ConnectionRefusedError(f"the proxy answers with the SOCKS error {error}")
+        raise ConnectionRefusedError(f"the proxy responded with SOCKS error {error}")
     receive(connected, ({1: 4, 4: 16}.get(kind) or receive(connected, 1)[0]) + 2)  # its own address and port

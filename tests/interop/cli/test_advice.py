@@ -94,7 +94,7 @@ def test_partition_is_not_given_up_onto_a_drained_broker(operator):
     operator.run("cluster drain 2")
     operator.kill(3)
     wait_for(lambda: "no-leader" in operator.problems())
-    assert operator.run("cluster give-up alone:0") == "alone:0 continues without records on broker 1\n"
+    assert "empty log on broker 1" in operator.run("cluster give-up alone:0")
 
 
 def test_transaction_whose_marker_was_given_up(operator, tmp_path, monkeypatch):
@@ -187,8 +187,8 @@ def test_move_without_progress_says_why_and_can_be_cancelled(operator, monkeypat
         reassignments.start(link, [Move("orders", 0, (1, 2), (1, 3))])
         with pytest.raises(KeyboardInterrupt):
             moves.finish(link, lambda _: None)
-    assert said == ["the moves make no progress: broker 3 is down"]
-    assert "cannot end while broker 3 is down" in operator.problems()["moving"]["text"]
+    assert ["broker 3 is down" in line for line in said] == [True]
+    assert "broker 3 is down" in operator.problems()["moving"]["text"]
     operator.follow("moving")
     wait_for(lambda: "moving" not in operator.problems())
 

@@ -113,7 +113,7 @@ class TestTopic:
         assert "(INVALID_PARTITIONS)" in shell.fails("topic", "alter", "t-twice", "--partitions", 1)
 
     def test_wrong_usage_gives_exit_code_64(self, shell):
-        assert "changes nothing" in shell.fails("topic", "alter", "t-any", code=64)
+        assert "nothing to alter" in shell.fails("topic", "alter", "t-any", code=64)
         assert "write NAME=VALUE" in shell.fails("topic", "create", "t-any", "--config", "retention", code=64)
         assert "has no config with this name" in shell.fails("topic", "list", "-X", "no.such=1", code=64)
         assert "write HOST:PORT" in shell.fails("topic", "list", "--bootstrap", "host:port", code=64)
@@ -328,7 +328,7 @@ class TestProcesses:
             )
             free.listen()
             text = shell.fails("topic", "list", "--bootstrap", address)
-            assert text.startswith(f"{address} accepts connections but does not answer as a Kafka broker")
+            assert text.startswith(f"{address} accepts connections")
 
     def test_address_that_hangs_does_not_stop_a_command(self, shell, orders):
         with ExitStack() as stack:

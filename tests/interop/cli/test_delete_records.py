@@ -19,7 +19,7 @@ def test_only_the_named_records_are_deleted(broker):
     assert "give --partition" in run(f"{delete} 1", 64)
     assert "shortened:1 ends at offset 2" in run(f"{delete} 3 --partition 0 --partition 1", 64)
     assert "in the future" in run(f"{delete} 2999-01-01", 64)
-    assert "shortened:0 would lose the offsets 0 to 2" in run(f"{delete} latest --dry-run")
+    assert "shortened:0 would lose offsets 0 to 2" in run(f"{delete} latest --dry-run")
     assert run(f"{delete} 2h").count("nothing is deleted") == 2
     assert kept() == [["a", "b", "c"], ["x", "y"]]
     assert run(f"{delete} 1 --partition 0") == "shortened:0 begins at offset 1 now\n"

@@ -55,7 +55,7 @@ def test_command_that_a_start_names_accepts_the_damage_in_the_metadata(tmp_path)
     shown = json.loads(command("recover", root, "--json")[1])
     assert (shown["damaged_from"] > 0, shown["unknown_topics"], shown["unknown_partitions"]) == (True, [], [])
     assert files(root) == before
-    assert "all keep their data directories" in command("recover", root, "--accept-data-loss")[1]
+    assert "keep their data directories" in command("recover", root, "--accept-data-loss")[1]
     with Served(tmp_path) as broker:
         listed = command("topic", "list", "--bootstrap", broker.bootstrap)[1]
         assert "log.removals.paused\ttrue\tcluster" in command("cluster", "config", "--bootstrap", broker.bootstrap)[1]

@@ -153,6 +153,6 @@ def test_stub_without_its_message_is_never_sent(shop):
     shop.add_stub(2, sha256="00")
     shop.delete_before(1)
     output = shop.redrive("--allow-topic", shop.source, code=1)
-    for reason in ("no longer has its message", "was in another topic", "is another message"):
+    for reason in ("no longer has", "was not in the topic", "a different message"):
         assert reason in output
     assert shop.redriven() == []

@@ -1,6 +1,7 @@
 """Two tenants of one real broker see nothing of each other, and their quotas work."""
 
 import json
+import re
 from contextlib import closing, contextmanager
 
 import pytest
@@ -99,25 +100,27 @@ def test_operator_who_does_not_see_everything_is_refused(served):
 
     run(served, "admin", "user add ops")
     acl("--cluster --operation All")
-    assert "may not describe all topics" in run(served, "ops", "cluster health", 2)
+    assert "authorized to describe all topics" in run(served, "ops", "cluster health", 2)
     for line in ("cluster drain 1", "cluster drain 1 --dry-run", "cluster remove 1"):
-        assert "may not describe all topics" in run(served, "ops", line, 1)
+        assert "authorized to describe all topics" in run(served, "ops", line, 1)
     acl("--topic * --operation All")
     run(served, "ops", "cluster health")
     assert "has no broker and no voter" in run(served, "ops", "cluster remove 7 --dry-run", 1)
     with open_transaction(served) as offset:
         abort = f"transaction abort --topic bank.orders --partition 0 --offset {offset}"
-        assert "may not describe all transactional ids" in run(served, "ops", abort, 1)
+        assert "authorized to describe all transactional ids" in run(served, "ops", abort, 1)
         acl("--transactional-id * --operation Describe")
-        assert "does not hang" in run(served, "ops", abort, 1)
+        assert "not hanging" in run(served, "ops", abort, 1)
         acl("--transactional-id bank.payer --operation Describe --deny")
-        assert "may not describe the transactional id bank.payer" in run(served, "ops", abort, 1)
+        assert "authorized to describe the transactional id bank.payer" in run(served, "ops", abort, 1)
     acl("--topic bank. --prefix --operation Describe --deny")
-    assert "may not describe the topics that begin with bank." in run(served, "ops", "cluster remove 7 --dry-run", 1)
+    assert "authorized to describe the topics that begin with bank." in run(
+        served, "ops", "cluster remove 7 --dry-run", 1
+    )
 
 
 def test_health_is_unknown_without_the_permission(served):
-    assert run(served, "shop", "cluster health", 2).startswith("unknown: voters and moves are not checked")
+    assert re.match(r"unknown: voters .* \[not-checked\]\n", run(served, "shop", "cluster health", 2))
 
 
 @pytest.mark.parametrize(
@@ -126,9 +129,9 @@ def test_health_is_unknown_without_the_permission(served):
         ("eu --prefix shop.eu.", 1, "overlaps with shop. of tenant shop"),
         ("eu --prefix sh", 1, "overlaps"),
         ("eu --prefix shop_", 1, "overlaps"),
-        ("eu --prefix __", 64, "cannot begin the name"),
-        ("eu --prefix=", 64, "cannot begin the name"),
-        ("* --prefix all.", 64, "no name for a tenant"),
+        ("eu --prefix __", 64, "valid topic prefix"),
+        ("eu --prefix=", 64, "valid topic prefix"),
+        ("* --prefix all.", 64, "valid tenant name"),
         ("eu --quota speed=1", 64, "speed"),
         ("shop --prefix store.", 1, "has the prefix shop."),
     ],
@@ -140,7 +143,7 @@ def test_tenant_that_would_not_be_separate_is_refused(served, arguments, code, t
 
 def test_password_of_another_user_is_not_replaced(served):
     run(served, "admin", "user add anna")
-    assert "is no tenant" in run(served, "admin", "tenant add anna", 1)
+    assert "not a tenant" in run(served, "admin", "tenant add anna", 1)
 
 
 def test_quota_limits_new_partitions_and_deletion_ends_the_login(served):

@@ -114,5 +114,5 @@ def test_batch_beyond_the_limit_is_named_and_hides_no_other_record(served, tmp_p
     for line, printed in lines.items():
         result = run(served, *line)
         assert (result.exit_code, result.stdout.count("\n")) == (64, printed), line
-        assert "has a batch above the limit at the offsets 1 to 1" in result.stderr
+        assert "size limit at the offsets 1 to 1" in result.stderr
     assert run(served, "group", "describe", "bomb").stdout.split("\t")[3] == "1"

@@ -135,9 +135,9 @@ def test_recursive_avro_keeps_its_named_and_logical_types(registry, decoder):
     ("schema", "kind", "content", "reason"),
     [
         (ORDER, None, TEA[:-1], "ends too early"),
-        (ORDER, None, TEA + b"x", "1 of its bytes are left over"),
+        (ORDER, None, TEA + b"x", "1 trailing byte"),
         (ORDER, None, b"\x0e\x02\xff", "utf-8"),
-        (ORDER, None, b"\x0e" + b"\xfe" * 8 + b"\x7f", "does not fit"),
+        (ORDER, None, b"\x0e" + b"\xfe" * 8 + b"\x7f", "does not match"),
         (["null", "int"], None, b"\x08", "a branch"),
         pytest.param(LIST, None, b"\x02" * 1_000_000, "nested too deeply", id="deep Avro"),
         ({"type": "array", "items": record_of("Empty", a="null")}, None, b"\xfe" * 8 + b"\x7f", "have no content"),
@@ -249,10 +249,10 @@ def test_protobuf_as_a_descriptor(registry, decoder):
     [
         ((503, b""), True, "not available"),
         ((429, b""), True, "not available"),
-        ((401, b""), False, "needs a login"),
-        ((404, {"error_code": 404}), False, "does not answer as a schema registry"),
-        ((200, b"<html>"), False, "does not answer as a schema registry"),
-        ((200, {"schema": "{}", "references": [1]}), False, "does not answer as a schema registry"),
+        ((401, b""), False, "requires authentication"),
+        ((404, {"error_code": 404}), False, "like a schema registry"),
+        ((200, b"<html>"), False, "like a schema registry"),
+        ((200, {"schema": "{}", "references": [1]}), False, "like a schema registry"),
     ],
 )
 def test_failure_of_the_registry_does_not_blame_the_record(registry, decoder, answer, temporary, reason):
@@ -317,9 +317,9 @@ def test_consume_prints_json_and_names_a_value_that_does_not_fit(registry, consu
     good, bad, plain, null = map(json.loads, result.stdout.splitlines())
     assert (good["key"], good["value"]) == ("k", {"id": 7, "item": "tea"})
     assert good["value_schema"] == {"id": int.from_bytes(prefix), "format": "AVRO"}
-    assert (bad["value"].encode(), "does not fit" in bad["value_error"]) == (prefix + b"\x0e", True)
+    assert (bad["value"].encode(), "does not match" in bad["value_error"]) == (prefix + b"\x0e", True)
     assert (plain["value"], null["value"], "value_schema" in plain) == ("plain", None, False)
-    assert (result.exit_code, ":0:1 is not decoded" in result.stderr) == (64, True)
+    assert (result.exit_code, ":0:1 could not be decoded" in result.stderr) == (64, True)
     registry.login = None
     result = run("-c1", "-f", "%k=%s")
     assert (result.exit_code, result.stdout) == (0, '"k"={"id": 7, "item": "tea"}')

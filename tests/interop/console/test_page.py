@@ -201,7 +201,7 @@ def test_acls_quorum_and_problems_of_a_read_only_cluster(tab, serve):
     tab.press("6")
     tab.shows("3 of 3")
     os.kill(children(cluster.pid)[2], signal.SIGKILL)
-    for text in ("2 of 3", "does not count", "no spare voter"):
+    for text in ("2 of 3", "does not count", "another failure"):
         tab.shows(text)
     tab.press("1")
     tab.shows("tautolog cluster drain 3")

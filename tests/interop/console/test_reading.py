@@ -66,7 +66,7 @@ def test_search_decodes_whole_values_and_tells_failures_apart(served, url, regis
         )
         assert (plain, good["text"], good["format"]) == (None, '{"id": 7, "item": "tea"}', "AVRO")
         assert (cut["cut"], cut["text"][:21]) == (True, '{"id": 8, "item": "xx')
-        assert ("does not fit" in wrong["error"], wrong["registry_failed"]) == (True, False)
+        assert ("does not match" in wrong["error"], wrong["registry_failed"]) == (True, False)
         (found,) = ask(url, "records", topic="decoded", text='"id": 7')[1]["records"]
         assert found["value"].encode() == prefix + TEA
         write(client, "decoded", [Record(0, 9, None, later + TEA, [])])

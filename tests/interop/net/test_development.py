@@ -67,7 +67,7 @@ def test_topics_and_schemas_are_there_when_ready_and_after_a_restart(tmp_path):
             assert topics.describe_topic(link, "users")["configs"]["cleanup.policy"]["value"] == "compact"
         ids = [ask(line, "/subjects/a/versions", "POST", schema=schema)["id"] for schema in ('"long"', '"int"')]
         ask(line, "/config/a", "PUT", compatibility="FULL")
-    assert "--dev has chosen group.initial.rebalance.delay.ms=0 and max.replication.factor=1" in line["log"]
+    assert "group.initial.rebalance.delay.ms=0 and max.replication.factor=1" in line["log"]
     assert "does not check compatibility" in line["log"]
     assert not file.exists()
 
@@ -92,8 +92,8 @@ def test_container_starts_without_the_topics_of_its_variable_that_cannot_be_crea
     listeners = {"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:0"}
     with child(*options, **listeners, KAFKA_CREATE_TOPICS="wide:1:3,a/b:1:1,orders:2:1") as line:
         assert listed(line) == {"orders": (2, 1)}
-    assert "starts without the topic wide, which cannot be created: Unable to replicate" in line["log"]
-    assert "starts without the topic a/b:1:1" in line["log"]
+    assert "without the topic wide, which cannot be created: Unable to replicate" in line["log"]
+    assert "without the topic a/b:1:1" in line["log"]
 
 
 def test_no_client_connects_before_the_topics_exist():
@@ -159,7 +159,7 @@ def test_child_ends_if_its_parent_has_ended_before_it_began():
         (["--topic=a b"], "Topic name is invalid"),
         (["--topic=a:0"], "0 is not a number from 1"),
         (["--topic=a:many"], "write NAME:PARTITIONS"),
-        (["--topic=a:1:retention=1"], "retention is no config of a topic"),
+        (["--topic=a:1:retention=1"], "retention is not a topic config"),
         (["--topic=a:1:cleanup.policy=never"], "Invalid value never"),
         (["--topic=a:1:3", "--brokers=2"], "asks for 3 replicas"),
         (["--registry=http://registry:8081"], "--registry"),

@@ -128,9 +128,9 @@ def test_log_lines_are_json_and_name_slow_requests(served):
     [
         ("--metrics 9404", "an address is HOST:PORT"),
         ("--metrics USED", "address already in use"),
-        ("--metrics 127.0.0.1:65535 --brokers 2", "take a lower port"),
+        ("--metrics 127.0.0.1:65535 --brokers 2", "lower port"),
         ("--set log.format=xml", "choose plain, json"),
-        ("--set slow.request.ms=0", "from 1 on"),
+        ("--set slow.request.ms=0", "at least 1"),
     ],
 )
 def test_wrong_options_are_refused_before_anything_is_written(served, tmp_path, arguments, message):

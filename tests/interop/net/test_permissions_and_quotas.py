@@ -76,7 +76,9 @@ def test_acls_are_added_listed_and_deleted(served):
     assert denied == "User:anna\tDeny\tAll\tTopic\tLiteral\tshop.pay\t10.0.0.0/8\n"
     assert run(served, "acl list anna") == allowed + denied
     assert [one["name"] for one in json.loads(run(served, "acl list --topic shop.pay --json"))] == ["shop.", "shop.pay"]
-    assert "may not describe" in run(served, "topic create shop.new")  # the cluster has no ACL, so everyone has Create
+    assert "not authorized to describe" in run(
+        served, "topic create shop.new"
+    )  # the cluster has no ACL, so everyone has Create
     assert "TOPIC_AUTHORIZATION_FAILED" in run(served, "topic describe shop.new", 1)
     assert run(served, "acl delete anna") == allowed
     assert "no ACL" in run(served, "acl delete anna", 1)
@@ -187,7 +189,7 @@ def test_produce_names_the_missing_permission(serve, resources):
     run(served, f"acl add ANONYMOUS --operation describe {resources}")
     result = CliRunner().invoke(tautolog, ["produce", "orders", "--bootstrap", served.bootstrap], input="x\n")
     assert result.exit_code == 1
-    assert "needs the permission Write on topic orders" in result.output
+    assert "Write permission on topic orders" in result.output
 
 
 @pytest.mark.slow

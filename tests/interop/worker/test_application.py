@@ -119,7 +119,7 @@ def test_registry_decodes_each_format():
         with TestClient(worker) as client:
             client.send_batch("orders", bad + good)
     assert got == [Order(7, "tea")] * 3
-    texts = ["names no schema", "does not fit schema 1", "has no schema 256", "does not fit Order"]
+    texts = ["names no schema", "match schema 1", "has no schema 256", "does not fit Order"]
     assert [text in letter.reason for text, letter in zip(texts, client.dead_letters, strict=True)] == [True] * 4
     with pytest.raises(UsageError, match="address of the schema registry"):
         SchemaRegistry("registry:8081")

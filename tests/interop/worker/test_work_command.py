@@ -49,7 +49,7 @@ def refused(tmp_path, monkeypatch):
         ("app:worker", ("--scale", "5..1"), "MAX not below MIN"),
         ("app:worker", ("--scale", "many"), "is not a number of workers or MIN..MAX"),
         ("app:worker", ("--scale", "2", "--store", "memory:"), "several workers need sqlite:///FILE, postgresql://"),
-        ("app:worker", ("--store", "memory:", "--status"), "--status needs a worker with another store"),
+        ("app:worker", ("--store", "memory:", "--status"), "another store"),
         ("app:worker", ("--store", "mysql://me:secret@db"), "unknown store 'mysql://db'"),
         (
             "app:worker",

@@ -136,17 +136,20 @@ def compare(result, broker):
 
 
 def test_directory_after_kill_9_has_no_damage(killed):
-    assert command("fsck", killed) == (0, f"{killed}: no damage; after a start: 3 partitions, 72 intact records\n")
+    assert command("fsck", killed) == (
+        0,
+        f"{killed}: no damage; startup will load 3 partitions with 72 intact records\n",
+    )
 
 
 @pytest.mark.parametrize(
     ("file", "how", "kind", "words"),
     [
-        ("closed-*/*06.log", "flip", "corrupt", "bytes 95 to 189 are damaged, with offsets 8 to 9"),
+        ("closed-*/*06.log", "flip", "corrupt", "bytes 95 to 189 are corrupt, with offsets 8 to 9"),
         ("closed-*/*06.log", "delete", "lost", "offsets 6 to 11 are missing"),
         ("closed-*/*00.log", "delete", "lost", "offsets 0 to 5 are missing"),
         ("closed-*/*18.log", "cut", "lost", "offsets 20 to 23 were committed"),
-        ("open-*/*12.log", "flip", "lost", "removes 475 bytes from offset 14 on (intact records in them: 8)"),
+        ("open-*/*12.log", "flip", "lost", "remove 475 bytes from offset 14 on (intact records in them: 8)"),
         ("open-*/log-checkpoint", "flip", "recovery", "the whole log is scanned"),
         ("__cluster*/*.log", "flip", "recovery", "is invalid at offset 1"),  # the snapshot replaces that batch
         ("__cluster*/*.log", "cut", "lost", "no client can read them (intact records: 24)"),
@@ -169,7 +172,7 @@ def note(root, folder, **fields):
 
 
 def predicts_a_wait(result):
-    return any("the partition waits" in text for text in texts(result, "lost"))
+    return any("stays offline" in text for text in texts(result, "lost"))
 
 
 @pytest.mark.parametrize(("segment", "where", "waits"), [(12, 170, False), (18, 197, False), (18, 270, True)])
@@ -181,7 +184,7 @@ def test_prediction_says_whether_an_only_replica_waits(root, segment, where, wai
     with closing(cached_files(root)) as storage:
         assert (WholeBroker(storage).broker.replicas.get("open", 0).leader < 0) == waits
     assert predicts_a_wait(result) == waits
-    assert any("sets these aside" in text for text in texts(result, "lost")) != waits
+    assert any("will be set aside" in text for text in texts(result, "lost")) != waits
 
 
 def test_prediction_knows_whether_a_power_cut_can_explain_zeros(root):

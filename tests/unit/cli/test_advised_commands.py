@@ -23,7 +23,7 @@ def checked(monkeypatch, tmp_path):
 
     def wait(cluster, *_):
         clusters.append(cluster)
-        return [health.HealthProblem(health.Severity.ERROR, "kind", "text", ADVICE)]
+        return [health.HealthProblem(health.Severity.ERROR, "broker-down", "text", ADVICE)]
 
     monkeypatch.setattr(health, "wait", wait)
     monkeypatch.chdir(tmp_path)
@@ -57,6 +57,11 @@ def test_advice_names_the_checked_cluster_in_any_shell(checked, monkeypatch, tmp
     monkeypatch.chdir(tmp_path.parent)
     command("cluster", "health", *shlex.split(second))
     assert (checked[1].addresses, checked[1].properties) == (checked[0].addresses, checked[0].properties)
+
+
+@pytest.mark.usefixtures("checked")
+def test_each_problem_is_printed_with_its_name():
+    assert command("cluster", "health")[1].startswith("error: text [broker-down]\n")
 
 
 def test_advice_shows_no_secret(checked):

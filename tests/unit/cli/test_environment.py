@@ -129,7 +129,7 @@ def test_jaas_file_has_no_effect_without_sasl():
     [
         (None, "No such file"),
         ("KafkaClient { a.PlainLoginModule required; };", "no login module in a section KafkaServer"),
-        ("KafkaServer { a.Krb5LoginModule required; };", "has only the login modules"),
+        ("KafkaServer { a.Krb5LoginModule required; };", "only the login modules"),
         ("KafkaServer { a.PlainLoginModule required; a.PlainLoginModule required; };", "two entries"),
         ('KafkaServer {\n a.PlainLoginModule required user_a="s3cret"\n};', "line 3: write"),
         ('KafkaServer { a.PlainLoginModule user_a="s3cret"; };', "line 1: write"),
@@ -203,14 +203,20 @@ def test_defaults_of_bitnami_keep_the_data_in_its_volume(volume, monkeypatch):
     ("changes", "message"),
     [
         ({"KAFKA_CLIENT_PASSWORDS": "s3cret"}, "one password for each user in KAFKA_CLIENT_USERS"),
-        ({"KAFKA_CFG_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-512"}, "only one user for SCRAM"),
-        ({"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:PLAINTEXT"}, "KAFKA_CLIENT_PASSWORDS asks for a login"),
-        ({"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:SASL_SSL"}, "KAFKA_CONTROLLER_PASSWORD asks for a login"),
+        ({"KAFKA_CFG_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-512"}, "only one SCRAM user"),
+        (
+            {"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:PLAINTEXT"},
+            "KAFKA_CLIENT_PASSWORDS requires authentication",
+        ),
+        (
+            {"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:SASL_SSL"},
+            "KAFKA_CONTROLLER_PASSWORD requires authentication",
+        ),
         ({"KAFKA_NODE_ID": "2"}, "KAFKA_NODE_ID and KAFKA_CFG_NODE_ID give node.id different values"),
-        ({"KAFKA_LISTENER_NAME_CLIENT_PLAIN_SASL_JAAS_CONFIG": "a required;"}, "both give the logins"),
+        ({"KAFKA_LISTENER_NAME_CLIENT_PLAIN_SASL_JAAS_CONFIG": "a required;"}, "both define"),
         ({"KAFKA_CFG_AUTHORISER_CLASS_NAME": "a", "KAFKA_SUPER_USER": "s3cret"}, "USER, KAFKA_CFG_AUTHORISER_"),
-        ({"KAFKA_CONTROLLER_QUORUM_VOTER": "1@a:1"}, "cannot follow .* KAFKA_CONTROLLER_QUORUM_VOTER;"),
-        ({"KAFKA_BROKER_ID_COMMAND": "hostname"}, "cannot follow"),
+        ({"KAFKA_CONTROLLER_QUORUM_VOTER": "1@a:1"}, "cannot apply .* KAFKA_CONTROLLER_QUORUM_VOTER;"),
+        ({"KAFKA_BROKER_ID_COMMAND": "hostname"}, "cannot apply"),
     ],
 )
 def test_variable_for_logins_permissions_or_the_cluster_is_never_dropped(changes, message):

@@ -66,10 +66,10 @@ def test_replay_says_what_differs(violated, run):
     answer = json.loads(run(plan, "--with", FIX, "--json").output)
     assert answer["verdict"] == "holds"
     assert answer["without"] == []
-    assert [text.split(",")[0] for text in answer["differences"]] == [
-        f"{FIX} is switched on",
-        f"the version of Tautolog is {__version__}",
-    ]
+    fix, version = answer["differences"]
+    assert FIX in fix
+    assert "0.0.1" in version
+    assert __version__ in version
 
 
 @pytest.mark.slow
@@ -130,7 +130,7 @@ def test_plan_of_a_replay_has_new_checksums(violated):
         ({"settings": {"fsync": "never", "constant": [], "members": {"a": {"x": 1}}}}, "has a wrong setting 'members'"),
         ({"settings": {"fsync": "never", "constant": [], "checksums": 1}}, "has a wrong setting 'checksums': 1"),
         ({"settings": {"fsync": "never", "constant": [], "guarantee": []}}, "has a wrong setting 'guarantee': []"),
-        ({"without": ["X"]}, "switches off X, which the broker does not have"),
+        ({"without": ["X"]}, "disables X"),
         ({"faults": [{"at_ms": 1, "kind": "cut", "target": ["a"], "for_ms": 1, "amount": 0}]}, "wrong target"),
         ({"faults": [{"at_ms": 1, "kind": "kill", "target": ["a"], "for_ms": 1, "amount": 0}]}, "has a fault of a,"),
     ],

@@ -85,7 +85,7 @@ def test_missing_objects_are_an_error(folder, patterns, text):
 @pytest.mark.parametrize(
     ("pattern", "text"),
     [
-        (f"1/{6:020}-*.published", "from offset 6 of partition 1 lack their mark"),
+        (f"1/{6:020}-*.published", "from offset 6 of partition 1 are not marked"),
         ("1/0*", "offsets from 0 on of partition 1 are missing"),
     ],
 )
@@ -117,7 +117,7 @@ def test_copy_of_a_folder_is_no_partition(folder, name, monkeypatch):
     monkeypatch.setattr(printing, "problem", printing.line)
     shutil.copytree(folder / "0", folder / name)
     code, said = check(folder)
-    assert (code, said.count("offsets 0 to 8"), f"are left out: {name}" in said) == (0, 3, True), said
+    assert (code, said.count("offsets 0 to 8"), f"of the topic: {name}" in said) == (0, 3, True), said
 
 
 def test_huge_numbers_of_partitions_take_no_time(folder):

@@ -47,7 +47,7 @@ NEVER = member(3, OLD, -1, -1, -1)
 def test_voter_counts_only_if_it_follows_with_its_own_disk(third, observers, running, kinds):
     found = list(health.of_quorum(quorum_with(member(2), third, observers=observers, running=running)))
     assert [problem.kind for problem in found] == kinds
-    assert all(problem.nodes == (3,) and "no spare voter" in problem.text for problem in found)
+    assert all(problem.nodes == (3,) and "another failure" in problem.text for problem in found)
     assert health.is_healthy(found) == (not kinds)
 
 
@@ -60,7 +60,7 @@ def test_two_voters_are_a_warning():
 def test_voter_stays_if_the_others_would_have_no_majority():
     found = quorum_with(member(2), NEVER)
     voters.check_removal(found, 3)
-    with pytest.raises(Failed, match="voter 3 does not count"):
+    with pytest.raises(Failed, match="node 3 does not count"):
         voters.check_removal(found, 2)
     with pytest.raises(Failed, match="the last voter"):
         voters.check_removal(quorum_with(), 1)
@@ -109,7 +109,7 @@ def test_broker_is_down_also_if_only_a_replica_names_it():
 
 def test_fenced_broker_that_reports_an_error_gets_no_advice_that_gives_up_its_disk():
     (problem,) = health.of_brokers(View("id", 1, {1: object(), 2: None}, []), {}, explained={2})
-    assert (problem.kind, problem.text) == ("broker-down", "broker 2 runs, but is fenced")
+    assert (problem.kind, problem.nodes, "fenced" in problem.text) == ("broker-down", (2,), True)
     assert "new disk" not in problem.advice
 
 

@@ -98,7 +98,7 @@ def test_link_does_not_wait_for_a_silent_broker(monkeypatch, hanging):
 
 def test_change_that_may_have_happened_is_not_sent_again():
     cluster = TwoBrokers(ConnectionResetError("closed"), topic_deleted(0))
-    with pytest.raises(Failed, match="does not answer: closed"):
+    with pytest.raises(Failed, match="not responding: closed"):
         topics.delete_topics(Link(cluster, 1000), ["orders"])
     assert cluster.asked == [1]
 

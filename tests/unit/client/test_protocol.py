@@ -22,7 +22,7 @@ def test_answer_to_an_earlier_request_is_refused():
     answer = session.request(*Session.first_request())[8:12] + bytes(6)
     assert session.answer(answer).error_code == 0
     session.request(*Session.first_request())
-    with pytest.raises(ProtocolError, match="the answer to request 1 has the number 0"):
+    with pytest.raises(ProtocolError, match="request 1 has correlation id 0"):
         session.answer(answer)
 
 

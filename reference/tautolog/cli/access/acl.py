@@ -136,16 +136,18 @@ def add(cluster: Cluster, selection: AclOptions, *, as_json: bool) -> None:
 def _check_new(selection: AclOptions) -> None:
     """Refuse ACLs that a broker would store, but that would have no effect."""
     if not selection.principal or not selection.operations or not selection.resources():
-        raise Usage("give a user, --operation, and one of --topic, --group, --transactional-id and --cluster")
+        raise Usage("specify a user, --operation, and one of --topic, --group, --transactional-id and --cluster")
     if ":" in selection.principal and not re.match(r"[A-Z][a-z]\w*:", selection.principal):
-        raise Usage(f"{selection.principal}: write User:NAME, with this spelling, also if the name has a colon")
+        raise Usage(f"{selection.principal}: expected User:NAME, spelled exactly so, even if the name contains a colon")
     for kind, name, _ in selection.resources():
         if name and name.endswith(WILDCARD) and (name != WILDCARD or selection.prefix):
             raise Usage(f"{name}: '*' is a wildcard only as a whole name; for a prefix, use --prefix without '*'")
         known = _OF_RESOURCE[kind].split()
         for operation in selection.operations:
             if operation not in known:
-                raise Usage(f"--operation {operation}: a {ResourceType(kind).title} has only {', '.join(known)}")
+                raise Usage(
+                    f"--operation {operation}: the operations on a {ResourceType(kind).title} are {', '.join(known)}"
+                )
     if selection.host is not None and selection.host != WILDCARD:
         try:
             ip_network(selection.host, strict=False)

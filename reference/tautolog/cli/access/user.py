@@ -38,7 +38,7 @@ def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) 
     The command prompts for the password. If standard input is not a terminal, the password is read from its first line.
     """
     if not name or not name.isprintable():
-        raise Usage(f"{name!r} is no name for a user: use printable characters")
+        raise Usage(f"{name!r} is not a valid user name: use printable characters")
     password = read_password()
     with connect(cluster, CHANGE_MS) as link:
         existed = users.set_password(link, name, password, [mechanism] if mechanism else scram.BY_NAME, iterations)

@@ -59,7 +59,7 @@ def _show(bug: Bug, page: Path | None, *, as_json: bool) -> None:
 
     model = load(bug.model).without(bug.fix)
     if bug.nightly:
-        printing.line("this bug needs a large instance; the search takes some time", err=True)
+        printing.line("this bug needs a large instance; the search will take a while", err=True)
     found = _search(bug, model)
     assert found.trace is not None
     if page is not None:

@@ -320,7 +320,7 @@ class Report:
             printing.line(f"repeat: {campaign.command(totals.seeds)}")
         if not totals.verdicts[Outcome.VIOLATED]:
             for name in campaign.without:
-                printing.line(f"no run shows the bug; `tautolog replay {name}` shows it, or names its test")
+                printing.line(f"no run reproduced the bug; `tautolog replay {name}` shows it, or names its test")
 
 
 def _size(result: Result) -> str:

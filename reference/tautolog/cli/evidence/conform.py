@@ -33,7 +33,7 @@ def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:
     except OSError as error:
         raise Usage(f"{trace}: {os.strerror(error.errno or 0)}") from error
     except MemoryError:
-        raise Usage(f"{trace}: its events need more memory than this process may use") from None
+        raise Usage(f"{trace}: not enough memory to load its events") from None
     text = load_model(model or recording.model, without)
     absent = absent_actions(load_model(text.name, None), text)
     try:

@@ -81,7 +81,7 @@ def replay(
     except PlanError as error:
         raise Usage(f"plan {path}: {error}") from error
     _warn_of_missing_parts(plan, result)
-    changes = _changes(plan, result) if known is None else [f"{name} is switched on" for name in fixes]
+    changes = _changes(plan, result) if known is None else [f"{name} is enabled" for name in fixes]
     found = reproduce(wanted, tries, lambda variation: _run(variation)[0], result)
     if found.result is not result:  # the tries keep neither a picture nor a story
         watch = None if page is None else Watch()
@@ -125,7 +125,7 @@ def _with_fixes(plan: Plan, fixes: tuple[str, ...]) -> Plan:
     for name in fixes:
         if name not in plan.without:
             switched_off = ", ".join(plan.without) or "nothing"
-            raise Usage(f"--with {name}: the plan does not switch off this protection; it switches off {switched_off}")
+            raise Usage(f"--with {name}: the plan does not disable this protection; it disables {switched_off}")
     return attrs.evolve(plan, without=[name for name in plan.without if name not in fixes])
 
 

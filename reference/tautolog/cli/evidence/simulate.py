@@ -164,8 +164,8 @@ def _check_protections(without: tuple[str, ...]) -> None:
     for name in without:
         bug = find_bug(name)
         if name not in Protection.__members__:
-            problem = "there is no such fix" if bug is None else "only the models can switch off this fix"
-            raise Usage(f"--without {name}: {problem}; '--without list' prints those of the broker")
+            problem = "there is no such fix" if bug is None else "this fix can be disabled only in the models"
+            raise Usage(f"--without {name}: {problem}; '--without list' prints the broker's protections")
 
 
 def _default_profile(without: tuple[str, ...], *, timed: bool, traced: bool) -> str:

@@ -27,5 +27,7 @@ def adopt_store(*, cluster: Cluster, as_json: bool) -> None:
         printing.show_json({"adopted": adopted})
     else:
         printing.line(
-            "this cluster has adopted its store" if adopted else "the store is not read-only; nothing changed"
+            "this cluster has adopted its object store"
+            if adopted
+            else "the object store is not read-only; nothing was changed"
         )

@@ -55,7 +55,9 @@ def config(
         printing.show(("broker", "config", "value", "source", "dynamic"), rows, as_json=as_json)
         return
     if names or defaults:
-        raise Usage(f"{names[0] if names else '--all'} shows configs: leave it out of a change, or write NAME=VALUE")
+        raise Usage(
+            f"{names[0] if names else '--all'} only shows configs and cannot be combined with a change; to set a config, write NAME=VALUE"
+        )
     for name in values.keys() & dropped:
         raise Usage(f"{name} is both set and deleted")
     with connect(cluster, CHANGE_MS) as link:

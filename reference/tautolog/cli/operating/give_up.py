@@ -58,10 +58,14 @@ def give_up(
         if one.continued:
             printing.line(f"the loss in {topic}:{index} {'would be' if dry_run else 'is'} accepted")
             continue
-        how = "with the most complete replica that runs" if node_id is None else f"without records on broker {node_id}"
+        how = (
+            "with the most complete replica that is running"
+            if node_id is None
+            else f"with an empty log on broker {node_id}"
+        )
         printing.line(f"{topic}:{index} {'would continue' if dry_run else 'continues'} {how}")
     if not rows:
-        printing.line("each of these partitions has a leader and reports no loss, so nothing is given up")
+        printing.line("each of these partitions has a leader and reports no loss, so there is nothing to give up")
 
 
 def _partition(text: str) -> TopicPartition:

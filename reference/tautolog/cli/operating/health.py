@@ -67,7 +67,7 @@ def _show(cluster: Cluster, found: list[HealthProblem], key: str, if_healthy: st
         printing.show_json({key: healthy, "problems": [_document(problem) for problem in found]})
     else:
         for problem in found:
-            printing.line(f"{problem.severity}: {problem.text}")
+            printing.line(f"{problem.severity}: {problem.text} [{problem.kind}]")
             printing.line(f"  {problem.advice}")
         if healthy:
             printing.line(if_healthy)

@@ -80,7 +80,7 @@ def remove_voter(node_id: int, *, cluster: Cluster, as_json: bool) -> None:
     """
     with connect(cluster) as link:
         client_voters.remove(link, node_id)
-    _changed(node_id, "removed", f"node {node_id} is no voter any more", as_json=as_json)
+    _changed(node_id, "removed", f"node {node_id} is no longer a voter", as_json=as_json)
 
 
 @click.command()

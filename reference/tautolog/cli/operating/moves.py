@@ -176,11 +176,11 @@ def _progress_text(progress: MoveProgress) -> str:
     """Describe a run.
 
     >>> _progress_text(MoveProgress(3, 40, 5 << 20, [4]))
-    'moved 3 of 40 partitions; the current moves lack 5.0 MB; waiting for broker 4, which is down'
+    'moved 3 of 40 partitions; 5.0 MB left to copy in the current moves; waiting for broker 4, which is down'
     """
     parts = [f"moved {progress.done} of {printing.count(progress.total, 'partition')}"]
     if progress.bytes_left:
-        parts.append(f"the current moves lack {text.size(progress.bytes_left)}")
+        parts.append(f"{text.size(progress.bytes_left)} left to copy in the current moves")
     parts += (f"waiting for broker {node_id}, which is down" for node_id in progress.down)
     return "; ".join(parts)
 

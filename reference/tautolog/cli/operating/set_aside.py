@@ -49,7 +49,7 @@ def set_aside(
         unasked = [node_id for node_id in aside.unasked if broker in {None, node_id}]
         acts = discard or directory is not None
         if acts and not entries and not unasked and (topic, broker) != (None, None):
-            raise Usage("no records that are set aside match --topic and --broker")
+            raise Usage("no set-aside records match --topic and --broker")
         rows = [dict(zip(COLUMNS, _row(entry), strict=True)) for entry in entries]
         for entry, row in zip(entries, rows, strict=True) if acts else ():
             row.update(_act(aside, entry, directory, discard=discard, quiet=as_json))
@@ -60,7 +60,7 @@ def set_aside(
     elif not acts:
         printing.show(COLUMNS, map(_row, entries))
     for node_id in unasked:
-        printing.problem(f"broker {node_id} does not answer, and may have more")
+        printing.problem(f"broker {node_id} is not responding, so this list may be incomplete")
     return VIOLATED if acts and not all(row["discarded"] for row in rows) else UNKNOWN if unasked else DONE
 
 
@@ -86,7 +86,7 @@ def _act(
             )
         if not discard:
             printing.problem(
-                f"some records of {what} are damaged or missing, so the broker keeps this entry; --discard gives them up"
+                f"some records of {what} are damaged or missing, so the broker keeps this entry; to delete it anyway, add --discard"
             )
     if discard:
         aside.discard(entry)

@@ -99,7 +99,7 @@ def _follow(reader: OverviewReader, summary: Row, interval: float) -> None:
             try:
                 summary = reader.read().summary
             except Failed as error:
-                summary = summary | {"problems": ["the numbers are old", error.message]}
+                summary = summary | {"problems": ["the numbers are out of date", error.message]}
 
 
 def _ordered(summary: Row) -> Row:

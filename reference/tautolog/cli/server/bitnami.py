@@ -73,8 +73,8 @@ def configs(variables: Mapping[str, str], settings: Mapping[str, str]) -> dict[s
     for pair, given, served in ((_CLIENTS, users, for_clients), (_NODES, own, nodes in with_sasl)):
         if given and not served:
             raise InvalidInput(
-                f"{pair[1]} asks for a login, but its listener has no SASL: give it SASL_PLAINTEXT or SASL_SSL in "
-                f"{PREFIX}LISTENER_SECURITY_PROTOCOL_MAP, or remove {' and '.join(pair)}"
+                f"{pair[1]} requires authentication, but its listener does not use SASL: "
+                f"give it SASL_PLAINTEXT or SASL_SSL in {PREFIX}LISTENER_SECURITY_PROTOCOL_MAP, or remove {' and '.join(pair)}"
             )
     if users or (brokers and for_clients):
         found |= _of_clients(users, brokers, for_clients, settings)
@@ -84,7 +84,9 @@ def configs(variables: Mapping[str, str], settings: Mapping[str, str]) -> dict[s
         options = {"username": name, "password": password, f"user_{name}": password}
         found |= _entry(nodes, mechanism.strip().lower(), options)
     if clashing := sorted(name for name in found if name.endswith("jaas.config") and name in settings):
-        raise InvalidInput(f"{clashing[0]} and the variables for users both give the logins of a listener: remove one")
+        raise InvalidInput(
+            f"{clashing[0]} and the variables for users both define the credentials of a listener: remove one"
+        )
     return found
 
 
@@ -109,7 +111,7 @@ def _users(variables: Mapping[str, str], pair: tuple[str, str]) -> dict[str, str
     if len(listed) != len(secrets) or not all(secrets):
         raise InvalidInput(f"{pair[1]} needs one password for each user in {pair[0]}; there is no default password")
     if not all(re.fullmatch(r"[\w.$-]+", name.strip()) for name in listed):
-        raise InvalidInput(f"{pair[0]}: a name has letters, digits and the characters . $ _ -")
+        raise InvalidInput(f"{pair[0]}: a user name may contain only letters, digits and the characters . $ _ -")
     return {name.strip(): password for name, password in zip(listed, secrets, strict=True)}
 
 
@@ -126,8 +128,8 @@ def _of_clients(
     if users and "SCRAM" in mechanisms.upper():
         if len(users) > 1 or "first.user.name" in settings:
             raise InvalidInput(
-                f"{_CLIENTS[0]}: a start creates only one user for SCRAM: set {PREFIX}SASL_ENABLED_MECHANISMS=PLAIN, "
-                "or name one user and add the others with tautolog user"
+                f"{_CLIENTS[0]}: only one SCRAM user can be created at startup: "
+                f"set {PREFIX}SASL_ENABLED_MECHANISMS=PLAIN, or name one user and add the others with tautolog user"
             )
         ((found["first.user.name"], found["first.user.password"]),) = users.items()
     between = settings.get("inter.broker.listener.name", "").strip().lower()

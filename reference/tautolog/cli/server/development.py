@@ -116,7 +116,7 @@ class DevelopmentOptions:
     def tell_defaults(self) -> None:
         """Log what `--dev` has chosen. It is a warning, because a topic may get fewer replicas than it asks for."""
         if self._chosen:
-            _log.warning("--dev has chosen %s", " and ".join(map("=".join, self._chosen.items())))
+            _log.warning("--dev sets %s", " and ".join(map("=".join, self._chosen.items())))
 
     def place(
         self, data: Path | None, listen: str | None, settings: Mapping[str, str]

@@ -104,8 +104,8 @@ def read_environment(variables: Mapping[str, str], config: Path | None, warn: Ca
             unused.append("the other options in KAFKA_OPTS")
     if needed := [variable for variable in unused if _must_be_followed(variable, variables.get(variable, ""))]:
         raise InvalidInput(
-            f"Tautolog cannot follow these variables, which are about logins, permissions or the cluster: {', '.join(needed)}; "
-            "correct or remove them (docs/reference/deployment.md has the variables that work)"
+            "Tautolog cannot apply these variables, which affect authentication, authorization or cluster membership: "
+            f"{', '.join(needed)}; correct or remove them (docs/reference/deployment.md has the variables that work)"
         )
     _refuse_part_of_a_zookeeper_cluster(unused, settings)
     if advertised := _advertised_host(variables, defaults | settings):

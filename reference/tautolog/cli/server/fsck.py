@@ -74,15 +74,15 @@ def _print(root: Path, result: Inspection) -> None:
 
     summaries = {
         Kind.FATAL: "the broker cannot start",
-        Kind.LOST: "data is lost",
-        Kind.CORRUPT: "the start keeps damaged data",
-        Kind.RECOVERY: "the start repairs the damage",
+        Kind.LOST: "data is lost; startup will load",
+        Kind.CORRUPT: "startup will keep the corrupt data, and load",
+        Kind.RECOVERY: "startup will repair the damage, and load",
     }
     kinds = {finding.kind for finding in result.findings}
-    summary = next((text for kind, text in summaries.items() if kind in kinds), "no damage")
+    summary = next((text for kind, text in summaries.items() if kind in kinds), "no damage; startup will load")
     if Kind.FATAL not in kinds:
         records = printing.count(sum(partition.records for partition in result.partitions), "intact record")
-        summary += f"; after a start: {printing.count(len(result.partitions), 'partition')}, {records}"
+        summary += f" {printing.count(len(result.partitions), 'partition')} with {records}"
     printing.line(f"{root}: {summary}")
     for finding in result.findings:
         printing.line(f"  {finding.kind}: {finding.text}")

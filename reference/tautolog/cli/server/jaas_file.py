@@ -58,7 +58,7 @@ def configs(path: str, settings: Mapping[str, str]) -> dict[str, str] | None:
         for entry in entries:
             module = entry.split()[0].rpartition(".")[2]
             if module not in _MECHANISMS:
-                raise InvalidInput(f"{path}: Tautolog has only the login modules {', '.join(_MECHANISMS)}")
+                raise InvalidInput(f"{path}: Tautolog supports only the login modules {', '.join(_MECHANISMS)}")
             for name in (f"{prefix}{mechanism}.{_CONFIG}" for mechanism in _MECHANISMS[module]):
                 if name in found:
                     raise InvalidInput(f"{path}: the section of the listener {listener} has two entries for {module}")

@@ -105,7 +105,7 @@ class ObservingOptions:
         if log_format not in FORMATS:
             raise Usage(f"log.format={log_format}: choose {', '.join(FORMATS)}")
         if slow and (not slow.isdecimal() or int(slow) == 0):
-            raise Usage(f"slow.request.ms={slow}: write a number of milliseconds from 1 on")
+            raise Usage(f"slow.request.ms={slow}: expected a number of milliseconds, at least 1")
         audit_log = settings.pop("audit.log", None)
         if audit_log := self.audit_log or audit_log:
             self.audit_log = _writable(audit_log)
@@ -217,7 +217,7 @@ def free_addresses(option: str, first: str, count: int) -> list[str]:
 
     host, port = parse_address(option, first)
     if port + count - 1 > LAST_PORT:
-        raise Usage(f"{option} {first}: {count} brokers need ports up to {port + count - 1}; take a lower port")
+        raise Usage(f"{option} {first}: {count} brokers need ports up to {port + count - 1}; choose a lower port")
     with contextlib.ExitStack() as stack:
         try:
             sockets = [stack.enter_context(listen(host, port and port + number))[0] for number in range(count)]

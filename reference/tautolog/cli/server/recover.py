@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from tautolog.protocol.topic_partition import TopicPartition
 
 _ALWAYS: Final = (
-    "changes of topics, configs, users and ACLs that this node had not copied",
-    "acknowledged records that it had not copied, if it was cut off or min.insync.replicas is 1",
+    "changes of topics, configs, users and ACLs that this node had not replicated",
+    "acknowledged records that it had not replicated, if it was cut off or min.insync.replicas is 1",
 )
 
 
@@ -138,15 +138,21 @@ def _print(recovery: ClusterRecovery, lost: list[int], *, accepted: bool) -> Non
     for text in _ALWAYS:
         printing.line(f"can also be lost: {text}")
     if recovery.tiered:
-        printing.line(f"the object store keeps old records, and may have lost ones, of: {_topics(recovery.tiered)}")
         printing.line(
-            "to save them, copy their folders in the store before the start; `tautolog restore` reads the copy"
+            f"the object store keeps old records of these topics, and may still have some of the lost ones: {_topics(recovery.tiered)}"
         )
-    printing.line("retention and compaction pause until you have checked the configs; brokers of 0.5 or older do not")
+        printing.line(
+            "to save them, copy their folders in the store before you start the cluster; `tautolog restore` reads the copy"
+        )
+    printing.line(
+        "retention and compaction are paused until you have checked the configs, except on brokers of release 0.5 or older"
+    )
     if accepted:
-        directories = "the lost ones need empty data directories" if lost else "all keep their data directories"
+        directories = "the lost nodes need empty data directories" if lost else "all nodes keep their data directories"
         printing.line(f"recovered: start node {node_id}, then the others; {directories}")
-        printing.line("the health check of the running cluster names the command that ends the pause")
+        printing.line(
+            "once the cluster is running, its health check prints the command that resumes retention and compaction"
+        )
     else:
         printing.line("nothing was changed; to recover, add --accept-data-loss")
 

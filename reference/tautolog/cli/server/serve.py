@@ -138,7 +138,7 @@ def serve(
         from tautolog.net.server.server import DiskTooSlow
 
     if from_env and brokers is not None:
-        raise Usage("--from-env has the configs of one node: leave out --brokers")
+        raise Usage("--from-env configures a single node: leave out --brokers")
     try:
         written = read_environment(os.environ, config, printing.problem) if from_env else read_settings(config)
         given = read_pairs(pairs)
@@ -184,7 +184,7 @@ def serve(
             raise Usage(complaint)
         for name in ("broker.id", "controller.quorum.bootstrap.servers", "metadata.log.dir"):
             if settings.get(name, "") not in {"", "-1"}:
-                raise Usage(f"--set {name}: --brokers chooses it for each broker; leave it out")
+                raise Usage(f"--set {name}: --brokers sets this config for each broker; leave it out")
         with _refusals():
             first = read_listeners(settings, listen, None)[0][0]
         observing.check_console(settings, first.name)
@@ -222,7 +222,7 @@ def serve(
     if development.dev and options.in_cluster:
         raise Usage("--dev is for a single broker or for --brokers, and these configs name other nodes")
     if observing.console and not options.clients:
-        raise Usage("--console is a client, and a node with process.roles=controller serves none")
+        raise Usage("--console needs a broker, because a node with process.roles=controller does not serve clients")
     observing.check_console(dict(options.settings), options.listener)
     observing.start_log(options.node_id if options.voters or options.bootstrap_servers else None)
     development.tell_defaults()
@@ -267,7 +267,7 @@ def syncing(settings: dict[str, str], policy: str | None, interval_ms: int | Non
         raise Usage(f"fsync={configured}: choose {', '.join(POLICIES)}")
     milliseconds = settings.pop("fsync.interval.ms", "1000")
     if not milliseconds.isdecimal() or int(milliseconds) == 0:
-        raise Usage(f"fsync.interval.ms={milliseconds}: write a number of milliseconds from 1 on")
+        raise Usage(f"fsync.interval.ms={milliseconds}: expected a number of milliseconds, at least 1")
     return policy or configured, interval_ms or int(milliseconds)
 
 

@@ -77,7 +77,7 @@ def readable(texts: Iterable[str], warn: Callable[[str], None]) -> list[str]:
         try:
             _topic(text)
         except ValueError as error:
-            warn(f"{VARIABLE}: the broker starts without the topic {text}: {error}")
+            warn(f"{VARIABLE}: the broker is starting without the topic {text}: {error}")
         else:
             accepted.append(text)
     return accepted
@@ -141,7 +141,7 @@ def _topic(text: str) -> CreatableTopic:
         if not equals:
             raise ValueError(_FORM)
         if config not in definitions.topic():
-            raise ValueError(f"{config} is no config of a topic")
+            raise ValueError(f"{config} is not a topic config")
         value = values.config(config, value)
         if configs.setdefault(config, value) != value:
             raise ValueError(f"{config} has two values, {configs[config]} and {value}")

@@ -35,7 +35,7 @@ _AWAITED: Final = _OF_KEYBOARD | {signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1,
 def run(options: Sequence[str], command: Sequence[str], *, child: bool) -> int:
     """Return the exit code of the command, or that of a broker that does not start. `options` are those of `serve`."""
     if "/" not in command[0] and shutil.which(command[0]) is None:
-        advice = "; for a line of the shell, write -- sh -c 'LINE'" if re.search(r"[\s=]", command[0]) else ""
+        advice = "; to run a shell command line, write -- sh -c 'LINE'" if re.search(r"[\s=]", command[0]) else ""
         printing.problem(f"{command[0]}: command not found{advice}")
         return NOT_FOUND
     parent = Parent() if child else None
@@ -132,7 +132,9 @@ def _run_command(
             with suppress(ProcessLookupError, PermissionError):
                 (os.kill if has_terminal else os.killpg)(process.pid, number)
         if broker.code is None and broker.ended():
-            printing.problem(f"the broker has ended before the command (exit code {_as_in_a_shell(broker.wait())})")
+            printing.problem(
+                f"the broker exited before the command finished (exit code {_as_in_a_shell(broker.wait())})"
+            )
     watchdog.cancel()
     pressed |= has_terminal and signal.SIGINT in signal.sigpending()
     return _as_in_a_shell(process.wait()), pressed and process.returncode == -signal.SIGINT

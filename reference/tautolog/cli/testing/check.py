@@ -217,7 +217,8 @@ def _check_alone(file: Path, options: Options) -> Checked:
             raise _usage(error, file) from error
         except BrokenProcessPool:
             verdict = Verdict(
-                outcome=Outcome.UNKNOWN, reason="the system killed the checker, probably because of its memory"
+                outcome=Outcome.UNKNOWN,
+                reason="the system killed the checker, probably because it used too much memory",
             )
             return Checked(file=str(file), verdict=verdict, load_seconds=0.0)
 
@@ -287,7 +288,8 @@ def _print_certificate(of: str, verdict: Verdict) -> None:
 def _print_skipped(result: Checked) -> None:
     if result.skipped:
         printing.line(
-            f"  {result.file}: {result.skipped} malformed events skipped; the first: {result.problems[0]}", err=True
+            f"  {result.file}: {printing.count(result.skipped, 'malformed event')} skipped; the first: {result.problems[0]}",
+            err=True,
         )
 
 

@@ -33,12 +33,12 @@ def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -
     except OSError as error:
         raise Usage(f"{error.filename or source}: {os.strerror(error.errno or 0)}") from error
     except MemoryError:
-        raise Usage(f"{source}: its events need more memory than this process may use") from None
+        raise Usage(f"{source}: not enough memory to load its events") from None
     try:
         count = write(history.events, target)
     except OSError as error:
         raise Usage(f"{error.filename or target}: {os.strerror(error.errno or 0)}") from error
     except RecursionError:
-        raise Usage(f"{target}: {source} has a value that is nested too deep for this format") from None
-    skipped = f", {history.problems.count} malformed events skipped" if history.problems.count else ""
+        raise Usage(f"{target}: {source} has a value that is nested too deeply for this format") from None
+    skipped = f", {printing.count(history.problems.count, 'malformed event')} skipped" if history.problems.count else ""
     printing.line(f"{target}: {count} events{skipped}")

@@ -178,7 +178,7 @@ def _run(cluster: Cluster, workload: Workload, recorder: HistoryFile, chaos: Cha
                 stopping.wait(workload.seconds)
             else:
                 chaos.run(lambda: load.counts()["acknowledged"], workload.seconds, stopping)
-        printing.line("reading all records; the cluster must work now", err=True)
+        printing.line("reading all records; the cluster must be available now", err=True)
         load.finish(reader)
     return load.counts()
 

@@ -38,7 +38,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
         with backups.new_file(file) as out:
             count = backups.save(cluster, topic, out)
     elif sys.stdout.isatty():
-        raise Usage("a backup is not text: name a file, or redirect standard output")
+        raise Usage("a backup is binary data: name a file, or redirect standard output")
     else:
         count = backups.save(cluster, topic, sys.stdout.buffer)
         sys.stdout.buffer.flush()
@@ -136,7 +136,7 @@ def restore(
     try:
         content = backup_file.verify(file, name)
     except MemoryError:
-        raise Usage(f"{name}: a record needs more memory than this process may use") from None
+        raise Usage(f"{name}: not enough memory to load one of its records") from None
     saved, records = content.header, printing.count(content.records, "record")
     if check:
         printing.line(

@@ -165,7 +165,9 @@ class _Decoding:
         for part, reason in reasons.items():
             self._undecodable[part] += 1
             if self._undecodable[part] <= MOST_WARNINGS:
-                self._warn(f"the {part} at {record.topic}:{record.partition}:{record.offset} is not decoded: {reason}")
+                self._warn(
+                    f"the {part} at {record.topic}:{record.partition}:{record.offset} could not be decoded: {reason}"
+                )
         if self._formatted is None:
             return records.to_json(record, fields)
         texts: dict[str, Any] = {part: fields[part].encode() for part in self._parts if part in fields}

@@ -54,19 +54,19 @@ def restore(cluster: Cluster, options: RestoreOptions) -> None:
         printing.line(f"partition {index}: {held}")
     size = f"{sum(log.size_bytes for log in found.logs) / 1e6:.1f} MB"
     if found.strays:
-        printing.problem(f"these folders are no partitions of the topic, and are left out: {_some(found.strays, ', ')}")
+        printing.problem(f"skipping these folders, which are not partitions of the topic: {_some(found.strays, ', ')}")
     if found.foreign and not options.foreign:
-        text = f"{found.foreign} segments of another cluster with the same ids are left out"
+        text = f"skipping {printing.count(found.foreign, 'segment')} from another cluster with the same ids"
         printing.problem(f"{text}; to get their records, restore with --foreign")
     if found.unmarked:
         uploads = _some(
             [f"from offset {offset} of partition {index}" for index, offset in found.unmarked.items()], ", "
         )
-        doubt = f"the objects {uploads} lack their mark: their upload was never finished, or the mark is lost"
+        doubt = f"the objects {uploads} are not marked as complete: their upload never finished, or the mark was lost"
         if options.check:
             before = _some([f"--offsets {index}::{offset}" for index, offset in found.unmarked.items()], " ")
-            raise Failed(f"{doubt}; a restore leaves them out, as with {before}")
-        printing.problem(f"{doubt}; they are left out")
+            raise Failed(f"{doubt}; a restore skips them, as with {before}")
+        printing.problem(f"{doubt}; they are skipped")
     if options.check:
         result = "has all objects of the chosen offsets" if limits or options.foreign else "is complete"
         printing.line(f"{found.folder} {result}: {size}")

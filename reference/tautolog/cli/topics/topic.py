@@ -54,7 +54,7 @@ def create(
         number = printing.count(document["partitions"], "partition")
         printing.line(f"created topic {name} with {number}, replication factor {document['replication_factor']}")
     else:
-        printing.line(f"created topic {name}, but this user may not describe it")
+        printing.line(f"created topic {name}, but this user is not authorized to describe it")
 
 
 @topic.command("list")
@@ -131,12 +131,12 @@ def alter(
     others = bool(changes or dropped or partitions)
     if factor is not None:
         if others:  # an interrupted command could not be repeated, because --partitions works only once
-            raise Usage("change --replication-factor in a command of its own")
+            raise Usage("--replication-factor cannot be combined with other changes: run a separate command for it")
         with connect(cluster, CHANGE_MS) as link:
             reach(link, moves.Resize(name, factor), options, f"altered topic {name}: replication factor {factor}")
         return
     if not others:
-        raise Usage("topic alter changes nothing: give --partitions, --config, --delete-config or --replication-factor")
+        raise Usage("nothing to alter: give --partitions, --config, --delete-config or --replication-factor")
     if options != MoveOptions():
         raise Usage("--dry-run, --throttle, --at-once and --json need --replication-factor")
     with connect(cluster, CHANGE_MS) as link:
@@ -145,7 +145,9 @@ def alter(
         if partitions is not None:
             topics.add_partitions(link, name, partitions)
     done = [*map("=".join, changes.items()), *(f"{config} removed" for config in dropped)]
-    printing.line(f"altered topic {name}: {', '.join(done + [f'{partitions} partitions'] * bool(partitions))}")
+    printing.line(
+        f"altered topic {name}: {', '.join(done + [printing.count(partitions or 0, 'partition')] * bool(partitions))}"
+    )
 
 
 @topic.command()
@@ -200,7 +202,7 @@ def delete_records(name: str, *, cluster: Cluster, before: str, indexes: tuple[i
             if offset <= start:
                 printing.line(f"{where} begins at offset {start}, so nothing is deleted")
             elif dry_run:
-                printing.line(f"{where} would lose the offsets {start} to {offset - 1}")
+                printing.line(f"{where} would lose offsets {start} to {offset - 1}")
             else:
                 start = topics.delete_records(link, partition, offset)
                 printing.line(f"{where} begins at offset {start} now")

@@ -50,7 +50,7 @@ def list_(
     --hanging they are: topic, partition, first offset, producer id, epoch, seconds since its last record.
     """
     if everything and (hanging or topics or seconds):
-        raise Usage("--hanging, --topic and --older-than choose among the open transactions: leave out --all")
+        raise Usage("--hanging, --topic and --older-than filter only open transactions: leave out --all")
     if hanging and click.get_current_context().get_parameter_source("seconds") is ParameterSource.DEFAULT:
         seconds = 900  # the longest timeout that a broker allows by default
     with connect(cluster) as link:

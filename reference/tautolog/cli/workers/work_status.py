@@ -25,7 +25,9 @@ async def show(worker: Worker) -> None:
     from tautolog.worker.store import StoreError, open_store
 
     if worker.store == "memory:":
-        raise Usage("the store memory: ends with its process: --status needs a worker with another store")
+        raise Usage(
+            "--status cannot read the store memory:, which exists only inside a worker's process; give the worker another store"
+        )
     try:
         async with open_store(worker.store, worker.group) as store:
             if not sys.stdout.isatty():

@@ -36,13 +36,15 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
     if held := sum(node_id in partition.replicas for partition in view.partitions):
         raise Failed(f"broker {node_id} has {count(held, 'replica')}; first run: tautolog cluster drain {node_id}")
     if hidden := visibility.hidden(link, ResourceType.TOPIC):
-        raise Failed(f"{hidden}, so broker {node_id} may have replicas: use a user that may describe all topics")
+        raise Failed(
+            f"{hidden}, so broker {node_id} may have replicas: connect as a user with Describe permission on all topics"
+        )
     found = voters.read(link)
     if view.brokers.get(node_id) is not None:
-        raise Failed(f"broker {node_id} still runs: {_steps(found, node_id)}")
+        raise Failed(f"broker {node_id} is still running: {_steps(found, node_id)}")
     # This host may only fail to reach it. The controller knows better.
     if _fetches(link, found, node_id) or _stays_listed(link, node_id):
-        raise Failed(f"node {node_id} still runs, according to the controller: {_steps(found, node_id)}")
+        raise Failed(f"node {node_id} is still running, according to the controller: {_steps(found, node_id)}")
     is_voter = node_id in found.voters
     if is_voter:
         voters.check_removal(found, node_id)
@@ -58,7 +60,7 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
         try:
             voters.remove(link, node_id)
         except Failed as error:
-            raise Failed(f"node {node_id} is no broker any more, but still a voter: {error}") from None
+            raise Failed(f"node {node_id} is no longer a broker, but is still a voter: {error}") from None
     return Removal(registered, is_voter)
 
 

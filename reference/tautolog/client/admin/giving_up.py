@@ -68,9 +68,11 @@ def _move(partition: PartitionState, view: View, takers: list[int], load: Counte
     if any(node_id in view.running for node_id in partition.replicas):
         return None
     if not view.running:
-        raise Failed("no broker runs that could lead")
+        raise Failed("no running broker can become the leader")
     if not takers:
-        raise Failed(f"each running broker is cordoned, so none can lead; run: {cordons.undo(min(view.running))}")
+        raise Failed(
+            f"every running broker is cordoned, so none can become the leader; run: {cordons.undo(min(view.running))}"
+        )
     chosen = min(takers, key=load.__getitem__)
     load[chosen] += 1
     return Move(partition.topic, partition.index, tuple(partition.replicas), (chosen, *partition.replicas[1:]))

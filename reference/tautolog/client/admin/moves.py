@@ -124,7 +124,7 @@ class Resize:
 
     def plan(self, now: Snapshot) -> list[Move]:
         if (self.topic, 0) not in now.assignment:
-            raise Failed(f"topic {self.topic} does not exist, or this user may not describe it")
+            raise Failed(f"topic {self.topic} does not exist, or this user is not authorized to describe it")
         try:
             return placement.resize(
                 now.assignment, now.racks, now.takers, self.topic, self.factor, now.in_sync, now.space
@@ -210,7 +210,9 @@ def fitting(link: Link, now: Snapshot, goal: Goal) -> list[Move]:
     begun = space.after(placement.new_replicas(now.ongoing.values()))
     moves = remaining(attrs.evolve(now, space=begun), goal)
     _check_space(space, now.ongoing, moves)
-    link.cluster.warn(f"an even plan does not fit, so some brokers get fewer replicas: {lacks}")
+    link.cluster.warn(
+        f"there is not enough disk space for an even distribution, so some brokers get fewer replicas: {lacks}"
+    )
     return moves
 
 
@@ -249,10 +251,12 @@ def run(link: Link, goal: Goal, report: Report, *, throttle: int | None = None, 
     own = [rate for found in earlier.values() for rate in found.own.values()]
     if throttle is None and own and moves:
         throttle = min(filter(None, own), default=None)
-        link.cluster.warn("the throttle of an earlier command applies; --throttle sets another rate")
+        link.cluster.warn("using the throttle of an earlier command; to change the rate, add --throttle")
     for node_id, found in earlier.items():
         if found.others and moves:
-            link.cluster.warn(f"broker {node_id} keeps its {' and '.join(found.others)}, which no command has set")
+            link.cluster.warn(
+                f"broker {node_id} keeps its {' and '.join(found.others)}, which was not set by a move command"
+            )
     mover = _Mover(link, report, throttle, throttled=bool(throttle or earlier))
     for node_id in sorted(goal.leaving & now.cordoned.keys()):
         cordons.cordon(link, node_id)
@@ -265,7 +269,7 @@ def run(link: Link, goal: Goal, report: Report, *, throttle: int | None = None, 
             now = snapshot(link)
             moves = fitting(link, now, goal)
         if moves:
-            why = "has no leader" if now.leaders[moves[0].topic_partition] == NOBODY else "was changed meanwhile"
+            why = "has no leader" if now.leaders[moves[0].topic_partition] == NOBODY else "was changed in the meantime"
             left = f"{count(len(moves), 'partition')} could not be moved"
             raise Failed(f"{left}: {moves[0].topic}:{moves[0].index} {why}; see tautolog cluster health")
         wanted = _not_preferred(now, goal, mover.done)
@@ -357,7 +361,7 @@ class _Mover:
                 for reason in found or [stalls.guess(throttled=self.throttled)]:
                     if (kind := reason.partition(" needs ")[0]) not in said:  # its numbers change
                         said.add(kind)
-                        self._link.cluster.warn(f"the moves make no progress: {reason}")
+                        self._link.cluster.warn(f"the moves are not making progress: {reason}")
             time.sleep(pause)
             pause = min(2 * pause, longest)
         self.done += batch
@@ -395,8 +399,8 @@ def _cleaning_up(link: Link, mover: _Mover) -> Iterator[None]:
         try:
             if moving := len(reassignments.ongoing(link)):
                 throttle = ", with the throttle" if mover.throttled else ""
-                warn(f"the cluster continues to move {count(moving, 'partition')}{throttle}")
-                warn("run this command again to finish, or give up with: tautolog cluster moves --cancel")
+                warn(f"the cluster is still moving {count(moving, 'partition')}{throttle}")
+                warn("run this command again to finish, or cancel with: tautolog cluster moves --cancel")
             else:
                 _remove_throttle(link)
                 if isinstance(error, KeyboardInterrupt):
@@ -426,7 +430,9 @@ def _check_sight(link: Link, goal: Goal) -> None:
     if isinstance(goal, Resize) or (hidden := visibility.hidden(link, ResourceType.TOPIC)) is None:
         return
     if goal.leaving:
-        raise Failed(f"{hidden}, so replicas could stay on the broker: use a user that may describe all topics")
+        raise Failed(
+            f"{hidden}, so replicas could stay on the broker: connect as a user with Describe permission on all topics"
+        )
     link.cluster.warn(f"{hidden}, so the plan may leave topics out")
 
 
@@ -458,7 +464,7 @@ def _warn(link: Link, now: Snapshot, goal: Goal, moves: Collection[Move]) -> Non
     """Name the brokers that the plan leaves out, and say if partitions will survive less than before."""
     for node_id in sorted(now.racks.keys() - {*now.takers, *goal.leaving}):
         link.cluster.warn(
-            f"broker {node_id} is cordoned and gets no replicas; to end this, run: {cordons.undo(node_id)}"
+            f"broker {node_id} is cordoned and gets no replicas; to uncordon it, run: {cordons.undo(node_id)}"
         )
 
     def racks(replicas: Sequence[int]) -> int:

@@ -34,5 +34,8 @@ def obstacles(
 def guess(*, throttled: bool) -> str:
     """The usual reason if there is no obstacle."""
     if throttled:
-        return "clients may write faster than the throttle allows; run the command again with a higher --throttle"
-    return "clients may write faster than the network or a throttle allows, or a replica that stays is not in sync; see tautolog cluster health"
+        return "clients may be writing faster than the throttle allows; run the command again with a higher --throttle"
+    return (
+        "clients may be writing faster than the network or a throttle allows, "
+        "or one of the remaining replicas is out of sync; see tautolog cluster health"
+    )

@@ -44,18 +44,18 @@ def objections(link: Link, leaving: Collection[int]) -> list[HealthProblem]:
     except Unanswered:
         found.append(health.NO_CONTROLLER)
     except Failed as error:
-        advice = "use a user with the permission Describe on the cluster"
-        found.append(HealthProblem(Severity.UNKNOWN, "not-checked", f"the voters are not checked: {error}", advice))
+        advice = "connect as a user with Describe permission on the cluster"
+        found.append(HealthProblem(Severity.UNKNOWN, "not-checked", f"the voters were not checked: {error}", advice))
     if hidden := visibility.hidden(link, ResourceType.TOPIC):
-        advice = "use a user with the permission Describe on all topics"
+        advice = "connect as a user with Describe permission on all topics"
         found.append(
-            HealthProblem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice)
+            HealthProblem(Severity.UNKNOWN, "not-checked", f"some partitions were not checked: {hidden}", advice)
         )
     affected = [one for one in view.partitions if not set(leaving).isdisjoint(one.in_sync)]
     topics = sorted({one.topic for one in affected})
     minimums = configs.min_insync_replicas(link, topics)
     if topics and not minimums:
-        text, advice = f"{configs.MIN_INSYNC} is not checked", "use a user with the permission DescribeConfigs"
+        text, advice = f"{configs.MIN_INSYNC} was not checked", "connect as a user with DescribeConfigs permission"
         found.append(HealthProblem(Severity.UNKNOWN, "not-checked", text, advice))
     found += of_partitions(affected, leaving, set(view.running) - link.silent, minimums)
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
@@ -66,13 +66,13 @@ def of_quorum(found: QuorumStanding, leaving: Collection[int]) -> Iterator[Healt
     counting = {node_id for node_id, voter in found.voters.items() if voter.follows}
     left, needed = counting.difference(leaving), majority(len(found.voters))
     if left != counting and len(left) < needed:
-        text = f"only {len(left)} of {count(len(found.voters), 'voter')} would count, so there would be no controller"
+        text = f"only {len(left)} of {count(len(found.voters), 'voter')} would be able to vote, so there would be no controller"
         if len(found.voters.keys() - leaving) < needed:
             advice = "stop fewer nodes, or first add voters: tautolog cluster voters add ID"
             yield HealthProblem(Severity.ERROR, "too-few-voters", text, advice, tuple(sorted(counting - left)))
         else:
             awaited = tuple(sorted(found.voters.keys() - counting - set(leaving)))
-            advice = f"wait until these voters run and count: {health.ids(awaited)}"
+            advice = f"wait until these voters are running and have caught up: {health.ids(awaited)}"
             yield HealthProblem(Severity.ERROR, "lost-majority", text, advice, awaited)
 
 
@@ -94,7 +94,7 @@ def of_partitions(
         nodes = sorted(behind.difference(leaving))
         offline = kind in {"last-in-sync", "only-replicas"}
         text = f"{count(len(group), 'partition')} would {'go offline' if offline else 'refuse writes with acks=all'}"
-        advice = f"wait until these brokers run and have caught up: {health.ids(nodes)}"
+        advice = f"wait until these brokers are running and have caught up: {health.ids(nodes)}"
         if kind in {"only-replicas", "no-spare-replica"}:
             advice = "first add replicas: tautolog topic alter TOPIC --replication-factor N"
         problem = health.about(group, nodes, kind, f"{text}: {health.names(group)}", advice)

@@ -27,7 +27,9 @@ def adopt(link: Link) -> bool:
     deadline_s = time.monotonic() + PATIENCE_S
     while _is_read_only(link):
         if time.monotonic() > deadline_s:
-            raise Failed("the controller cannot write its claim yet, and keeps trying; see `tautolog cluster health`")
+            raise Failed(
+                "the controller cannot write its claim to the object store yet, and keeps trying; see `tautolog cluster health`"
+            )
         time.sleep(_PAUSE_S)
     return True
 

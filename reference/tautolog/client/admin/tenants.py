@@ -74,7 +74,7 @@ def add(
     if password is not None and not before:
         with connect(cluster, CHANGE_MS) as link:
             if name in users.by_name(link):
-                raise Failed(f"user {name} exists and is no tenant: add --no-password to keep its password")
+                raise Failed(f"user {name} already exists and is not a tenant: add --no-password to keep its password")
     limits = ({} if before else QUOTAS) | _own(quotas.describe(cluster), name) | dict(wanted)
     if limits:
         quotas.change(cluster, {"user": name}, [(key, float(value), False) for key, value in limits.items()])
@@ -148,10 +148,10 @@ def _topics(cluster: Cluster) -> list[str]:
 
 def _check_names(name: str, prefix: str, owners: Sequence[tuple[str, str]]) -> None:
     if not name or not name.isprintable() or name in {WILDCARD, "ANONYMOUS"}:
-        raise InvalidInput(f"{name!r} is no name for a tenant")
+        raise InvalidInput(f"{name!r} is not a valid tenant name")
     if not prefix or names.problem(f"{prefix}a") or prefix.startswith("_"):  # internal topics begin with it
         allowed = "letters, digits, '.', '_' and '-', but no '_' at the beginning"
-        raise InvalidInput(f"{prefix!r} cannot begin the name of a topic: choose a --prefix of {allowed}")
+        raise InvalidInput(f"{prefix!r} is not a valid topic prefix: choose a --prefix of {allowed}")
     for owner, owned in owners:
         if owner == name and owned != prefix and (name, prefix) not in owners:
             raise Failed(f"tenant {name} has the prefix {owned}: delete the tenant before you give it another one")
@@ -167,6 +167,8 @@ def _check_brokers(cluster: Cluster) -> None:
         for node_id in sorted(broker.node_id for broker in link.metadata([]).brokers):
             found = configs.of_broker(link, node_id, [_OPEN_TO_ALL]).get(_OPEN_TO_ALL)
             if found is not None and found.value is None:  # Apache Kafka hides the value
-                cluster.warn(f"broker {node_id} sets {_OPEN_TO_ALL}: tenants are separate only if it is false")
+                cluster.warn(f"broker {node_id} sets {_OPEN_TO_ALL}: tenants are isolated only if it is false")
             elif found is not None and found.value == "true":
-                raise Failed(f"broker {node_id} has {_OPEN_TO_ALL}=true, so a tenant could use other names too")
+                raise Failed(
+                    f"broker {node_id} has {_OPEN_TO_ALL}=true, so a tenant could also use names outside its prefix"
+                )

@@ -147,7 +147,9 @@ def abort_hanging(link: Link, topic: str, partition: int, offset: int) -> OpenIn
     leader = partitions.leaders(link.metadata([topic])).get((topic, partition))
     place = f"{topic}:{partition}"
     if leader is None:
-        raise Failed(f"partition {place} does not exist on {link.cluster}, or this user may not describe it")
+        raise Failed(
+            f"partition {place} does not exist on {link.cluster}, or this user is not authorized to describe it"
+        )
     found = next((one for one in _open_in(link, {(topic, partition): leader}) if one.offset == offset), None)
     if found is None:
         raise Failed(
@@ -155,7 +157,7 @@ def abort_hanging(link: Link, topic: str, partition: int, offset: int) -> OpenIn
         )
     if not _unknown(link, [found]):
         advice = "find its id with tautolog transaction list, and abort it by this id"
-        raise Failed(f"the transaction at offset {offset} of {place} does not hang: {advice}")
+        raise Failed(f"the transaction at offset {offset} of {place} is not hanging: {advice}")
     marker = markers.WritableTxnMarker(
         found.producer_id,
         found.producer_epoch,
@@ -173,8 +175,8 @@ def _unknown(link: Link, found: Sequence[OpenInPartition]) -> list[OpenInPartiti
     if not found:
         return []
     if hidden := visibility.hidden(link, ResourceType.TRANSACTIONAL_ID):
-        advice = "use a user that may describe all transactional ids"
-        raise Failed(f"{hidden}, so a running transaction could seem to hang: {advice}")
+        advice = "connect as a user with Describe permission on all transactional ids"
+        raise Failed(f"{hidden}, so a running transaction could be mistaken for a hanging one: {advice}")
     known = {(one.producer_id, *at) for one in listed(link, only_open=True) for at in one.partitions}
     unknown = [one for one in found if (one.producer_id, one.topic, one.partition) not in known]
     leaders = partitions.leaders(link.metadata(sorted({one.topic for one in unknown})))

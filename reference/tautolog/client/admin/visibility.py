@@ -41,7 +41,7 @@ def hidden(link: Link, kind: ResourceType, *, by_acls: bool = True) -> str | Non
     for first in range(0, len(asked), AT_ONCE):
         refused = _refused(link, kind, asked[first : first + AT_ONCE])
         if (what := next((what for name, what in names.items() if name in refused), None)) is not None:
-            return f"this user may not describe {what}"
+            return f"this user is not authorized to describe {what}"
     return None
 
 

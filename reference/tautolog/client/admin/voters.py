@@ -47,13 +47,13 @@ def add(link: Link, node_id: int, address: tuple[str, int] | None, say: Say) -> 
     found = _settled(link)
     old = found.voters.get(node_id)
     if old is not None and old.state is FollowingState.SILENT:
-        raise Failed(f"node {node_id} is a voter, but does not fetch the metadata: start it")
+        raise Failed(f"node {node_id} is a voter, but is not fetching the metadata log: start it")
     if old is not None and old.state is not FollowingState.NEW_DISK:
         if address is not None and address not in [listener[1:] for listener in old.listeners]:
             raise Failed(f"node {node_id} is a voter with another address: remove it first")
         return "unchanged"
     if old is None and node_id not in found.observers:
-        raise Failed(f"node {node_id} does not fetch the metadata of {link.cluster}: start it first")
+        raise Failed(f"node {node_id} is not fetching the metadata log of {link.cluster}: start it first")
     listeners = _listeners(link, found, node_id, address)
     if old is not None:
         if node_id in found.observers:
@@ -68,7 +68,9 @@ def add(link: Link, node_id: int, address: tuple[str, int] | None, say: Say) -> 
     except (Failed, KeyboardInterrupt):
         if old is not None:
             again = f"tautolog cluster voters add {node_id} --address {join(listeners[0].host, listeners[0].port)}"
-            link.cluster.warn(f"the old disk of node {node_id} has lost its vote; to finish, run: {again}")
+            link.cluster.warn(
+                f"node {node_id} was removed from the voters, but not yet added with its new disk; to finish, run: {again}"
+            )
         raise
     return "added" if old is None else "replaced"
 
@@ -77,7 +79,7 @@ def remove(link: Link, node_id: int) -> None:
     """Take the vote from a node. It may be down, and it may be the active controller."""
     found = _settled(link)
     if node_id not in found.voters:
-        raise Failed(f"node {node_id} is no voter of {link.cluster}; the voters are {_ids(found)}")
+        raise Failed(f"node {node_id} is not a voter of {link.cluster}; the voters are {_ids(found)}")
     while node_id in found.voters:  # a new disk may get the vote of the old one meanwhile
         found = _remove(link, found, found.voters[node_id])
 
@@ -90,7 +92,7 @@ def check_removal(found: QuorumStanding, node_id: int) -> None:
     if sum(voter.follows for voter in others) < standing.majority(len(others)):
         missing = next(voter.node_id for voter in others if not voter.follows)
         raise Failed(
-            f"without node {node_id} the quorum would have no majority, because voter {missing} does not count"
+            f"without node {node_id} the quorum would have no majority, because the vote of node {missing} does not count"
         )
 
 
@@ -128,10 +130,10 @@ def _caught_up(link: Link, node_id: int, say: Say) -> MemberStanding:
     def follows(now: QuorumStanding) -> bool:
         if (disk := now.observers.get(node_id) or now.voters.get(node_id)) is not None and disk.follows:
             return True
-        say(f"waiting until node {node_id} has copied the metadata")
+        say(f"waiting until node {node_id} has replicated the metadata log")
         return False
 
-    found = _until(link, follows, f"node {node_id} does not catch up with the metadata log")
+    found = _until(link, follows, f"node {node_id} is not catching up with the metadata log")
     return found.observers.get(node_id) or found.voters[node_id]
 
 

@@ -55,4 +55,4 @@ class LetterSelection:
                 elif all(fnmatchcase(letter.field(name), pattern) for name, pattern in self.filters.items()):
                     yield letter
         if foreign:
-            cluster.warn(f"left out {count(foreign, 'record')} of {topic} without the headers of a dead letter")
+            cluster.warn(f"skipped {count(foreign, 'record')} of {topic} without dead-letter headers")

@@ -130,7 +130,9 @@ class TopicReader:
     def _stalled(self, seconds: float) -> None:
         before, self._stalled_seconds = self._stalled_seconds, self._stalled_seconds + seconds
         if self._ends is not None and self._stalled_seconds > WAIT_SECONDS and (left := self.unfinished()):
-            partition = f"partition {left[0]} gave no record at offset {self.positions[left[0]]} for {WAIT_SECONDS:g} s"
+            partition = (
+                f"partition {left[0]} returned no record at offset {self.positions[left[0]]} for {WAIT_SECONDS:g} s"
+            )
             raise Failed(f"{partition}: {self._trouble}" if self._trouble else partition)
         if self._trouble and before // TIMEOUT_SECONDS < self._stalled_seconds // TIMEOUT_SECONDS:
             self._link.cluster.warn(f"still waiting for records: {self._trouble}")
@@ -187,7 +189,9 @@ class TopicReader:
             except RecordsError as error:
                 offsets = f"the offsets {max(first, self.positions[index])} to {following - 1}"
                 large = error.code == ErrorCode.MESSAGE_TOO_LARGE
-                kind, what = (InvalidInput, "a batch above the limit") if large else (Failed, "a damaged batch")
+                kind, what = (
+                    (InvalidInput, "a batch that exceeds the size limit") if large else (Failed, "a damaged batch")
+                )
                 self._unreadable(kind(f"partition {index} of {self._topic} has {what} at {offsets}: {error}"))
             self.positions[index] = int(min(following, end))
 
@@ -195,7 +199,7 @@ class TopicReader:
         partition = self._topic, index
         start = partitions.offsets(self._link, {partition: self._leaders[index]}, EARLIEST).get(partition)
         if start is None:
-            self._trouble = f"the leader of partition {index} does not say where it begins"
+            self._trouble = f"the leader of partition {index} did not return its start offset"
             return
         lost = f"partition {index} of {self._topic} no longer has offset {self.positions[index]}"
         self._deleted(f"{lost}; reading continues at its first offset, {start}")

@@ -164,7 +164,7 @@ def _client_counters(host: str, port: int) -> dict[tuple[str, str], float]:
         connection.request("GET", "/metrics/clients")
         families = {one.name: one for one in text_string_to_metric_families(connection.getresponse().read().decode())}
     if "tautolog_client_requests" not in families:
-        raise ValueError("these are not the metrics of a broker")
+        raise ValueError("these are not a broker's metrics")
     return {
         (sample.labels["client_id"], field): sample.value
         for field in CLIENT_METRICS

@@ -86,5 +86,5 @@ def parse(node_id: int, value: str) -> list[Reported]:
             for one in json.loads(value)
         ]
     except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError):
-        text, advice = "reports its problems in an unknown form", "use the version of tautolog that the broker has"
+        text, advice = "reports its problems in an unknown format", "use the same version of Tautolog as the broker"
         return [Reported(node_id, "unknown", "not-checked", text, advice, ())]

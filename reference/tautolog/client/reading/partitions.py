@@ -161,7 +161,7 @@ def all_offsets(
                         link.expect(f"partition {one.partition_index} of {answered.name}", one.error_code)
                         found[answered.name, one.partition_index] = one.offset
         if any(partition not in found for partition in wanted):
-            raise NotYet(f"{link.cluster} has left out the offsets of some partitions")
+            raise NotYet(f"{link.cluster} omitted the offsets of some partitions from its response")
 
     link.retrying(ask)
     return {partition: found[partition] for partition in wanted}

@@ -169,7 +169,7 @@ class Search:
         for partition, leader in leaders.items():
             index = partition[1]
             if partition not in starts or partition not in ends or partition not in at_time:
-                self._problems[f"partition {index} is left out, because its leader does not answer"] = None
+                self._problems[f"partition {index} was skipped, because its leader is not responding"] = None
                 continue
             end = self.ends[index] = ends[partition]
             first = {
@@ -245,7 +245,7 @@ class Search:
         except Undecodable as error:
             return DecodedField(error=error.message)
         except RegistryFailed as error:
-            self._problems[f"some records are not decoded, and a filter may miss them: {error.message}"] = None
+            self._problems[f"some records could not be decoded, so a filter may miss them: {error.message}"] = None
             return DecodedField(error=error.message, registry_failed=True)
         return found and DecodedField(found.json, schema=found.schema_id, format=found.format)
 

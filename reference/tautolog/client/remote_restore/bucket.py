@@ -76,7 +76,7 @@ class Bucket:
         try:
             while not task.done():
                 if (left_s := self._link.deadline_s(transfer) - time.monotonic()) <= 0:
-                    raise StoreError(f"no answer in {time.monotonic() - transfer.began_s:.0f} s")
+                    raise StoreError(f"no response within {time.monotonic() - transfer.began_s:.0f} s")
                 await asyncio.wait([task], timeout=min(left_s, TIMEOUT_S))
             succeeded = task.exception() is None
             return task.result()

@@ -98,10 +98,10 @@ def _by_part(segment: RemoteSegment, chunks: list[Chunk]) -> dict[int, list[Chun
     sizes: Counter[int] = Counter()
     for chunk in chunks:
         if chunk.part >= segment.parts or chunk.position != sizes[chunk.part] or not chunk.size:
-            raise RecordsError("its ranges do not follow each other")
+            raise RecordsError("its ranges are not contiguous")
         parts[chunk.part].append(chunk)
         sizes[chunk.part] += chunk.size
     found = len(parts), sizes.total(), chunks[-1].end_offset if chunks else -1
     if found != (segment.parts, segment.size_bytes, segment.end_offset) or max(sizes.values()) > MOST_OBJECT_BYTES:
-        raise RecordsError("its ranges are not those of its segment")
+        raise RecordsError("its ranges do not match its segment")
     return parts

@@ -234,7 +234,7 @@ def _require_states(source: SourceTopic, count: int, described: set[int], beyond
         which = ", ".join(map(str, missing)) + (f" and {more} others" if more else "")
         options = " ".join(f"--offsets {index}::" for index in missing)
         text = f"{source.folder} lacks the state of partition {which}, so records may be lost"
-        stray = "; or move the folder away if it is no partition" if beyond else ""
+        stray = "; or move the folder away if it is not a partition" if beyond else ""
         raise Loss(f"{text}; restore what is left with {options}{stray}", missing[0], NO_END)
     if not count:
         raise Failed(f"{source.folder} has no description that can be read")

@@ -79,7 +79,9 @@ async def restore(
     cluster.check(f"topic {wanted.name}", checked)
     folder = f"{parent}/{topic_id.hex()}"
     if checked.topic_id == topic_id:
-        cluster.warn(f"an interrupted run has created topic {wanted.name} already, with the offsets of that time")
+        cluster.warn(
+            f"an interrupted run has already created topic {wanted.name}, with the offsets that the store had then"
+        )
     else:
         await target.put(f"{folder}/{NOTE}", note)
         await copying.copy(source, description, target, folder, progress)

@@ -16,6 +16,7 @@ import fastavro
 from fastavro.read import LOGICAL_READERS
 
 from tautolog.client.schemas.registry import Schema
+from tautolog.common.text import count
 
 MOST_LEVELS: Final = 100
 """How deeply the records, arrays and maps of a value may be nested."""
@@ -63,7 +64,7 @@ def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None
         except IndexError:
             raise ValueError("it ends too early, or chooses a branch or a symbol that does not exist") from None
         if rest := len(content.read()):
-            raise ValueError(f"{rest} of its bytes are left over")
+            raise ValueError(f"it has {count(rest, 'trailing byte')}")
         return value, None
 
     return read

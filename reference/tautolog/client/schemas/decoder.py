@@ -94,7 +94,7 @@ class Decoder:
         elif magic == b"\1" and len(guid := prefix.read(16)) == 16:
             schema_id = str(UUID(bytes=guid))
         else:
-            raise Undecodable("its header has no id of a schema")
+            raise Undecodable("its header has no schema id")
         found = self._readers.get(schema_id)
         if found is None and not load:
             raise NotLoaded
@@ -104,7 +104,7 @@ class Decoder:
             # JSON keeps its text, because a float would change 19.90, and lose digits
             text = json_text(_plain(value)) if written is None else _JSON_TOKENS.sub(_token, written)
         except Exception as error:  # noqa: BLE001  # the libraries raise many types for wrong bytes
-            raise Undecodable(f"it does not fit schema {schema_id}: {_reason(error)}") from None
+            raise Undecodable(f"it does not match schema {schema_id}: {_reason(error)}") from None
         return Decoded(schema_id, kind, value, text)
 
     def _load(self, schema_id: int | str) -> tuple[str, Read]:

@@ -157,9 +157,9 @@ def _run_protoc(schema: Schema, timeout_s: float | None) -> Any:
         try:
             done = subprocess.run(command, capture_output=True, timeout=timeout_s, check=False)  # noqa: S603  # no shell
         except subprocess.TimeoutExpired:
-            raise TimeoutError("protoc did not end in time") from None
+            raise TimeoutError("protoc timed out") from None
         if done.returncode < 0:
-            raise ChildProcessError(f"protoc was ended by signal {-done.returncode}")
+            raise ChildProcessError(f"protoc was killed by signal {-done.returncode}")
         if done.returncode:
             errors = _WARNING.sub("", done.stderr.decode(errors="replace"))
             raise ValueError(errors.replace(f"{folder}{os.sep}", "file "))

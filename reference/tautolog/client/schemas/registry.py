@@ -142,11 +142,11 @@ def _ask(url: str, login: str | None, path: str) -> dict[str, Any] | None:
         with answer:
             status, body = answer.status, answer.read(MOST_BYTES)
             if len(body) < MOST_BYTES and answer.length:
-                raise ConnectionResetError("the answer is incomplete")
+                raise ConnectionResetError("the response is incomplete")
     except (OSError, HTTPException, UnicodeError) as error:
         cause = error.reason if isinstance(error, URLError) else error
         reason = getattr(cause, "strerror", None) or cause
-        raise RegistryFailed(f"the schema registry {url} does not answer: {reason}", temporary=True) from None
+        raise RegistryFailed(f"the schema registry {url} is not responding: {reason}", temporary=True) from None
     try:
         document = json.loads(body)
     except (ValueError, RecursionError):
@@ -156,11 +156,13 @@ def _ask(url: str, login: str | None, path: str) -> dict[str, Any] | None:
     if status == HTTPStatus.NOT_FOUND and isinstance(document, dict) and document.get("error_code") in _NOT_FOUND:
         return None
     if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-        problem = "refuses this login" if login else "needs a login: write USER:PASSWORD@ before its host"
+        problem = (
+            "rejects these credentials" if login else "requires authentication: write USER:PASSWORD@ before its host"
+        )
         raise RegistryFailed(f"the schema registry {url} {problem} (HTTP {status})", temporary=False)
     if status >= 500 or status in {HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS}:
         raise RegistryFailed(f"the schema registry {url} is not available (HTTP {status})", temporary=True)
-    raise RegistryFailed(f"{url} does not answer as a schema registry (HTTP {status} for /{path})", temporary=False)
+    raise RegistryFailed(f"{url} does not respond like a schema registry (HTTP {status} for /{path})", temporary=False)
 
 
 def _is_schema(document: Any) -> bool:

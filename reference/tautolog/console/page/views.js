@@ -30,7 +30,7 @@ const NO_GROUPS = "There are no groups, or the console may not see them.";
 function problems() {
   const [tones, list] = [{ error: "bad", warning: "warn" }, h("div")];
   const advice = (words) => words.split(/(tautolog [a-z][^;`]*? --bootstrap .*?(?=[;`]|, |$))/).map((part, index) => (index % 2 ? h("code", part) : index ? part : part.replace(/^./, (sign) => sign.toUpperCase())));
-  const entry = (one) => h("div.problem", h("div", badge(one.severity, tones[one.severity])), h("div", h("div", sentence(one.text)), h("div.dim", advice(one.advice))));
+  const entry = (one) => h("div.problem", h("div", badge(one.severity, tones[one.severity])), h("div", h("div", sentence(one.text), " ", h("span.dim.mono", `[${one.kind}]`)), h("div.dim", advice(one.advice))));
   const node = h("section.card.health", h("div.bar", h("h2", "Problems")), list);
   return live(node, (r) => { node.hidden = !r.health.length; patch(list, r.health.map(entry)); });
 }

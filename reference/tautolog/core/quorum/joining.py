@@ -51,7 +51,7 @@ class VoterJoining:
             return
         if self._warn_ms is None:
             self._warn_ms = member.runtime.now.monotonic_ms + WARN_MS
-            member.runtime.report("info", "this disk has no vote: asking the active controller for one")
+            member.runtime.report("info", "this node is not a voter yet; asking the active controller to add it")
         self._asking = True
         timeout_ms = member.timing.request_timeout_ms
         listeners = [Listener(*member.endpoint)]
@@ -70,4 +70,4 @@ class VoterJoining:
         answer = cast("AddRaftVoterResponse", outcome.message)
         if answer.error_code and answer.error_message:
             self._warn_ms = runtime.now.monotonic_ms + WARN_AGAIN_MS
-            runtime.report("warning", f"this disk still has no vote: {answer.error_message}")
+            runtime.report("warning", f"this node is still not a voter: {answer.error_message}")

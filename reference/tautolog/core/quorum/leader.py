@@ -291,7 +291,7 @@ class Leader:
         try:
             records = self._member.log.read(wanted.fetch_offset, wanted.partition_max_bytes)
         except StorageError as error:
-            self._runtime.report("error", f"metadata cannot be read for another controller: {error}")
+            self._runtime.report("error", f"cannot read the metadata log for a fetch from another node: {error}")
             return self._refusal(ErrorCode.KAFKA_STORAGE_ERROR)
         return fetched(self._member, PartitionData(records=records))
 
@@ -372,7 +372,9 @@ class Leader:
         member = self._member
         silent = [voter.voter_id for voter in member.voters if not self.has_heard(voter, interval_ms)]
         if len(member.voters) - len(silent) < member.voters.majority:
-            self._runtime.report("warning", "no majority of the controllers is reachable: another one may lead now")
+            self._runtime.report(
+                "warning", "this controller is resigning, because it cannot reach a majority of the voters"
+            )
             self._runtime.reached.add(Situation.LOST_MAJORITY)
             member.resign()
         else:
@@ -385,8 +387,8 @@ class Leader:
     def _why_silent(self, node_id: int) -> str:
         last = self.progress.get(node_id)
         if last is not None and not self._member.voters.has(node_id, last.directory_id):
-            return "runs with a new disk, which has no vote yet"
-        return "does not fetch the metadata: it is down, or its address is wrong"
+            return "is running with a new disk, so its vote does not count yet"
+        return "is not fetching the metadata log: it is down, or its address is wrong"
 
     def end_epoch(self) -> None:
         """Tell the voters that this leader stops. The voter with the longest log should start an election first."""

@@ -18,6 +18,7 @@ from typing import NamedTuple
 import attrs
 
 from tautolog.common.steps import finish
+from tautolog.common.text import count
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.checkpoints.manifest import Manifest
@@ -153,7 +154,7 @@ class Inspection:
         self._lacks_metadata = log.has_loss
         if log.has_loss:
             command = accepting_command(self._directory)
-            text = f"the metadata from offset {log.end_offset} on is lost; without an intact voter, run: {command}"
+            text = f"the metadata from offset {log.end_offset} on is lost; if no other voter is intact, run: {command}"
             self._add(Kind.LOST, METADATA_FOLDER, text)
         self._losses(METADATA_FOLDER, log.start_offset, log.end_offset)
         state.load(self._runtime.storage)
@@ -186,7 +187,7 @@ class Inspection:
         finish(log.opening(runtime.now, restorable=True, leader_epoch=leader_epoch))
         self._losses(folder, log.start_offset, log.end_offset)
         if has_loss(log, partition, self._node_id):
-            text = f"{folder}: records from offset {log.end_offset} on are lost; without another replica, the partition waits"
+            text = f"{folder}: records from offset {log.end_offset} on are lost; unless another replica has them, the partition stays offline"
             self._add(Kind.LOST, folder, text)
         complete_from = log.end_offset if config.compacts else aside.checkpoint_of(self._before, folder).cleaned_to
         return log, self._verify(folder, log.start_offset, log.end_offset, complete_from, log)
@@ -202,13 +203,13 @@ class Inspection:
                 removed += self._before.size(path) - after.size(path)
                 records += _records(self._before, path, after.size(path))
         if removed > 0:
-            text = f"{folder}: the start removes {removed} bytes from offset {end} on"
-            kept = "; it sets these aside" if records else ""
+            text = f"{folder}: startup will remove {count(removed, 'byte')} from offset {end} on"
+            kept = "; those records will be set aside" if records else ""
             self._add(Kind.LOST, folder, f"{text} (intact records in them: {records}){kept}")
         known = aside.checkpoint_of(self._before, folder)
         for first, following in ((known.start_offset, min(start, known.high_watermark)), (end, known.high_watermark)):
             if first < following:
-                text = f"{folder}: offsets {first} to {following - 1} were committed, and are missing after the start"
+                text = f"{folder}: offsets {first} to {following - 1} were committed, but will be missing after startup"
                 self._add(Kind.LOST, folder, text)
 
     def _verify(self, folder: str, start: int, end: int, complete_from: int, log: Log | None = None) -> int:
@@ -234,7 +235,7 @@ class Inspection:
         folder = path.partition("/")[0]
         if positions:
             inside = f", with offsets {offsets[0]} to {offsets[-1]}" if offsets else ""
-            self._add(Kind.CORRUPT, folder, f"{path}: bytes {positions[0]} to {positions[-1]} are damaged{inside}")
+            self._add(Kind.CORRUPT, folder, f"{path}: bytes {positions[0]} to {positions[-1]} are corrupt{inside}")
         elif offsets and offsets[-1] >= complete_from:
             self._add(Kind.LOST, folder, f"{folder}: offsets {offsets[0]} to {offsets[-1]} are missing")
 

@@ -144,7 +144,7 @@ def test_limit_of_connections_is_named_as_a_possible_reason(serve, run, monkeypa
     monkeypatch.setattr("tautolog.client.cluster.ANSWER_SECONDS", 1)
     broker = serve({"max.connections.per.ip.overrides": "127.0.0.1:0"})
     config = {"bootstrap.servers": broker.bootstrap, "security.protocol": protocol}
-    assert "limit of connections" in run(config, "topic list", code=1)
+    assert "connection limit" in run(config, "topic list", code=1)
 
 
 @pytest.mark.parametrize("protocol", ["PLAINTEXT", "SSL"])
@@ -156,7 +156,7 @@ def test_orderly_end_of_a_connection_has_the_same_message_as_a_reset(run, protoc
     with socket.create_server(("127.0.0.1", 0)) as listener:
         threading.Thread(target=read_and_close, daemon=True).start()
         config = {"bootstrap.servers": f"127.0.0.1:{listener.getsockname()[1]}", "security.protocol": protocol}
-        assert "closes the connection" in run(config, "topic list", code=1)
+        assert "closed the connection" in run(config, "topic list", code=1)
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "utf-8-sig", "utf-16"])

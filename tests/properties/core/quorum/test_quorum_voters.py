@@ -154,7 +154,7 @@ def test_voter_that_does_not_exist_is_reported_once():
     world.members[2].start()
     assert world.run(20_000, lambda: world.leader() is not None)
     world.run(30_000)
-    (report,) = [text for text in world.reports if "does not fetch" in text]
+    (report,) = [text for text in world.reports if "not fetching" in text]
     assert report.partition(": ")[2].startswith("controller 3 ")
 
 
