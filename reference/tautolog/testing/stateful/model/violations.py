@@ -6,8 +6,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from tautolog.protocol.topic_partition import TopicPartition
@@ -54,22 +52,6 @@ Suspicion: TypeAlias = tuple[int, RequestKind]
 """The number of a transaction, and a request that would explain a violation if it had arrived during that transaction."""
 
 
-class Sighting(NamedTuple):
-    """When a violation has shown, and in the response to which request. It has no `client` if several responses show it together."""
-
-    at_ms: int
-    client: str = ""
-    request: str = ""
-    broker: int | None = None
-
-    def __str__(self) -> str:
-        at = f"at {self.at_ms / 1000:.3f} s"
-        if not self.client:
-            return f"found {at}"
-        source = "" if self.broker is None else f" from broker {self.broker}"
-        return f"seen by {self.client} {at}, in the response to its {self.request}{source}"
-
-
 class Violation(NamedTuple):
     """A broken guarantee. `name` is a key of `GUARANTEES`, and `number` that of the record which shows it."""
 
@@ -78,40 +60,15 @@ class Violation(NamedTuple):
     place: TopicPartition | None = None
     number: int | None = None
     suspicions: tuple[Suspicion, ...] = ()
-    sighting: Sighting | None = None
-    """`Violations` fills it in."""
 
 
 class Violations(list[Violation]):
     """The violations of a run in the order of time, and in `work` the cases in which each check could have found one."""
 
-    def __init__(self, now_ms: Callable[[], int]) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self._now_ms = now_ms
-        self._sighting: Sighting | None = None
         self.work: Counter[tuple[str, str]] = Counter()
         """By guarantee and by unit."""
-
-    @property
-    def sighting(self) -> Sighting:
-        """The response that the model is checking. A check that comes to its result later must keep it."""
-        return self._sighting or Sighting(self._now_ms())
-
-    @contextmanager
-    def checking(self, sighting: Sighting) -> Iterator[None]:
-        """The violations of this block show in one response."""
-        outer, self._sighting = self._sighting, sighting
-        try:
-            yield
-        finally:
-            self._sighting = outer
-
-    def seen_by(self, client: str, request: str) -> AbstractContextManager[None]:
-        """`checking` for a response that has just arrived."""
-        return self.checking(Sighting(self._now_ms(), client, request))
-
-    def append(self, violation: Violation) -> None:
-        super().append(violation._replace(sighting=violation.sighting or self.sighting))
 
     def tested(self, guarantee: str, unit: str, count: int = 1) -> None:
         """Count cases that a check compares. `unit` is a plural, as in "holds: 120 polled records"."""
