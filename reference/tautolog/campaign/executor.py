@@ -74,10 +74,11 @@ def _pool(jobs: int) -> Iterator[Map]:
 
 
 @contextmanager
-def _workers(jobs: int, dask: str | None = None) -> Iterator[Map]:
+def workers(jobs: int, dask: str | None = None) -> Iterator[Map]:
+    """A function like `map` that uses `jobs` processes, or the workers of the Dask scheduler at `dask`. Raises `ClusterError`."""
     if dask is not None:
-        with dask_workers(dask) as (pool, workers):
-            yield partial(_in_order, pool, workers)
+        with dask_workers(dask) as (pool, count):
+            yield partial(_in_order, pool, count)
     elif jobs == 1:
         yield map
     else:
@@ -89,7 +90,7 @@ def run_seeds(
     seeds: Sequence[int], run: Callable[[int], Result], jobs: int = 1, dask: str | None = None
 ) -> Iterator[Result]:
     """Run all seeds in `jobs` processes, or on the workers of the Dask scheduler at the address `dask`. Raises `ClusterError`."""
-    with _workers(min(jobs, len(seeds)), dask) as run_all:
+    with workers(min(jobs, len(seeds)), dask) as run_all:
         yield from run_all(run, seeds)
 
 
@@ -138,7 +139,7 @@ def smaller(
     last, end = failure, time.monotonic() + (SHRINK_SECONDS if seconds is None else seconds)
     reported = time.monotonic()
 
-    with _workers(jobs) as run_all:
+    with workers(jobs) as run_all:
 
         def first_failing(plans: Sequence[Plan]) -> int | None:
             nonlocal last, reported

@@ -8,6 +8,7 @@ EXTRAS = {
     "fastavro": "schemas",
     "greenlet": "testing",
     "grpc_tools": "schemas",
+    "hypothesis": "testing",
     "jsonschema": "schemas",
     "jwt": "oauth",
     "obstore": "remote",

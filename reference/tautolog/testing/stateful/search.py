@@ -9,8 +9,9 @@ from __future__ import annotations
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable
 from random import Random
-from typing import Any
+from typing import Any, cast
 
 import hypothesis
 from hypothesis import strategies as st
@@ -31,6 +32,24 @@ def search(machine: type[Any], arguments: list[Any], seconds: float, steps: int,
     totals: Counter[str] = Counter()
     began, seeds = time.monotonic(), Random(seed)  # noqa: S311  # not for secrets
 
+    def count(ended: Any) -> None:
+        if ended._has_stock_clients:  # noqa: SLF001  # a part of the machine
+            totals.update(examples=1, **ended.cluster.counts)
+
+    while (failure := one_example(machine, arguments, steps, seeds.getrandbits(64), count)) is None:
+        if time.monotonic() - began >= seconds:
+            return dict(totals)
+    work = ", ".join(f"{name}: {count}" for name, count in totals.items())
+    failure.add_note(f"the search has ended after {time.monotonic() - began:.0f} s ({work or 'no example'})")
+    raise failure
+
+
+def one_example(
+    machine: type[Any], arguments: list[Any], steps: int, seed: int, on_end: Callable[[Any], None]
+) -> BaseException | None:
+    """Return the failure of a fresh example, if it has one. `on_end` gets each machine after its teardown, and the last is the example."""
+    __tracebackhide__ = True
+
     class Searching(machine):  # type: ignore[misc]  # the class of the user
         @initialize(number=st.integers(0, 2**32))
         def _skip_the_simplest_example(self, number: int) -> None:
@@ -41,11 +60,10 @@ def search(machine: type[Any], arguments: list[Any], seconds: float, steps: int,
             error = None if sys.exception() is earlier_error else sys.exception()
             try:
                 super().teardown()
-            except Exception as raised:  # noqa: BLE001  # it is raised again below
+            except Exception as raised:  # noqa: BLE001  # it is returned below
                 raise _Found(raised) from None
             finally:
-                if self._has_stock_clients:
-                    totals.update(examples=1, **self.cluster.counts)
+                on_end(self)
             if error is not None and is_failure(error):
                 raise _Found(error)
 
@@ -58,14 +76,9 @@ def search(machine: type[Any], arguments: list[Any], seconds: float, steps: int,
         database=None,
         suppress_health_check=list(hypothesis.HealthCheck),
     )
+    seeded: Any = hypothesis.seed(seed)(lambda: Searching(*arguments))
     try:
-        while True:
-            seeded: Any = hypothesis.seed(seeds.getrandbits(64))(lambda: Searching(*arguments))
-            run_state_machine_as_test(seeded, settings=options)
-            if time.monotonic() - began >= seconds:
-                return dict(totals)
+        run_state_machine_as_test(seeded, settings=options)
     except _Found as found:
-        (failure,) = found.args
-    work = ", ".join(f"{name}: {count}" for name, count in totals.items())
-    failure.add_note(f"the search has ended after {time.monotonic() - began:.0f} s ({work or 'no example'})")
-    raise failure
+        return cast("BaseException", found.args[0])
+    return None

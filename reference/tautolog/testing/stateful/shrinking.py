@@ -6,9 +6,9 @@ Hypothesis allows for shrinking are often over by then.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final, TypeAlias
 
 import attrs
 
@@ -17,22 +17,55 @@ from tautolog.testing.stateful.failures import Findings
 
 MOST_REPLAYS: Final = 60
 """A limit in seconds would give another report on a slower machine."""
+_SET_UP: Final = ("create_topic", "start_producer", "start_consumer", "start_workload")
+_KEPT: Final = ("accept_loss", "leave_out")
+"""Without these steps, the run could fail for another reason."""
+Steps: TypeAlias = list[dict[str, Any]]
 
 
 def fewer_steps(failure: Findings, replay: Callable[[Plan], Findings]) -> Findings:
-    """A run with a part of the steps that breaks the same guarantee. Later steps go first, because they depend on earlier ones."""
+    """A simulated run with a part of the steps that breaks the same guarantee."""
     assert failure.cause is not None
-    name, steps = failure.cause.name, failure.plan.workload["steps"]
-    size, replays = len(steps), 0
-    while size := min(size, len(steps)) // 2:
-        for end in range(len(steps), 0, -size):
-            removed = range(end - size, end)
-            # Without `accept_loss`, a correct broker would fail, too.
-            kept = [step for index, step in enumerate(steps) if index not in removed or step["call"] == "accept_loss"]
-            with suppress(PlanError):  # a step needs a client or a topic of a removed one
-                again = replay(attrs.evolve(failure.plan, workload={**failure.plan.workload, "steps": kept}))
-                if again.cause is not None and again.cause.name == name:
-                    failure, steps = again, kept
-            if (replays := replays + 1) == MOST_REPLAYS:
-                return failure
+    name, replays = failure.cause.name, 0
+
+    def shortest_failure(candidates: Sequence[Steps]) -> Steps | None:
+        nonlocal failure, replays
+        replays += 1
+        with suppress(PlanError):  # a step needs a client or a topic of a removed one
+            again = replay(attrs.evolve(failure.plan, workload={**failure.plan.workload, "steps": candidates[0]}))
+            if again.cause is not None and again.cause.name == name:
+                failure = again
+                return candidates[0]
+        return None
+
+    remove_steps(failure.plan.workload["steps"], shortest_failure, lambda _: int(replays < MOST_REPLAYS))
     return failure
+
+
+def remove_steps(
+    steps: Steps, shortest_failure: Callable[[Sequence[Steps]], Steps | None], at_once: Callable[[Steps], int]
+) -> Steps:
+    """Remove ever smaller runs of steps. Later steps go first and the set-up last, because the other steps depend on it.
+
+    `shortest_failure` gets up to `at_once(steps)` candidates, and returns the steps of one that fails. If that is 0, the work ends.
+    """
+    for is_set_up in (False, True):
+        size = len(_positions(steps, is_set_up=is_set_up))
+        while size := (min(size, len(_positions(steps, is_set_up=is_set_up))) + 1) // 2:
+            end = len(steps)
+            while (end := min(end, len(positions := _positions(steps, is_set_up=is_set_up)))) > 0:
+                if not (ends := range(end, 0, -size)[: at_once(steps)]):
+                    return steps
+                runs = [positions[max(0, last - size) : last] for last in ends]
+                shorter = shortest_failure([[step for at, step in enumerate(steps) if at not in run] for run in runs])
+                if shorter is None or len(ends) == 1:
+                    end = ends[-1] - size
+                steps = steps if shorter is None else shorter
+            if size == 1:
+                break
+    return steps
+
+
+def _positions(steps: Steps, *, is_set_up: bool) -> list[int]:
+    calls = [step["call"] for step in steps]
+    return [at for at, call in enumerate(calls) if call not in _KEPT and (call in _SET_UP) == is_set_up]
