@@ -6,6 +6,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.messages.fetch import AbortedTransaction, FetchResponse
 from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.record import batch_records, build
 from tautolog.sim.clients.link import ClientNode, Failure
 from tautolog.testing import Cluster, SimulatedKafka
 
@@ -65,11 +66,17 @@ def fails(cluster, finding):
 def hide_first_batch(response):
     for topic in response.responses:
         for data in topic.partitions:
-            first = [batch for batch in batches(data.records or b"") if batch.base_offset == 0]
-            data.aborted_transactions = [
-                *(data.aborted_transactions or ()),
-                *(AbortedTransaction(batch.producer_id, 0) for batch in first),
-            ]
+            records = bytearray(data.records or b"")
+            for batch in batches(bytes(records)):
+                if batch.base_offset == 0:
+                    records[: batch.size] = as_transactional(records, batch)
+                    aborted = AbortedTransaction(batch.producer_id, 0)
+                    data.records, data.aborted_transactions = records, [*(data.aborted_transactions or ()), aborted]
+
+
+def as_transactional(records, batch):
+    ids = {"producer_id": batch.producer_id, "producer_epoch": batch.producer_epoch}
+    return build(list(batch_records(bytes(records), batch)), transactional=True, **ids)
 
 
 def forget_offsets(response):

@@ -2,10 +2,13 @@
 
 import pytest
 
+from support.lies import parts, sets
 from tautolog.core.errors import InvariantBroken
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.control import ControlType
+from tautolog.protocol.records.crc32c import crc32c
 from tautolog.protocol.records.record import batch_records, build
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.process import ClientProcess
@@ -16,40 +19,6 @@ from tautolog_checkers.kafka.rules import named_rules
 pytestmark = pytest.mark.slow
 
 both_protocols = pytest.mark.parametrize("protocol", ["classic", "consumer"])
-
-
-@pytest.fixture
-def lie(monkeypatch):
-    """`lie(key, change)` calls `change(part, request)` for each partition of a response, or else for the response."""
-
-    def install(key, change, answered=ClientProcess.answered):
-        def changed(process, connection, request, response):
-            for part in parts(response) if request.key == key else ():
-                change(part, request)
-            answered(process, connection, request, response)
-
-        monkeypatch.setattr(ClientProcess, "answered", changed)
-
-    return install
-
-
-def parts(message):
-    for name in ("groups", "responses", "topics", "partitions", "partition_responses"):
-        if getattr(message, name, None):
-            return [part for inner in getattr(message, name) for part in parts(inner)]
-    return (
-        []
-        if hasattr(message, "responses") or hasattr(message, "partitions") or hasattr(message, "topics")
-        else [message]
-    )
-
-
-def sets(when=lambda *_: True, **fields):
-    def change(part, request):
-        for name, value in fields.items() if when(part, request) else ():
-            setattr(part, name, value(getattr(part, name)) if callable(value) else value)
-
-    return change
 
 
 def rewrites(offset, change, client=None):
@@ -65,6 +34,30 @@ def rewrites(offset, change, client=None):
         return rewritten
 
     return sets(lambda _, request: client in {None, request.client_id}, records=rewrite)
+
+
+def rebuilds(change):
+    """Call `change(data, batch)` for each batch of a fetch, and give it a valid checksum again."""
+
+    def rebuild(data):
+        data = bytearray(data or b"")
+        for batch in batches(bytes(data)):
+            own = memoryview(data)[batch.position : batch.position + batch.size]
+            change(own, batch)
+            own[17:21] = crc32c(own[21:]).to_bytes(4)
+        return bytes(data)
+
+    return sets(records=rebuild)
+
+
+def clear_transactional_flag(data, batch):
+    if not batch.is_control:
+        data[22] &= ~0x10
+
+
+def mark_as_committed(data, batch):
+    if batch.is_control:
+        data[69] = ControlType.COMMIT  # the last byte of the key
 
 
 def edits(offset, **fields):
@@ -181,6 +174,8 @@ LIES = {
     "half a transaction": (keys.FETCH, rewrites(6, lambda _: []), "lost-record: record 6"),
     "skipped by the group": (keys.FETCH, rewrites(2, lambda _: [], "member"), "skipped-record: record 3"),
     "aborted read": (keys.FETCH, sets(aborted_transactions=[]), "forbidden-record: record 4"),
+    "no transactional flag": (keys.FETCH, rebuilds(clear_transactional_flag), "forbidden-record: record 4"),
+    "abort with a commit marker": (keys.FETCH, rebuilds(mark_as_committed), "lost-record: record 5"),
     "beyond the last stable offset": (keys.FETCH, sets(last_stable_offset=1), "wrong-offset: a fetch"),
     "beyond the high watermark": (keys.FETCH, sets(high_watermark=1), "wrong-offset: a fetch"),
     "late start": (

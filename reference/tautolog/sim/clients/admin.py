@@ -11,7 +11,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.runtime.ports import Chance, Instant
-from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -42,6 +41,7 @@ from tautolog.protocol.messages.incremental_alter_configs import (
 )
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
+from tautolog.sim.clients.errors import INDEFINITE
 from tautolog.sim.clients.link import Build, Destination, Failure, Outcome
 
 TOPIC: Final = 2
@@ -171,7 +171,7 @@ class Admin(ClusterClient):
         def finish(outcome: Outcome) -> None:
             if not isinstance(outcome, Failure):
                 error = read(outcome)
-                word = "ok" if error == 0 else "info" if error in _UNKNOWN else "fail"
+                word = "ok" if error == 0 else "info" if error in INDEFINITE else "fail"
                 self._results.append(Result(ticket, name, word, error))
             elif outcome.sent:
                 self._results.append(Result(ticket, name, "info", 0))
@@ -185,6 +185,3 @@ class Admin(ClusterClient):
 
     def _target(self) -> Destination:
         return self.brokers.get(self.controller_id) or self.any_broker()
-
-
-_UNKNOWN: Final = (ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NETWORK_EXCEPTION)

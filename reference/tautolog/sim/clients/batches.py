@@ -165,6 +165,10 @@ class Lane:
         """Whether a batch with a sequence number has no result yet."""
         return bool(self.in_flight) or any(batch.sequence >= 0 for batch in self.queue)
 
+    def has_earlier(self, batch: Batch) -> bool:
+        """Whether a batch with a lower sequence number is in flight, or waits for its retry."""
+        return any(0 <= other.sequence < batch.sequence for other in (*self.queue, *self.in_flight))
+
     def idle(self) -> bool:
         """Whether every batch was sent and has a result."""
         return not self.in_flight and not self.queue and self.open is None

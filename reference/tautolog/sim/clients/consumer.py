@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias, cast
+from typing import NamedTuple, TypeAlias, cast
 
 from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.protocol.errors import ErrorCode
@@ -20,6 +20,7 @@ from tautolog.protocol.messages.offset_commit import OffsetCommitResponse
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.consumer_membership import ConsumerMembership, Wishes
+from tautolog.sim.clients.errors import COORDINATOR_LOST, INDEFINITE, RETRIABLE
 from tautolog.sim.clients.fetching import Consumed, Fetcher, Position
 from tautolog.sim.clients.group import Membership
 from tautolog.sim.clients.link import Destination, Failure, Outcome
@@ -491,13 +492,10 @@ class Consumer(ClusterClient):
             self.after(self.backoff_ms(commit.attempts), self._commit_again)
         elif error == ErrorCode.NONE:
             self._end_commit("ok", 0)
-        elif error in RETRIABLE_COMMIT:
+        elif error in RETRIABLE:
             # A coordinator also asks for a retry when it has written the commit, or a part of it, and cannot confirm it.
             commit.maybe |= error != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-            if (
-                error in {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE}
-                and self.membership is not None
-            ):
+            if error in {*COORDINATOR_LOST, ErrorCode.REQUEST_TIMED_OUT} and self.membership is not None:
                 self.membership.coordinator_lost()
             self._committing = True
             self.after(self.backoff_ms(commit.attempts), self._commit_again)
@@ -506,7 +504,7 @@ class Consumer(ClusterClient):
                 self.membership.commit_refused(error, commit.member_id, commit.generation)
             parts = [part for topic in cast("OffsetCommitResponse", outcome).topics for part in topic.partitions]
             partly = not all(part.error_code for part in parts)  # a member that has lost some of its partitions
-            self._end_commit("info" if commit.maybe or partly else "fail", error)
+            self._end_commit("info" if commit.maybe or partly or error in INDEFINITE else "fail", error)
         self._send_commit()
 
     def _commit_again(self) -> None:
@@ -518,15 +516,3 @@ class Consumer(ClusterClient):
         self._events.append(
             Committed(commit.ticket, outcome, error, commit.offsets, commit.generation, commit.unanswered)
         )
-
-
-RETRIABLE_COMMIT: Final = (
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-    ErrorCode.COORDINATOR_NOT_AVAILABLE,
-    ErrorCode.NOT_COORDINATOR,
-    ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    ErrorCode.UNKNOWN_TOPIC_ID,
-    ErrorCode.NOT_LEADER_OR_FOLLOWER,
-    ErrorCode.KAFKA_STORAGE_ERROR,
-)

@@ -23,6 +23,7 @@ from tautolog.protocol.messages.fetch import (
     PartitionData,
 )
 from tautolog.protocol.records.batch import batches, check
+from tautolog.protocol.records.control import ControlType, read_end_marker
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Headers, batch_records
 from tautolog.protocol.topic_partition import TopicPartition
@@ -317,7 +318,8 @@ class Fetcher:
 
     def _unpack(self, topic: str, partition: int, position: Position, data: PartitionData) -> None:
         try:
-            for first, consumed in unpack(topic, partition, data.records or b"", data.aborted_transactions or []):
+            aborted = (data.aborted_transactions or []) if self._isolation_level else []
+            for first, consumed in unpack(topic, partition, data.records or b"", aborted):
                 position.buffered += [record for record in consumed if record.offset >= position.fetch_offset]
                 position.fetch_offset = max(position.fetch_offset, first)
                 self.skipped = self.skipped or not consumed or consumed[-1].offset + 1 < first
@@ -336,7 +338,8 @@ def unpack(
 ) -> Iterator[tuple[int, list[Consumed]]]:
     """For each batch, return the offset after it and its records. An incomplete batch raises `RecordsError`.
 
-    Control records and records of aborted transactions are left out. A transaction ends with its control record.
+    Control records and records of aborted transactions are left out. As in the Java client and librdkafka, only a batch with the
+    transactional flag can be aborted, and only a marker of the type ABORT ends an aborted transaction.
     """
     begins = sorted((transaction.first_offset, transaction.producer_id) for transaction in aborted)
     skipped: set[int] = set()
@@ -347,8 +350,10 @@ def unpack(
             skipped.add(begins.pop(0)[1])
         consumed = []
         if batch.is_control:
-            skipped.discard(batch.producer_id)
-        elif batch.producer_id not in skipped:
+            marker = next(map(read_end_marker, batch_records(records, batch)), None)  # compaction can empty the batch
+            if marker is not None and marker.type is ControlType.ABORT:
+                skipped.discard(batch.producer_id)
+        elif not batch.is_transactional or batch.producer_id not in skipped:
             consumed = [
                 Consumed(topic, partition, record.offset, record.timestamp, record.key, record.value, record.headers)
                 for record in batch_records(records, batch)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from math import ceil
 from typing import Final, NamedTuple, TypeAlias, cast
 
 from tautolog.core.runtime.node import Reply, Request, Send
@@ -20,6 +21,7 @@ from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.api_keys import API_VERSIONS
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from tautolog.sim.clients.errors import name_of_code
 from tautolog.sim.clients.logins import Login
 
 WAIT_FOR_MEMBERS: Final = (api_keys.JOIN_GROUP, api_keys.SYNC_GROUP)
@@ -79,7 +81,7 @@ ClientEffect: TypeAlias = Send | Hangup
 class Call:
     """One request without a result."""
 
-    __slots__ = ("address", "answered", "build", "finish", "highest", "key", "request", "sent", "timer")
+    __slots__ = ("address", "answered", "build", "finish", "highest", "key", "request", "sent", "timeout_ms", "timer")
 
     def __init__(self, address: Destination, key: int, build: Build, finish: Finish) -> None:
         self.address = address
@@ -90,18 +92,20 @@ class Call:
         self.answered = True
         self.sent = False
         self.request: Request | None = None
+        self.timeout_ms = 0
         self.timer: Timer | None = None
 
 
 class _Line:
     """The state of one connection: the broker's versions, the requests that wait for them, and the unanswered requests."""
 
-    __slots__ = ("pending", "versions", "waiting")
+    __slots__ = ("pending", "throttled_until_ms", "versions", "waiting")
 
     def __init__(self) -> None:
         self.versions: dict[int, tuple[int, int]] | None = None
         self.waiting: list[int] = []
         self.pending: list[int] = []
+        self.throttled_until_ms: int | None = None
 
 
 class ClientNode:
@@ -133,6 +137,11 @@ class ClientNode:
         """Each of these gets each request of `call` just before it leaves, and may set optional fields of its body."""
         self.after_response: list[Callable[[Request, Outcome], None]] = []
         """Each of these gets the outcome of each such request, before its caller does."""
+        self.throttle_scale = 0
+        """How many milliseconds of a throttle time are one millisecond of the client. With 0 it ignores them, as librdkafka does.
+
+        Otherwise it acts as the Java client: it sends nothing on that connection, and its timeouts do not count that time (KIP-219).
+        """
         self._lines: dict[Destination, _Line] = {}
         self._calls: dict[int, Call] = {}
         self._correlation = 0
@@ -211,13 +220,13 @@ class ClientNode:
         call.highest = highest
         call.answered = answered
         self._calls[number] = call
-        wait_ms = self.request_timeout_ms if timeout_ms is None else timeout_ms
-        call.timer = self.after(wait_ms, lambda: self._expired(number))
+        call.timeout_ms = self.request_timeout_ms if timeout_ms is None else timeout_ms
+        call.timer = self.after(call.timeout_ms, lambda: self._expired(number))
         line = self._lines.get(address)
         if line is None:
             line = self._lines[address] = _Line()
             self._ask_versions(address, line, self.speaks[API_VERSIONS][1])
-        if line.versions is None:
+        if line.versions is None or line.waiting or self._is_throttled(line):
             line.waiting.append(number)
         else:
             self._transmit(line, number)
@@ -237,7 +246,8 @@ class ClientNode:
         number = self._correlation
         call = Call(address, API_VERSIONS, lambda _: body, partial(self._learned, address, line, version))
         call.sent = True
-        call.timer = self.after(min(self.request_timeout_ms, SETUP_TIMEOUT_MS), lambda: self._expired(number))
+        call.timeout_ms = min(self.request_timeout_ms, SETUP_TIMEOUT_MS)
+        call.timer = self.after(call.timeout_ms, lambda: self._expired(number))
         self._calls[number] = call
         line.pending.append(number)
         self.outbox.append(Send(address, Request(API_VERSIONS, version, self.client_id, body, number)))
@@ -249,7 +259,22 @@ class ClientNode:
         if outcome.error_code == ErrorCode.UNSUPPORTED_VERSION and version > 0:
             self._ask_versions(address, line, self._agreed(offered, API_VERSIONS, version - 1) or 0)
             return
+        if outcome.error_code != ErrorCode.NONE:  # its list of APIs is empty, which does not mean that it has none
+            self.hang_up(address, f"ApiVersions gets {name_of_code(outcome.error_code)}")
+            return
         line.versions = offered | {API_VERSIONS: offered.get(API_VERSIONS, (version, version))}
+        self._transmit_waiting(address, line)
+
+    def _is_throttled(self, line: _Line) -> bool:
+        return line.throttled_until_ms is not None and self.now.monotonic_ms < line.throttled_until_ms
+
+    def _throttle(self, address: Destination, line: _Line, throttle_ms: int) -> None:
+        line.throttled_until_ms = max(line.throttled_until_ms or 0, self.now.monotonic_ms + throttle_ms)
+        self.after(throttle_ms, partial(self._transmit_waiting, address, line))
+
+    def _transmit_waiting(self, address: Destination, line: _Line) -> None:
+        if self._lines.get(address) is not line or line.versions is None or self._is_throttled(line):
+            return
         waiting, line.waiting = line.waiting, []
         for number in waiting:
             if number in self._calls:
@@ -279,6 +304,8 @@ class ClientNode:
         line = self._lines.get(call.address)
         if line is not None and number in line.pending:
             line.pending.remove(number)
+            if self.throttle_scale and (throttle_ms := getattr(message, "throttle_time_ms", 0)) > 0:
+                self._throttle(call.address, line, ceil(throttle_ms / self.throttle_scale))
         self._finish(number, message if message is not None else Failure("no answer wanted", sent=True))
 
     def _finish(self, number: int, outcome: Outcome) -> None:
@@ -293,10 +320,17 @@ class ClientNode:
     def _expired(self, number: int) -> None:
         """Close the connection of a request without an answer in time, as Kafka's clients do."""
         call = self._calls.get(number)
-        if call is not None:
-            pending = self._lines[call.address].pending
-            self.timed_out += not any(self._calls[other].key in WAIT_FOR_MEMBERS for other in pending)
-            self.hang_up(call.address, "timed out")
+        if call is None:
+            return
+        line = self._lines[call.address]
+        if (
+            line.throttled_until_ms is not None
+            and (due_ms := line.throttled_until_ms + call.timeout_ms) > self.now.monotonic_ms
+        ):
+            call.timer = self.timers.at(due_ms, lambda: self._expired(number))
+            return
+        self.timed_out += not any(self._calls[other].key in WAIT_FOR_MEMBERS for other in line.pending)
+        self.hang_up(call.address, "timed out")
 
     def hang_up(self, address: Destination, reason: str = "closed here") -> None:
         """Close a connection. Its requests fail."""

@@ -18,11 +18,10 @@ from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim.clients.batches import Batch, Lane
 from tautolog.sim.clients.link import Failure, Outcome
 from tautolog.sim.clients.transactions import NO_IDENTITY, GroupOffsets, Question, TransactionalProducer
 
-_MAY_BE_WRITTEN = ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.REQUEST_TIMED_OUT
-"""Apache Kafka's coordinator responds with these when its followers have not confirmed a write in time."""
 _ATTEMPTS_FOR_A_TOPIC: Final = 15
 """About ten seconds. Then the call of a program times out, and it aborts: the topic is deleted, and not just new."""
 
@@ -72,6 +71,13 @@ class OrdinaryProducer(TransactionalProducer):
         else:
             super()._continue()
 
+    def _forgotten(self, lane: Lane, batch: Batch, error: int) -> None:
+        """A batch that was in flight behind one with a retriable error is out of order, and is repeated after that one."""
+        if error == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and lane.has_earlier(batch):
+            self._again(lane, batch, error, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER.name)
+        else:
+            super()._forgotten(lane, batch, error)
+
     def _discard(self) -> None:
         if self._purges or not any(lane.numbered() for lane in self.lanes):
             super()._discard()
@@ -89,7 +95,8 @@ class OrdinaryProducer(TransactionalProducer):
 
     def _question_answered(self, question: Question, outcome: Outcome) -> None:
         if not isinstance(outcome, Failure):
-            question.perhaps_done |= getattr(outcome, "error_code", 0) in _MAY_BE_WRITTEN
+            # Apache Kafka's coordinator responds with this when its followers have not confirmed a write in time.
+            question.perhaps_done |= getattr(outcome, "error_code", 0) == ErrorCode.COORDINATOR_NOT_AVAILABLE
         elif outcome.sent:
             self.unanswered.append(question.body)
         super()._question_answered(question, outcome)

@@ -32,32 +32,15 @@ from tautolog.protocol.records.record import Record, build
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending, murmur2
 from tautolog.sim.clients.cluster import ClusterClient
+from tautolog.sim.clients.errors import INDEFINITE, RETRIABLE, name_of_code
 from tautolog.sim.clients.link import Destination, Failure, Outcome
 
 _LAST_EPOCH: Final = 32_766
 
-RETRIABLE: Final = (
-    ErrorCode.CORRUPT_MESSAGE,
-    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    ErrorCode.LEADER_NOT_AVAILABLE,
-    ErrorCode.NOT_LEADER_OR_FOLLOWER,
-    ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.NETWORK_EXCEPTION,
-    ErrorCode.NOT_ENOUGH_REPLICAS,
-    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-    ErrorCode.KAFKA_STORAGE_ERROR,
-    ErrorCode.FENCED_LEADER_EPOCH,
-    ErrorCode.UNKNOWN_LEADER_EPOCH,
-    ErrorCode.UNKNOWN_TOPIC_ID,
-    ErrorCode.INCONSISTENT_TOPIC_ID,
-)
-MAYBE_WRITTEN: Final = (
+MAYBE_WRITTEN: Final = INDEFINITE | {
     ErrorCode.NOT_LEADER_OR_FOLLOWER,  # with acks=all also if the leader changed while it waited for the followers
-    ErrorCode.UNKNOWN_SERVER_ERROR,
-    ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.NETWORK_EXCEPTION,
     ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-)
+}
 FORGOTTEN: Final = (
     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
     ErrorCode.UNKNOWN_PRODUCER_ID,
@@ -372,10 +355,9 @@ class Producer(ClusterClient):
         still arrive, behind the missing batch.
         """
         batch.maybe_written = batch.may_arrive
-        earlier = [other for other in (*lane.queue, *lane.in_flight) if 0 <= other.sequence < batch.sequence]
         if batch.outcome:
             return
-        if earlier:
+        if lane.has_earlier(batch):
             self._again(lane, batch, error, name_of_code(error))
         elif lane.unresolved:
             self._give_up(lane, batch, error, "an earlier batch of this partition failed")
@@ -464,11 +446,3 @@ def encode(batch: Batch, *, transactional: bool = False) -> bytearray:
         base_sequence=batch.sequence,
         transactional=transactional,
     )
-
-
-def name_of_code(error: int) -> str:
-    """The name of an error code. Another broker may send one that Kafka does not define."""
-    try:
-        return ErrorCode(error).name
-    except ValueError:
-        return f"error {error}"

@@ -44,23 +44,13 @@ from tautolog.protocol.messages.txn_offset_commit import (
 from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.batches import Batch, Lane
 from tautolog.sim.clients.cluster import coordinator_in
+from tautolog.sim.clients.errors import COORDINATOR_LOST, INDEFINITE, RETRIABLE, name_of_code
 from tautolog.sim.clients.link import Destination, Failure, Outcome
-from tautolog.sim.clients.producer import Producer, name_of_code
+from tautolog.sim.clients.producer import Producer
 
 _GROUP, _TRANSACTION = 0, 1
 """The types of coordinators."""
 NO_IDENTITY: Final = -1, -1
-
-LOST: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
-AGAIN: Final = (
-    *LOST,
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-    ErrorCode.CONCURRENT_TRANSACTIONS,
-    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.NOT_ENOUGH_REPLICAS,
-)
-"""Errors after which the same request is sent again."""
 
 
 class _Result(NamedTuple):
@@ -232,12 +222,18 @@ class TransactionalProducer(Producer):
         body = InitProducerIdRequest(self.transactional_id, self.transaction_timeout_ms, *known_as)
 
         def identified(result: _Result) -> None:
-            if result.error:
+            if result.error and known_as == NO_IDENTITY:  # the same request would get the same error at once
+                self._busy = True
+                self.after(self.backoff_ms(0), self._identify_again)
+            elif result.error:
                 self._known_as = NO_IDENTITY
             else:
                 self.producer_id, self.epoch = result.message.producer_id, result.message.producer_epoch
 
         self._ask((_TRANSACTION, self._name), INIT_PRODUCER_ID, body, 5, identified)
+
+    def _identify_again(self) -> None:
+        self._busy = False
 
     @property
     def _name(self) -> str:
@@ -318,7 +314,7 @@ class TransactionalProducer(Producer):
                 )
                 return
             before = self.producer_id, self.epoch
-            if self.version > 1:
+            if self.version > 1 and result.message.producer_id >= 0:
                 self.producer_id, self.epoch = result.message.producer_id, result.message.producer_epoch
             if self._needs_new_epoch() and before == (self.producer_id, self.epoch):
                 self._known_as, self.producer_id, self.epoch = before, -1, -1
@@ -367,13 +363,14 @@ class TransactionalProducer(Producer):
             self._ask_again(question)
 
     def _question_answered(self, question: Question, outcome: Outcome) -> None:
-        error = -1 if isinstance(outcome, Failure) else _error(outcome)
-        if error == ErrorCode.NOT_COORDINATOR:  # the coordinator may have written the decision before it lost its role
+        error = 0 if isinstance(outcome, Failure) else _error(outcome)
+        # The coordinator may have written the decision before it lost its role.
+        if error == ErrorCode.NOT_COORDINATOR or error in INDEFINITE:
             question.perhaps_done = True
         if isinstance(outcome, Failure):
             question.perhaps_done = question.perhaps_done or outcome.sent
             self._perhaps_late = self._perhaps_late or outcome.sent
-        if error in LOST or isinstance(outcome, Failure):
+        if error in COORDINATOR_LOST or isinstance(outcome, Failure):
             self._coordinators.pop(question.coordinator, None)
         if self._retries_after(question, error) or isinstance(outcome, Failure):
             self._ask_again(question)
@@ -382,7 +379,7 @@ class TransactionalProducer(Producer):
             question.finish(_Result(outcome, error, question.perhaps_done))
 
     def _retries_after(self, _question: Question, error: int, /) -> bool:
-        return error in AGAIN
+        return error in RETRIABLE
 
     def _ask_again(self, question: Question) -> None:
         self.after(self.backoff_ms(question.attempts, base=20), lambda: self._send_question(question))
@@ -390,7 +387,7 @@ class TransactionalProducer(Producer):
 
 
 def _error(answer: Any) -> int:
-    """The first error in the answer of a coordinator."""
+    """The error that decides what follows. OPERATION_NOT_ATTEMPTED only accompanies the error of another partition."""
     if isinstance(answer, AddPartitionsToTxnResponse):
         codes = [
             result.partition_error_code
@@ -401,4 +398,6 @@ def _error(answer: Any) -> int:
         codes = [partition.error_code for topic in answer.topics for partition in topic.partitions]
     else:
         codes = [answer.error_code]
-    return next((code for code in codes if code), 0)
+    return min(
+        filter(None, codes), key=lambda code: (code == ErrorCode.OPERATION_NOT_ATTEMPTED, code in RETRIABLE), default=0
+    )
