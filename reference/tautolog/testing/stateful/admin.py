@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, NamedTuple
 
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.runtime.ports import Instant
@@ -20,6 +20,7 @@ from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, Delete
 from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequest
 from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequestPartitionData as QuorumPartition
 from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequestTopicData as QuorumTopic
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
 from tautolog.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
@@ -30,10 +31,12 @@ from tautolog.protocol.messages.offset_fetch import (
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim import requests
 from tautolog.sim.clients.cluster import coordinator_in, find_coordinator
+from tautolog.sim.clients.errors import INDEFINITE
 from tautolog.sim.clients.link import Build, ClientNode, Destination, Failure, Outcome
 from tautolog.sim.clients.scripts import key_of
-from tautolog.testing.stateful.clients import REQUEST_MS, Surroundings
-from tautolog.testing.stateful.features import ESSENTIAL, Features
+from tautolog.testing.stateful.clients import POLL_MS, REQUEST_MS, Surroundings
+from tautolog.testing.stateful.error_log import BrokerError, errors_in
+from tautolog.testing.stateful.features import ESSENTIAL, Features, feature_of
 from tautolog.testing.stateful.real.health import too_slow
 from tautolog.testing.stateful.results import CallResult, error_name
 from tautolog.testing.stateful.unusable import DeadBrokerError, MissingApiError
@@ -41,19 +44,29 @@ from tautolog.testing.stateful.unusable import DeadBrokerError, MissingApiError
 NAME: Final = "admin"
 NO_RESPONSE: Final = "no response"
 _LATEST: Final = -1
-_MAY_BE_DONE: Final = (
-    ErrorCode.UNKNOWN_SERVER_ERROR,
-    ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.NETWORK_EXCEPTION,
-    ErrorCode.NOT_CONTROLLER,
-)
+_MAY_BE_DONE: Final = INDEFINITE | {ErrorCode.NOT_CONTROLLER}
+_OF_VERDICTS: Final = (keys.METADATA, keys.LIST_OFFSETS, keys.OFFSET_FETCH)
+"""No run can be checked without these requests."""
+_WITH_CONFIGS: Final = (keys.CREATE_TOPICS, keys.INCREMENTAL_ALTER_CONFIGS)
+"""A policy refuses some configs in these requests, and not their feature. See `topic_policy`."""
+_ATTEMPTS_WITHIN_QUOTA: Final = 10
+_NO_TIMEOUT_MS: Final = 2**31 - 1
+
+
+class CreatedTopic(NamedTuple):
+    """What a broker says about a new topic: its id or `ZERO_UUID`, and its configs or none."""
+
+    topic_id: bytes
+    configs: Mapping[str, str]
 
 
 class ClusterAdmin:
     """`wait(ms, done)` lets time pass, and `faulty` has the brokers with a fault. Raises `UnusableKafkaError`.
 
     Attributes:
-        lacks: the names in `features.NEEDS` that some broker does not offer.
+        lacks: the features that some broker does not offer, or that the brokers refuse, each with the reason.
+        refusals: how many refusals it has got.
+        last_error: the error of its last change of a topic, with the broker's message.
 
     """
 
@@ -64,12 +77,15 @@ class ClusterAdmin:
         self._wait, self._faulty = wait, faulty
         self._transport, self._prefix = around.transport, around.transport.prefix
         self._node = ClientNode(around.choices.stream(f"client/{NAME}"), client_id=NAME)
+        self._refusals, self.refusals, self.last_error = around.refusals, 0, ""
+        around.refusals.watch(NAME, self._node, self._refused)
         self._host = around.transport.start_client(NAME, self._node)
         self.brokers = self._find_brokers()
         self._features = Features([self._versions(broker) for broker in self.brokers], self._node.speaks)
         if missing := self._features.missing(ESSENTIAL):
             raise MissingApiError(f"this Kafka lacks {missing}, without which nothing can be tested")
-        self.lacks = frozenset(self._features.lacks)
+        self.lacks = around.refusals.lacks
+        self.lacks |= {feature: f"it does not offer {apis}" for feature, apis in self._features.lacks.items()}
         self.transaction_version = self._features.transaction_version
 
     def _find_brokers(self) -> dict[int, Destination]:
@@ -84,7 +100,9 @@ class ClusterAdmin:
         if not brokers:
             addresses = ",".join(f"{address.host}:{address.port}" for address in bootstrap)
             if any(responses):
-                raise DeadBrokerError(f"the Kafka at {addresses} lists no live broker")
+                raise DeadBrokerError(
+                    self._refusals.errors.explain(f"the Kafka at {addresses} lists no live broker", NAME)
+                )
             hint = "if it runs, check the settings for TLS and SASL in client_config"
             raise DeadBrokerError(f"no Kafka responds at {addresses} ({self._why_silent()}); {hint}")
         return dict(sorted(brokers.items()))
@@ -94,12 +112,13 @@ class ClusterAdmin:
         address, latencies_ms = self.brokers[broker], []
         name = f"broker {broker} at {address.host}:{address.port}"
         for _ in range(3):
-            began_ns = self._transport.now_ns()
+            began_ns, throttled_ms = self._transport.now_ns(), self._refusals.throttled_ms
             if (response := self._ask(address, ApiVersionsRequest("tautolog", "1"))) is None:
                 raise DeadBrokerError(
                     f"{name} is dead, or unreachable at this advertised address ({self._why_silent()})"
                 )
-            latencies_ms.append((self._transport.now_ns() - began_ns) // 1_000_000)
+            throttled_ms = self._refusals.throttled_ms - throttled_ms
+            latencies_ms.append((self._transport.now_ns() - began_ns) // 1_000_000 - throttled_ms)
             if 2 * latencies_ms[-1] < REQUEST_MS:
                 return response
         raise too_slow(name, "ApiVersions", min(latencies_ms), self._transport.time_scale)
@@ -117,13 +136,40 @@ class ClusterAdmin:
     def require(self, feature: str) -> None:
         """Raise `MissingApiError` if the brokers lack a feature."""
         if feature in self.lacks:
-            raise MissingApiError(f"this Kafka lacks {feature}: it does not offer {self._features.lacks[feature]}")
+            raise MissingApiError(f"this Kafka lacks {feature}: {self.lacks[feature]}")
+
+    def check_idempotence(self) -> None:
+        """Ask for a producer id, which needs a permission of its own on some brokers. A producer asks only at its first send."""
+        if "idempotence" not in self.lacks:
+            self._ask(self.brokers[self.any_broker], InitProducerIdRequest(None, _NO_TIMEOUT_MS))
+            if reason := self._refusals.skipped.get("idempotence"):
+                self.lacks["idempotence"] = reason
+
+    def _refused(self, error: BrokerError) -> None:
+        self.refusals += 1
+        if error.is_about_an_internal_topic:
+            self._refusals.skip("replicas of internal topics", error)
+        elif error.api in _OF_VERDICTS:
+            self._refusals.end_run(NAME, error)
+        elif error.code != ErrorCode.POLICY_VIOLATION or error.api not in _WITH_CONFIGS:
+            self._refusals.skip(feature_of(error.api), error)
 
     def _ask(self, to: Destination, body: Message, highest: int = 32767) -> Any:
         """The response, or None."""
         return self._ask_all([to], key_of(type(body)), lambda _: body, highest)[0]
 
     def _ask_all(self, addresses: Sequence[Destination], key: int, build: Build, highest: int = 32767) -> list[Any]:
+        """A change that exceeds a quota has no effect (KIP-599), so it is repeated when the throttle time is over."""
+        for _ in range(_ATTEMPTS_WITHIN_QUOTA):
+            responses = self._ask_once(addresses, key, build, highest)
+            errors = [error for response in responses if response for error in errors_in(key, response)]
+            if not (exceeded := [error for error in errors if error.code == ErrorCode.THROTTLING_QUOTA_EXCEEDED]):
+                return responses
+            self._wait(POLL_MS, lambda: False)
+        self._refused(exceeded[0])
+        return responses
+
+    def _ask_once(self, addresses: Sequence[Destination], key: int, build: Build, highest: int) -> list[Any]:
         outcomes: list[Outcome] = []
 
         def ask(now: Instant) -> None:
@@ -178,13 +224,15 @@ class ClusterAdmin:
     # topics
 
     def create_topic(self, name: str, partitions: int, replicas: int, config: Mapping[str, str]) -> CallResult:
-        """The value of the result is the id of the topic, which is `ZERO_UUID` if the broker does not say it."""
+        """The value of the result is a `CreatedTopic`. With `replicas` -1, the brokers choose."""
         if "create topics" in self.lacks:
             return self._create_automatically(name, partitions)
         body = requests.create_topic(self._prefix + name, partitions, config, replication_factor=replicas)
         response = self._ask(self._for_changes(), body)
-        result = _result(response and response.topics[0])
-        result.value = response.topics[0].topic_id if result.ok else None
+        result = self._result(keys.CREATE_TOPICS, response and response.topics[0])
+        if result.ok:
+            configs = {entry.name: entry.value for entry in response.topics[0].configs or () if entry.value is not None}
+            result.value = CreatedTopic(response.topics[0].topic_id, configs)
         return result
 
     def _create_automatically(self, name: str, partitions: int) -> CallResult:
@@ -194,7 +242,7 @@ class ClusterAdmin:
             if (response := self._ask(self.brokers[self.any_broker], body)) is None:
                 return CallResult(error=NO_RESPONSE)
             if any(len(topic.partitions) >= partitions for topic in response.topics):
-                return CallResult("ok", ZERO_UUID)
+                return CallResult("ok", CreatedTopic(ZERO_UUID, {}))
             self._wait(REQUEST_MS // 4, lambda: False)
         raise MissingApiError(
             f"this Kafka lacks CreateTopics, and creates no topic with {partitions} partitions by itself"
@@ -203,7 +251,7 @@ class ClusterAdmin:
     def configure_topic(self, name: str, config: Mapping[str, str]) -> CallResult:
         """Set configs of a topic."""
         response = self._ask(self._for_changes(), requests.alter_configs(self._prefix + name, config))
-        return _result(response and response.responses[0])
+        return self._result(keys.INCREMENTAL_ALTER_CONFIGS, response and response.responses[0])
 
     def deletes_by_id(self, topic_id: bytes) -> bool:
         """Otherwise a request that arrives late can delete the next topic of the same name."""
@@ -220,7 +268,19 @@ class ClusterAdmin:
             return DeleteTopicsRequest([topic], [], self.timeout_ms)
 
         (response,) = self._ask_all([self._for_changes()], keys.DELETE_TOPICS, build)
-        return _result(response and response.responses[0])
+        return self._result(keys.DELETE_TOPICS, response and response.responses[0])
+
+    def _result(self, key: int, part: Any) -> CallResult:
+        """The result of a change, from the part of its response that has the error."""
+        if part is None:
+            self.last_error = NO_RESPONSE
+            return CallResult(error=NO_RESPONSE)
+        if not part.error_code:
+            return CallResult("ok")
+        self.last_error = str(next(errors_in(key, part)))
+        return CallResult(
+            "unknown" if part.error_code in _MAY_BE_DONE else "refused", error=error_name(part.error_code)
+        )
 
     def topics(self, broker: int, names: Iterable[str]) -> dict[str, MetadataResponseTopic] | None:
         """The topics among `names` that a broker knows, or None without a response."""
@@ -285,7 +345,7 @@ class ClusterAdmin:
         else:
             (response,) = self._ask_all([self.brokers[broker]], keys.OFFSET_FETCH, build, 9)
         if not response:
-            return CallResult(error=NO_RESPONSE)
+            return CallResult(error=self._refusals.errors.explain(NO_RESPONSE, NAME))
         of_group = response.groups[0] if response.groups else response
         found = [partition for entry in of_group.topics for partition in entry.partitions]
         if errors := [part.error_code for part in (of_group, *found) if part.error_code]:
@@ -298,12 +358,3 @@ class ClusterAdmin:
             group, keys.DELETE_GROUPS, lambda _: DeleteGroupsRequest([self._prefix + group])
         )
         return response is not None and response.results[0].error_code in {ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND}
-
-
-def _result(part: Any) -> CallResult:
-    """The result of a change, from the part of its response that has the error."""
-    if part is None:
-        return CallResult(error=NO_RESPONSE)
-    if not part.error_code:
-        return CallResult("ok")
-    return CallResult("unknown" if part.error_code in _MAY_BE_DONE else "refused", error=error_name(part.error_code))

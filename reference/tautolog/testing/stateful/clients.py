@@ -11,9 +11,11 @@ import attrs
 from tautolog.core.runtime.ports import Instant
 from tautolog.sim.choices import Choices
 from tautolog.sim.clients.cluster import ClusterClient
+from tautolog.testing.stateful.error_log import BrokerError
 from tautolog.testing.stateful.history import ClusterHistory
 from tautolog.testing.stateful.model import Model
 from tautolog.testing.stateful.model.records import Sent
+from tautolog.testing.stateful.refusals import Refusals
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.transport import Transport
 
@@ -52,6 +54,7 @@ class Surroundings:
     choices: Choices
     model: Model
     history: ClusterHistory
+    refusals: Refusals
     sends: dict[int, SendCall] = attrs.field(factory=dict)
     """By the number of the record."""
     background_holds: list[BackgroundHold] = attrs.field(factory=list)
@@ -71,6 +74,7 @@ class RecordedClient:
         self._model, self._history, self.prefix = around.model, around.history, around.transport.prefix
         common = {"bootstrap": around.transport.bootstrap, "client_id": name, "request_timeout_ms": REQUEST_MS}
         self._node: Any = kind(around.choices.stream(f"client/{name}"), **common, **options)
+        around.refusals.watch(name, self._node, self._refused)
         self.host = around.transport.start_client(name, self._node)
         self.host.on_step = lambda _: self._look()
 
@@ -84,6 +88,14 @@ class RecordedClient:
         if self.is_alive:
             self.host.resume()
             self.host.act(action)
+
+    def _refused(self, error: BrokerError) -> None:
+        """Handle a refusal. A subclass adapts to those that leave it a choice."""
+        self._around.refusals.end_run(self.name, error)
+
+    def _explain(self, problem: str) -> str:
+        """The error of a call that has timed out, with the errors after which the client has retried it."""
+        return self._around.refusals.errors.explain(problem, self.name)
 
     def _look(self) -> None:
         """Handle the results of the node."""

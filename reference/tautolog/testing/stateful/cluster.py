@@ -9,7 +9,8 @@ import inspect
 import json
 import sys
 import warnings
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import wraps
 from typing import Any, Concatenate, Final, NoReturn, ParamSpec, Self, cast
 
@@ -106,8 +107,6 @@ class Cluster:
     Attributes:
         brokers: the node ids of the brokers.
         faults: the names of the faults that this target has.
-        lacks: the features that the brokers do not offer, such as `transactions`. A call that needs one raises a `ConnectionError`,
-            and so does a broker that is dead, too slow, or sends a malformed response.
 
     """
 
@@ -145,7 +144,6 @@ class Cluster:
             raise
         self.brokers = tuple(self._session.admin.brokers)
         self.faults = tuple(transport.faults)
-        self.lacks = self._session.admin.lacks
         self._simulated = (target, seed) if isinstance(target, SimulatedKafka) else None
         if self._simulated is not None:
             self._session.model.records.clock_error_ms = SIMULATED_CLOCK_ERROR_MS
@@ -165,6 +163,29 @@ class Cluster:
     def counts(self) -> dict[str, int]:
         """How many `sends`, `transactions` and `commits` of offsets have succeeded, and how many `faults` were injected."""
         return dict(self._session.around.counts)
+
+    @property
+    def lacks(self) -> frozenset[str]:
+        """The features that the brokers do not offer, such as `transactions`.
+
+        A call that needs one raises a `ConnectionError`. So does a broker that refuses a producer or a consumer, is dead or too slow, or
+        sends a malformed response.
+        """
+        return frozenset(self._session.admin.lacks)
+
+    @property
+    def skipped(self) -> dict[str, str]:
+        """What this run does not test, because the brokers lack it or refuse it. Each name has its reason, with the broker's error."""
+        return self._session.refusals.skipped
+
+    @contextmanager
+    def _optional(self, feature: str) -> Iterator[None]:
+        """If the brokers refuse the clients that start in this block, the cluster lacks the feature, and has not taken these steps."""
+        steps = len(self._steps)
+        with self._session.optional(feature):
+            yield
+        if feature in self._session.admin.lacks:
+            del self._steps[steps:]
 
     # topics
 
@@ -433,7 +454,8 @@ class Cluster:
 
         `background-writer` sends, and `background-transactor-1` and `-2` commit and abort transactions. `background-reader-1` and `-2`
         poll and commit. `background-processor-1` and `-2` copy the topic `background-input` to `background-output` exactly once.
-        The call creates these topics with `config` and `replicas`. It leaves out an application if the brokers lack its APIs.
+        The call creates these topics with `config` and `replicas`. It leaves out the configs that a policy refuses, and an
+        application if the brokers lack its APIs.
         In `churn_percent` of the rounds, an application gets a fault of `disturb`.
         In `late_percent` of its turns, a request of an application is held for some seconds, as by `hold`.
         """
@@ -448,10 +470,11 @@ class Cluster:
         require(every_ms, "every_ms=0: expected at least 1")
         require(late_percent <= 100, f"late_percent={late_percent}: expected at most 100")
         version = self._transaction_version(library, transaction_version)
-        if group_protocol == "consumer":
+        if group_protocol == "consumer" and "groups" not in session.admin.lacks:
             session.admin.require("consumer protocol")
         for topic, partitions in workload.PARTITIONS.items():
-            created = session.create_topic(topic, partitions, self._replicas(replicas), configs)
+            created = session.create_topic(topic, partitions, self._replicas(replicas), configs, adapts=True)
+            session.require_created(topic, created)
             if not created.ok:  # a test that went on would be idle, and pass for nothing
                 session.require(f"the topic {topic} was not created: {created.error}")
                 return created
@@ -651,7 +674,12 @@ class Cluster:
         if self._work is not None:
             self._work.stop()
         try:
-            if self._simulated is None and (left := self._session.clean()):
+            left = self._session.clean() if self._simulated is None else []
+            if refused := self._session.refusals.summary:
+                under_hypothesis.warn_without_failing(
+                    f"this Kafka refuses a part of the test, which is left out:{refused}"
+                )
+            if left:
                 problem = f"these topics and groups of the test were not deleted: {', '.join(left)}"
                 if sys.exception() is None:
                     warnings.warn(problem, stacklevel=3)

@@ -25,6 +25,7 @@ from tautolog.sim.clients.fetching import Consumed
 from tautolog.sim.clients.link import Outcome
 from tautolog.testing.stateful.clients import POLL_MS, RETRY_MS, SESSION_MS, RecordedClient, Surroundings
 from tautolog.testing.stateful.contents import Content
+from tautolog.testing.stateful.error_log import BrokerError
 from tautolog.testing.stateful.history import Operation, key_of
 from tautolog.testing.stateful.model.groups import Claim, Commit, Owner
 from tautolog.testing.stateful.model.violations import Violation
@@ -33,6 +34,8 @@ from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRec
 _STALE_LIMITS: Final = 2
 """Apache Kafka notes the high watermark and the last stable offset before it reads, and another thread can advance them in between.
 So this many responses in a row may have records beyond them."""
+_LONGER_SESSIONS_MS: Final = (10_000, 20_000, 30_000, 45_000, 60_000)
+"""What a member tries if the coordinator refuses its session timeout. A longer session could outlast the waits of the test."""
 
 
 class Polled(NamedTuple):
@@ -248,6 +251,17 @@ class RecordedConsumer(RecordedClient):
         self.has_left = True
         self._act(self._node.close)
 
+    def _refused(self, error: BrokerError) -> None:
+        membership = self._node.membership
+        longer = [ms for ms in _LONGER_SESSIONS_MS if membership and ms > membership.session_timeout_ms]
+        if error.code == ErrorCode.INVALID_SESSION_TIMEOUT and longer:
+            self._around.refusals.skip("short sessions", error)
+            membership.session_timeout_ms = longer[0]
+        elif error.code == ErrorCode.GROUP_MAX_SIZE_REACHED and not self._around.refusals.is_optional:
+            self._around.refusals.skip("larger groups", error)  # it goes on trying, because another member may leave
+        else:
+            super()._refused(error)
+
     def _place(self, real: TopicPartition) -> TopicPartition:
         return real[0].removeprefix(self.prefix), real[1]
 
@@ -351,7 +365,7 @@ class RecordedConsumer(RecordedClient):
     def _committed(self, event: events.Committed) -> None:
         (operation, commits), result = self._commits.pop(event.ticket), self._results.pop(event.ticket)
         result.status, result.value = STATUS_OF[event.outcome], dict(operation.parts)
-        result.error = "" if result.ok else error_name(event.error) or "no response"
+        result.error = "" if result.ok else error_name(event.error) or self._explain("no response")
         self._around.counts["commits"] += result.ok and bool(commits)
         for commit in commits:
             self._model.groups.committed(commit, result.status, may_arrive_again=event.unanswered)

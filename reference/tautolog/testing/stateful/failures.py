@@ -260,4 +260,7 @@ def report(findings: Findings, repeat: Callable[[Watch], Findings] | None) -> st
     found = ["Kafka has broken no guarantee"]
     if cause is not None:
         found = [f"broken guarantee: {guarantee_of_anomaly(cause)}", f"{cause.name}: {cause.text}"]
-    return "\n".join([*found, "steps:", *findings.story, f"history: {path}.jsonl", f"picture: {path}.html", *replay])
+    errors = [f"errors in all responses: {seen}"] if (seen := str(findings.session.refusals.errors)) else []
+    return "\n".join(
+        [*found, "steps:", *findings.story, *errors, f"history: {path}.jsonl", f"picture: {path}.html", *replay]
+    )

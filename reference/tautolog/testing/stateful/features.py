@@ -36,6 +36,11 @@ NEEDS: Final[Mapping[str, Mapping[int, int]]] = {
     "delete groups": {keys.FIND_COORDINATOR: 0, keys.DELETE_GROUPS: 0},
 }
 """The APIs of each optional feature, with their lowest versions."""
+DEPENDENTS: Final = {
+    "transactions": ("offsets in transactions",),
+    "groups": ("offsets in transactions", "consumer protocol"),
+}
+"""The features that need the same permission as another one."""
 _TRANSACTIONS_2: Final = {keys.PRODUCE: 12, keys.END_TXN: 5, keys.TXN_OFFSET_COMMIT: 5}
 
 
@@ -45,6 +50,12 @@ def api_name(key: int) -> str:
 
 
 API_KEYS: Final = {api_name(key): key for key in SPOKEN}
+
+
+def feature_of(key: int) -> str:
+    """The smallest feature that needs an API, or else the name of the API."""
+    features = [feature for feature, apis in NEEDS.items() if key in apis and key != keys.FIND_COORDINATOR]
+    return min(features, key=lambda feature: len(NEEDS[feature]), default=api_name(key))
 
 
 class Features:

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 import attrs
 from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
-from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful import strategies
@@ -26,7 +26,6 @@ from tautolog.testing.stateful.simulator import EFFECTS
 from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.under_hypothesis import deadline_problem, warn_without_failing
-from tautolog.testing.stateful.unusable import UnusableKafkaError
 from tautolog.testing.stateful.workload import APPLICATIONS, CLIENT_FAULTS, FAULT_DURATIONS_MS, OUTPUT
 
 _Rule = TypeVar("_Rule", bound=Callable[..., None])
@@ -269,25 +268,33 @@ class KafkaMachine(RuleBasedStateMachine):
             config["delete.retention.ms"] = 2000
         options = attrs.asdict(drawn, filter=attrs.filters.exclude("min_insync_replicas", "compacted", "retention_ms"))
         started = self.cluster.start_workload(config, seed=self._seed, **options)
-        self.__require_created("the topics of the workload", started)
+        assert started.ok, f"the topics of the workload could not be created: {started}"
         self.cluster.wait(REBALANCE_MS)  # otherwise the first faults would find no transaction and no offset
 
     def _set_up(self, cluster: Cluster) -> None:
+        session = cluster._session  # noqa: SLF001  # not for users
         for topic, partitions in (("orders", 2), ("events", 1)):
-            self.__require_created(f"the topic {topic}", cluster.create_topic(topic, partitions))
+            session.require_created(topic, created := cluster.create_topic(topic, partitions))
+            assert created.ok, f"the topic {topic} could not be created: {created}"
+        if not _is_simulated(self):
+            session.admin.check_idempotence()
         started = [self.__start_producer("idempotent"), self.__start_producer("plain")]
-        if "transactions" not in cluster.lacks:
-            started.append(
-                cluster.start_producer(FIRST_TRANSACTIONAL, transactional_id="payments", timeout_ms=SETUP_MS)
-            )
-        if "groups" not in cluster.lacks:
-            started += [self._start_consumer(member, SETUP_MS) for member in ("member-1", "member-2")]
-        assert all(result.ok for result in started), "a client has not started, although there was no fault"
+        with cluster._optional("transactions"):  # noqa: SLF001  # same
+            if "transactions" not in cluster.lacks:
+                started.append(
+                    cluster.start_producer(FIRST_TRANSACTIONAL, transactional_id="payments", timeout_ms=SETUP_MS)
+                )
+        with cluster._optional("groups"):  # noqa: SLF001  # same
+            if "groups" not in cluster.lacks:
+                started += [self._start_consumer(member, SETUP_MS) for member in ("member-1", "member-2")]
+        problem = session.refusals.errors.explain("a client has not started, although there was no fault")
+        assert all(result.ok for result in started), problem
 
-    def __require_created(self, topics: str, result: CallResult) -> None:
-        if result.status == "refused" and not _is_simulated(self):  # by its ACLs, or by its policy for configs
-            raise UnusableKafkaError(f"this Kafka refuses to create {topics}: {result.error}")
-        assert result.ok, f"{topics} could not be created: {result}"
+    @precondition(lambda self: not self._has_stock_clients and not _is_simulated(self))
+    @invariant()
+    def _start_clients(self) -> None:
+        """The set-up shows what real brokers refuse, and Hypothesis must know that before it chooses the first rule."""
+        _ = self.cluster
 
     def __start_producer(self, producer: str) -> CallResult:
         idempotent = producer == "idempotent" and "idempotence" not in self.cluster.lacks

@@ -10,14 +10,23 @@ import attrs
 
 from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.txn_offset_commit import TxnOffsetCommitRequest
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.ordinary import OrdinaryProducer
 from tautolog.sim.clients.producer import Producer
-from tautolog.testing.stateful.clients import RETRY_MS, TRANSACTION_MS, RecordedClient, SendCall, Surroundings
+from tautolog.testing.stateful.clients import (
+    REQUEST_MS,
+    RETRY_MS,
+    TRANSACTION_MS,
+    RecordedClient,
+    SendCall,
+    Surroundings,
+)
 from tautolog.testing.stateful.consumers import Polled, RecordedConsumer
 from tautolog.testing.stateful.contents import Content, content_of
+from tautolog.testing.stateful.error_log import BrokerError
 from tautolog.testing.stateful.history import Operation
 from tautolog.testing.stateful.model.groups import Commit
 from tautolog.testing.stateful.model.records import Sent
@@ -85,7 +94,7 @@ class RecordedProducer(RecordedClient):
             sent, result, operation = self._sends.pop(delivery.ticket)
             self.in_flight -= 1
             result.status = STATUS_OF[delivery.outcome]
-            result.error = "" if result.ok else error_name(delivery.error) or delivery.reason
+            result.error = "" if result.ok else error_name(delivery.error) or self._explain(delivery.reason)
             self._around.counts["sends"] += result.ok
             outcome = delivery.outcome
             if result.ok and self._accept_loss and operation is not None:
@@ -156,6 +165,17 @@ class RecordedTransactions(RecordedProducer):
         for consumer in self._open.consumers if self._open else ():
             consumer.transaction_ended("unknown")
         self._open = None
+
+    def _refused(self, error: BrokerError) -> None:
+        shorter_ms = self._node.transaction_timeout_ms // 2
+        if (
+            error.code == ErrorCode.INVALID_TRANSACTION_TIMEOUT
+            and shorter_ms >= REQUEST_MS * self._around.transport.time_scale
+        ):
+            self._around.refusals.skip("long transactions", error)
+            self._node.transaction_timeout_ms = shorter_ms
+        else:
+            super()._refused(error)
 
     def _begin(self, consumer: RecordedConsumer | None = None) -> _OpenTransaction:
         """The open transaction, or a new one."""
@@ -250,7 +270,7 @@ class RecordedTransactions(RecordedProducer):
             self._around.counts.update(transactions=1, commits=len(opened.offsets))
         (commit, result), self.last_error = opened.ending, reason
         result.status = status if commit else "ok"
-        result.error = "" if result.ok else reason or "no response"
+        result.error = "" if result.ok else self._explain(reason or "no response")
 
     def _count_strays(self, transaction: Transaction) -> None:
         """See `Transaction.strays`. It goes on after a kill, because the brokers still have the transaction then."""

@@ -2,28 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from math import inf
 from typing import Any, Final
 
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Seeded
+from tautolog.testing.stateful.admin import NAME as ADMIN
 from tautolog.testing.stateful.admin import NO_RESPONSE, ClusterAdmin
 from tautolog.testing.stateful.clients import POLL_MS, Surroundings
 from tautolog.testing.stateful.clock import BackgroundClock
 from tautolog.testing.stateful.consumers import RecordedConsumer
+from tautolog.testing.stateful.deadlines import Deadline
+from tautolog.testing.stateful.features import DEPENDENTS
 from tautolog.testing.stateful.history import ClusterHistory, key_of
 from tautolog.testing.stateful.model import Model
 from tautolog.testing.stateful.model.records import Sent
 from tautolog.testing.stateful.nemesis import DOWN, Nemesis
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
+from tautolog.testing.stateful.refusals import Refusals
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
+from tautolog.testing.stateful.topic_policy import REPLICAS, TopicPolicy
 from tautolog.testing.stateful.transport import Transport
-from tautolog.testing.stateful.unusable import UnusableKafkaError
+from tautolog.testing.stateful.unusable import RefusedError, UnusableKafkaError
 
 RECOVERY_MS: Final = 90_000
 """How long each wait may last when there are no faults."""
@@ -45,7 +51,9 @@ class Session:
         self.transport = transport
         self.model = Model(lambda: self.now_ms() * transport.time_scale)
         self.history = ClusterHistory(transport.now_ns)
-        self.around = Surroundings(transport, Seeded(seed), self.model, self.history)
+        self.refusals = Refusals(transport)
+        self.around = Surroundings(transport, Seeded(seed), self.model, self.history, self.refusals)
+        self._policy = TopicPolicy(self.refusals, is_real=transport.is_real)
         self.producers: dict[str, RecordedProducer] = {}
         self.consumers: dict[str, RecordedConsumer] = {}
         self.partitions: dict[str, int] = {}
@@ -60,6 +68,8 @@ class Session:
         self._reader: RecordedConsumer | None = None
         self._read: list[NumberedRecord] = []
         self._nemesis: Nemesis | None = None
+        self._may_exist: dict[str, None] = {}
+        """The topics whose creation was not refused."""
         self._late_deletions: set[str] = set()
         """The topics whose deletion by name has had no result. It may still delete a later topic of that name."""
         self.unusable: UnusableKafkaError | None = None
@@ -72,12 +82,34 @@ class Session:
     def require(self, problem: str) -> bool:
         """Fail the run if there is a problem. Return whether there is none."""
         if problem and not self.unfinished:  # later problems are mostly its consequences
-            self.unfinished.append(problem)
+            self.unfinished.append(self.refusals.errors.explain(problem))
         return not problem
 
     def has_failed(self) -> bool:
         """Whether the run has broken a guarantee, as far as is known without the checkers."""
         return bool(self.unfinished or (self.model.violations and self.model.blame().of_brokers))
+
+    @contextmanager
+    def optional(self, feature: str) -> Iterator[None]:
+        """If the brokers refuse a client that starts in this block, end these clients, and go on without the feature."""
+        producers, consumers = dict(self.producers), dict(self.consumers)
+        self.refusals.is_optional = True
+        try:
+            yield
+        except RefusedError:
+            cause = self.refusals.cause
+            if cause is None or cause.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:  # each feature needs the topics
+                raise
+            for name in [*self.producers, *self.consumers]:
+                if name not in producers and name not in consumers:
+                    self._kill(name)
+            self.producers, self.consumers, self.unusable = producers, consumers, None
+            self.refusals.go_on()
+            for name in (feature, *DEPENDENTS.get(feature, ())):
+                self.refusals.skip(name, cause)
+                self.refusals.lacks.setdefault(name, str(cause))
+        finally:
+            self.refusals.is_optional = False
 
     # time
 
@@ -89,35 +121,47 @@ class Session:
         """Let time pass until `done()`, and return whether it holds. Faults end when their time is over."""
         end_ms, nemesis = self.now_ms() + duration_ms, self._nemesis
         due = nemesis.due if nemesis else []
-        while self.unusable is None:
+        refusals = self.refusals
+        while (unusable := self.unusable or refusals.fatal) is None:
             if nemesis is not None:
                 nemesis.catch_up()
             if done() or self.now_ms() >= end_ms:
                 return done()
             try:
                 until_ms = min(end_ms, nemesis.next_end_ms if nemesis else inf)
-                self.transport.run(int(until_ms) - self.now_ms(), lambda: bool(due) or done())
+                self.transport.run(int(until_ms) - self.now_ms(), lambda: bool(due or refusals.fatal) or done())
             except UnusableKafkaError as error:
                 self.unusable = error
-        raise self.unusable
+        self.unusable = unusable
+        raise unusable
 
     def outcome(self, result: CallResult, timeout_ms: int) -> CallResult:
         """Wait until a client has ended a call."""
-        self.wait(timeout_ms, lambda: result.status != "unknown" or bool(result.error))
+        self._wait_until(
+            Deadline(timeout_ms, self.now_ms, self.refusals), lambda: result.status != "unknown" or bool(result.error)
+        )
         return result
+
+    def _wait_until(self, deadline: Deadline, done: Callable[[], bool]) -> bool:
+        while not self.wait(deadline.left_ms(), done):
+            if deadline.left_ms() <= 0:
+                return False
+        return True
 
     def repeat(self, attempt: Callable[[], bool], timeout_ms: int = RECOVERY_MS) -> bool:
         """Try with growing pauses, and return whether an attempt has succeeded."""
-        end_ms, pause_ms = self._deadline_ms(timeout_ms), 10
+        deadline, pause_ms = self._deadline(timeout_ms), 10
         while not attempt():
-            if self.now_ms() >= end_ms:
+            if deadline.left_ms() <= 0:
                 return False
             self.wait(pause_ms)
             pause_ms = min(2 * pause_ms, 5 * POLL_MS)
         return True
 
-    def _deadline_ms(self, timeout_ms: int) -> int:
-        return self.now_ms() + (min(timeout_ms, _AFTER_A_FAILURE_MS) if self.unfinished else timeout_ms)
+    def _deadline(self, timeout_ms: int) -> Deadline:
+        return Deadline(
+            min(timeout_ms, _AFTER_A_FAILURE_MS) if self.unfinished else timeout_ms, self.now_ms, self.refusals
+        )
 
     def heal(self) -> CallResult:
         """End all faults, and wait until the cluster is whole. If it does not become whole, the run fails."""
@@ -182,15 +226,29 @@ class Session:
 
     # topics
 
-    def create_topic(self, name: str, partitions: int, replicas: int, config: Mapping[str, str]) -> CallResult:
-        """Create a topic, and wait a little until the brokers know it."""
-        config = _KEEP_ALL | {"min.insync.replicas": str(min(2, replicas)), **config}
+    def create_topic(
+        self, name: str, partitions: int, replicas: int, config: Mapping[str, str], *, adapts: bool = False
+    ) -> CallResult:
+        """Create a topic, and wait a little until the brokers know it.
+
+        The defaults that a policy refuses are left out. If it `adapts`, so are the `replicas` and the entries of `config`.
+        """
+        defaults = _KEEP_ALL | {"min.insync.replicas": str(min(2, replicas))}
+        settings = {**defaults, **config, REPLICAS: str(replicas)}
+        optional = [key for key in settings if adapts or (key in defaults and key not in config)]
         self.partitions[name] = max(partitions, self.partitions.get(name, 0))
         earlier = self.model.records.acknowledged_records(name)
         self.nemesis.excuse_losses()
-        ask = partial(self.admin.create_topic, name, partitions, replicas, config)
-        result = self._configure(name, config, ask)
-        topic_id, result.value = result.value, None
+
+        def attempt(chosen: dict[str, str]) -> CallResult:
+            ask = partial(self.admin.create_topic, name, partitions, int(chosen.pop(REPLICAS, -1)), chosen)
+            return self._configure(name, chosen, ask)
+
+        result, left_out = self._policy.create(settings, optional, attempt, lambda: self.admin.last_error)
+        (topic_id, reported), result.value = result.value or (None, {}), None
+        self.model.records.configure(name, self._policy.defaults(left_out, reported))
+        if result.status != "refused" or result.error == ErrorCode.TOPIC_ALREADY_EXISTS.name:
+            self._may_exist[name] = None
 
         def is_known(broker: int) -> bool:
             if DOWN & {*self.nemesis.active.get(broker, ())}:
@@ -208,7 +266,16 @@ class Session:
     def configure_topic(self, name: str, config: Mapping[str, str]) -> CallResult:
         """Set configs of a topic."""
         self.admin.require("alter configs")
-        return self._configure(name, config, partial(self.admin.configure_topic, name, config))
+        result = self._configure(name, config, partial(self.admin.configure_topic, name, config))
+        if self._policy.refuses(result):
+            self.refusals.skip(f"changes of {', '.join(config)}", self.admin.last_error)
+        return result
+
+    def require_created(self, topic: str, result: CallResult) -> None:
+        """Raise `RefusedError` if the brokers do not allow a topic without which the test would be idle."""
+        if result.status == "refused" and (self.transport.is_real or "create topics" in self.refusals.skipped):
+            reason = self.refusals.skipped.get("create topics", self.admin.last_error)
+            raise RefusedError(f"this Kafka refuses to create the topic {topic}: {reason}")
 
     def _configure(self, name: str, config: Mapping[str, str], ask: Callable[[], CallResult]) -> CallResult:
         """The model hears of the configs first, because a consumer can see their effect before the response arrives."""
@@ -272,11 +339,14 @@ class Session:
         """
         began_ms, asked, model = self.now_ms(), self.model.moment(), self.model.records
         seen = model.seen_records(names) if model.healthy_since < asked or last else []
+        deadline = Deadline(timeout_ms, self.now_ms, self.refusals)
         ends = self.end_offsets(names, timeout_ms, seen)
         if ends is None:
-            return CallResult(value=[], error="the end of a partition is not known")
+            return CallResult(
+                value=[], error=self.refusals.errors.explain("the end of a partition is not known", ADMIN)
+            )
         reader = self._start_reader(list(ends))
-        self._read, unread = self.drain([reader], ends, began_ms + timeout_ms - self.now_ms())
+        self._read, unread = self.drain([reader], ends, deadline.left_ms())
         if not unread and (model.healthy_since < asked or last):
             model.read(seen, self._read, ends)
         if not last:
@@ -361,7 +431,7 @@ class Session:
     ) -> tuple[list[NumberedRecord], str]:
         """Poll until the consumers have reached the ends. Return the records, and the problem if they have not."""
         records: list[NumberedRecord] = []
-        end_ms, unread = self._deadline_ms(timeout_ms), dict(ends)
+        deadline, unread = self._deadline(timeout_ms), dict(ends)
 
         def has_news() -> bool:
             for place, end in list(unread.items()):
@@ -369,7 +439,7 @@ class Session:
                     del unread[place]
             return not unread or any(consumer.has_records for consumer in consumers)
 
-        while self.wait(end_ms - self.now_ms(), has_news) and unread and self.now_ms() <= end_ms:
+        while self._wait_until(deadline, has_news) and unread and deadline.left_ms() >= 0:
             for consumer in consumers:
                 if consumer.has_records:
                     records += self.outcome(consumer.poll(500), RECOVERY_MS).value
@@ -385,9 +455,10 @@ class Session:
     def clean(self) -> list[str]:
         """End the faults, and delete the topics and groups of this run. Return the real names of those that are left."""
         left: list[tuple[str, Callable[[str], bool], str]]
-        left = [(name, self._topic_is_gone, "delete topics") for name in self.partitions]
+        left = [(name, self._topic_is_gone, "delete topics") for name in self._may_exist]
         left += [(group, self.admin.delete_group, "delete groups") for group in self.groups()]
         is_usable, self.unusable = self.unusable is None, None
+        self.refusals.go_on()
         self.unfinished = []  # the deletions get their full time
         for producer in self.producers.values():
             producer.kill()
@@ -403,11 +474,16 @@ class Session:
                 self.heal()
             end_ms = self.now_ms() + (RECOVERY_MS if is_usable else LAST_ATTEMPT_MS)
 
+            untried = [entry for entry in left if entry[2] not in self.admin.lacks]
+
             def all_gone() -> bool:
-                for name, delete, feature in list(left):
-                    if feature not in self.admin.lacks and self.now_ms() < end_ms and delete(name):
-                        left.remove((name, delete, feature))
-                return all(feature in self.admin.lacks for _, _, feature in left)
+                for entry in list(untried):
+                    (name, delete, _), refusals = entry, self.admin.refusals
+                    if self.now_ms() < end_ms and delete(name):
+                        left.remove(entry)
+                    if entry not in left or self.admin.refusals > refusals:
+                        untried.remove(entry)
+                return not untried
 
             self.repeat(all_gone, end_ms - self.now_ms())
         return [self.transport.prefix + name for name, _, _ in left]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -19,6 +20,9 @@ from tautolog.net.server.node import Fsync
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.stateful.features import API_KEYS
 
+DEFAULT_PREFIX = "tautolog-"
+_PREFIX = re.compile(r"[A-Za-z0-9._-]{0,100}")
+"""With the random text and a name of 100 characters, a topic's name stays below Kafka's limit of 249."""
 MOST_BROKERS = 99
 LARGEST_TIME_SCALE = 40
 """With a larger one, the timeout of a transaction would exceed Kafka's limit of 15 minutes."""
@@ -66,7 +70,7 @@ class SimulatedKafka:
 class ExternalKafka:
     """Any Kafka that runs already. All its brokers must run when a `Cluster` begins.
 
-    The names of the topics, groups and transactional ids begin with `tautolog-` and a random text. The cluster deletes its topics
+    The names of the topics, groups and transactional ids begin with `prefix` and a random text. The cluster deletes its topics
     and groups at its end, and touches no others. The faults `cut-off` and `lose-responses` need only the address.
 
     Attributes:
@@ -77,6 +81,7 @@ class ExternalKafka:
         client_config: the client configs for TLS and SASL, as for `-X`; or the path of a file, as for `--command-config`,
             from which only those configs are taken.
         time_scale: makes all timeouts, waits and faults this many times as long, for brokers with a high latency.
+        prefix: the beginning of all names, for a login whose ACLs have a prefix; `tautolog-` by default.
         max_versions: the highest version of some APIs, such as `{"JoinGroup": 5}`, for a broker that advertises more than it
             implements. None leaves an API out, so `{"EndTxn": None}` tests a broker without its transactions.
 
@@ -92,6 +97,7 @@ class ExternalKafka:
     )
     time_scale: int = attrs.field(default=1, kw_only=True)
     max_versions: Mapping[str, int | None] = attrs.field(factory=dict, kw_only=True, hash=False)
+    prefix: str = attrs.field(default=DEFAULT_PREFIX, kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         addresses(self.bootstrap)
@@ -108,6 +114,8 @@ class ExternalKafka:
                 )
             if (version is not None or name == "ApiVersions") and (type(version) is not int or version < 0):
                 raise ValueError(f"max_versions: {version!r} is not a version of {name}")
+        if not isinstance(self.prefix, str) or not _PREFIX.fullmatch(self.prefix):
+            raise ValueError(f"prefix={self.prefix!r}: expected up to 100 letters, digits, '.', '_' and '-'")
         security_of(self.client_config)
 
 

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 
 class UnusableKafkaError(ConnectionError):
-    """The test cannot go on with this Kafka: it lacks an API, sends a malformed response, refuses the login, or is slow or dead."""
+    """The test cannot go on with this Kafka: it lacks an API, sends a malformed response, refuses its clients, or is slow or dead."""
 
 
 class MissingApiError(UnusableKafkaError):
     """A call needs an API that the broker lacks."""
+
+
+class RefusedError(UnusableKafkaError):
+    """A permission, a policy or a quota does not allow something that the test cannot leave out."""
 
 
 class MalformedResponseError(UnusableKafkaError):

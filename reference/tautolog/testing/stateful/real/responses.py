@@ -49,6 +49,22 @@ def _whole_batches(records: Buffer) -> Buffer:
     return records[:end]
 
 
+def _check_as_java_does(request: Request, response: Any) -> None:
+    """The Java consumer discards these responses, and so never gets a record. Our clients could use them, and would hide that."""
+    body: Any = request.body
+    if getattr(response, "error_code", 0):
+        return
+    if request.key in {keys.JOIN_GROUP, keys.SYNC_GROUP}:
+        for field in ("protocol_type", "protocol_name"):
+            sent, got = getattr(body, field, None), getattr(response, field)
+            if sent is not None and got not in {None, sent}:
+                raise ProtocolError(f"its {field} is {got!r}, and that of the request is {sent!r}")
+    if request.key == keys.FETCH and body.session_epoch <= 0 and not response.throttle_time_ms:
+        expected, found = len(entries(body, "topics.partitions")), len(entries(response, "responses.partitions"))
+        if found != expected:
+            raise ProtocolError(f"it has {found} partitions, and the request, which is a full fetch, has {expected}")
+
+
 def decode(request: Request, frame: bytes) -> Any:
     """Return the response to a request. Raises `ProtocolError`."""
     if (correlation_id := int.from_bytes(frame[:4])) != request.token:
@@ -63,6 +79,7 @@ def decode(request: Request, frame: bytes) -> Any:
         expected, found = len(entries(request.body, asked)), len(entries(response, results))
         if found < expected:
             raise ProtocolError(f"it has {found} entries in {results}, and the request has {expected}")
+    _check_as_java_does(request, response)
     for partition in entries(response, "responses.partitions") if request.key == keys.FETCH else ():
         partition.records = _whole_batches(partition.records or b"")
         try:

@@ -32,7 +32,7 @@ from tautolog.testing.stateful.features import API_KEYS, api_name
 from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange
 from tautolog.testing.stateful.real.health import Health
 from tautolog.testing.stateful.real.processes import Action, processes_of
-from tautolog.testing.stateful.targets import MOST_BROKERS, ExternalKafka, addresses, security_of
+from tautolog.testing.stateful.targets import DEFAULT_PREFIX, MOST_BROKERS, ExternalKafka, addresses, security_of
 from tautolog.testing.stateful.transport import OBSERVERS, Part
 from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaError
 
@@ -111,7 +111,7 @@ class SocketTransport:
         if not target.bootstrap:
             raise ValueError("this Kafka does not run: use it with `with`")
         self.bootstrap: Sequence[tuple[str, int]] = addresses(target.bootstrap)
-        self.prefix = f"tautolog-{secrets.token_hex(6)}-"
+        self.prefix = f"{DEFAULT_PREFIX if isinstance(target, Kafka) else target.prefix}{secrets.token_hex(6)}-"
         self.faults: Collection[str] = faults_of(target)
         self.time_scale = 1 if isinstance(target, Kafka) else target.time_scale
         self.health = Health(self.time_scale)
