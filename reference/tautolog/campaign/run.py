@@ -115,6 +115,8 @@ class Result(OldResult):
     """In the same way, the lines that have run in each loaded file of the core."""
     preconditions: Mapping[str, int] = attrs.field(factory=dict)
     """In the same way, how often the precondition of each check was true."""
+    seen: tuple[int, tuple[str, ...]] | None = None
+    """The time in nanoseconds at which the violation has shown, and the clients that saw it. None means the end of the run."""
 
     @property
     def outcome(self) -> Outcome:

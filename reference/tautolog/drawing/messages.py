@@ -12,8 +12,10 @@ from tautolog.protocol.codec import decode_request, decode_response
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.api_keys import API_VERSIONS, NAMES
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.control import read_end_marker
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.record import records
+from tautolog.protocol.records.record import batch_records, records
 
 FEW: Final = 3
 """Up to how many records are listed one by one."""
@@ -106,12 +108,19 @@ def _fetched(part: Any) -> tuple[str, int]:
             f"your log differs after epoch {part.diverging_epoch.epoch}, offset {part.diverging_epoch.end_offset}",
             NOTABLE,
         )
-    offsets = [record.offset for record in records(part.records)] if part.records else []
-    watermark = f"high watermark {part.high_watermark}"
-    if not offsets:
-        return watermark, ROUTINE
-    first, last = offsets[0], offsets[-1]
-    return f"record {first}, {watermark}" if first == last else f"records {first}–{last}, {watermark}", DATA
+    data, watermark = part.records or b"", f"high watermark {part.high_watermark}"
+    found = [(record, batch.is_control) for batch in batches(data) for record in batch_records(data, batch)]
+    # The control records of the metadata log are not markers of transactions.
+    markers = {
+        record.offset: marker for record, is_control in found if is_control and (marker := read_end_marker(record))
+    }
+    offsets = [record.offset for record, _ in found if record.offset not in markers]
+    words = [f"{marker.type.name.lower()} marker {offset}" for offset, marker in markers.items()]
+    if len(words) > 1:
+        words = [f"{len(words)} markers"]
+    if offsets:
+        words.insert(0, f"record {offsets[0]}" if len(offsets) == 1 else f"records {offsets[0]}–{offsets[-1]}")
+    return ", ".join([*words, watermark]), DATA if found else ROUTINE
 
 
 def _commit(part: Any) -> tuple[str, int]:

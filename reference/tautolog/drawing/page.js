@@ -44,6 +44,9 @@
 
   // ---- the places of columns
   const place = new Map();
+  const ruler = document.createElement("canvas").getContext("2d"), { fontSize, fontFamily } = getComputedStyle($("names"));
+  ruler.font = `${fontSize} ${fontFamily}`;
+  const nameWidth = (column) => Math.ceil(ruler.measureText(scene.columns[column]).width);
   const layColumns = (list) => {
     const used = new Set(scene.states.some(([, , log]) => log === view.log) ? scene.brokers : []);
     for (const row of list) {
@@ -51,7 +54,7 @@
       if (row.moment) row.moment.places.forEach((p) => used.add(p));
     }
     place.clear();
-    const columns = [...used].sort((a, b) => a - b), least = (column) => brokers.has(column) ? WIDE : NARROW;
+    const columns = [...used].sort((a, b) => a - b), least = (column) => Math.max(brokers.has(column) ? WIDE : NARROW, nameWidth(column) + 16);
     const needed = columns.reduce((sum, column) => sum + least(column), 0);
     const stretch = Math.min(1.5, Math.max(1, (document.documentElement.clientWidth - GUTTER - 16) / needed));
     let x = GUTTER;

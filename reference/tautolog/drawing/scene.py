@@ -84,6 +84,10 @@ class Result(Protocol):
     def virtual_ms(self) -> int:
         """The simulated time at the end."""
 
+    @property
+    def seen(self) -> tuple[int, tuple[str, ...]] | None:
+        """The time in nanoseconds at which the violation has shown, and the clients that saw it. None means the end of the run."""
+
 
 def build_scene(watch: Watch, result: Result) -> PageContent:
     """Choose the content of the page for the run of a campaign."""
@@ -216,7 +220,8 @@ def _operations(history: History, result: Result, clients: Sequence[str]) -> Ite
         if operation.index in witness and operation.completed is not None:
             client = clients[operation.invoked.process]
             text = f"{client}: {operation_text(operation, key=None if cause is None else cause.key)}"
-            text += {"ok": "", "fail": " (failed)", "info": " (result unknown)"}[operation.type]
+            failed = " (its transaction was aborted)" if operation.invoked.f == "txn" else " (failed)"
+            text += {"ok": "", "fail": failed, "info": " (result unknown)"}[operation.type]
             yield Moment(
                 operation.completed.time or 0, "operation", text, (client,), "this operation shows the violation"
             )
@@ -224,7 +229,8 @@ def _operations(history: History, result: Result, clients: Sequence[str]) -> Ite
 
 def _violation(result: Result, end_ns: int) -> Iterator[Moment]:
     if result.verdict.cause is not None:
-        yield Moment(end_ns, "violated", result.verdict.cause.text, ())
+        time_ns, places = result.seen or (end_ns, ())
+        yield Moment(min(time_ns, end_ns), "violated", result.verdict.cause.text, places)
 
 
 # messages
