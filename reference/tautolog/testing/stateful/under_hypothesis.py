@@ -6,11 +6,12 @@ import sys
 import warnings
 from collections.abc import Mapping
 from datetime import timedelta
-from typing import Any, Final, cast
+from typing import Any, Final, TypeVar, cast
 
+from tautolog.testing import terminal
 from tautolog.testing.stateful.model.late_requests import FLAW
-from tautolog.testing.stateful.unusable import UnusableKafkaError
 
+_Error = TypeVar("_Error", bound=Exception)
 _DEFAULT_DEADLINE: Final = timedelta(milliseconds=200)
 _ADVICE: Final = "; fail_on_known_flaws=True makes it a failure with its steps"
 
@@ -43,7 +44,8 @@ def will_run_again() -> bool:
 def stop_tracing() -> None:
     """End the line tracing of `Phase.explain` for this example, because it makes each attempt to shrink several times slower.
 
-    Debuggers and coverage tools keep their tracers.
+    Debuggers and coverage tools keep their tracers. Newer versions of Hypothesis need this only on Python 3.11: with `sys.monitoring`,
+    they see each line only once, and no longer have the tool `scrutineer`.
     """
     if (getattr(sys.gettrace(), "__module__", None) or "").startswith("hypothesis."):
         sys.settrace(None)
@@ -53,18 +55,19 @@ def stop_tracing() -> None:
                 monitoring.set_events(tool, monitoring.events.NO_EVENTS)
 
 
-def ending_the_search(error: UnusableKafkaError) -> UnusableKafkaError:
+def ending_the_search(error: _Error) -> _Error:
     """The error without the frames of the event loop. Under Hypothesis it is also a failed health check, which is not shrunk."""
     if (hypothesis := _running_hypothesis()) is None or isinstance(error, hypothesis.errors.FailedHealthCheck):
         return error.with_traceback(None)
     kind = type(error)
     both = type(kind.__name__, (kind, hypothesis.errors.FailedHealthCheck), {"__module__": kind.__module__})
-    return cast("UnusableKafkaError", both(*error.args))
+    return cast("_Error", both(*error.args))
 
 
 def record_statistics(counts: Mapping[str, int], known_flaw: str | None) -> None:
     """For `--hypothesis-show-statistics`, which counts the examples with equal texts. So each count is rounded to a range."""
     if (hypothesis := _running_hypothesis()) is not None:
+        terminal.count_work({"examples": 1, **counts})
         for name, count in counts.items():
             least = 10 ** (len(str(count)) - 1)
             hypothesis.event(name, f"{least} to {10 * least - 1}" if count else "none")
