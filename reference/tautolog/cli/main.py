@@ -20,6 +20,7 @@ SECTIONS = {
             "testing.application.command",
             "Inject faults into your program, and check that it loses no message.",
         ),
+        "test-broker": ("testing.broker.command", "Test any Kafka broker, and print a verdict for each guarantee."),
         "record": (
             "testing.record",
             "Run a workload on any Kafka cluster during faults, then check that nothing is lost.",

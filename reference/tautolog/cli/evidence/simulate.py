@@ -116,8 +116,7 @@ def simulate(
         )
     if fsync is not None and PROFILES[profile].fsync not in {None, fsync}:
         raise Usage(f"--fsync {fsync}: the profile {profile} always runs with --fsync {PROFILES[profile].fsync}")
-    if executor is not None and (not _DASK.fullmatch(executor) or jobs > 1 or doublecheck):
-        raise Usage(f"--executor {executor}: expected dask://HOST:PORT, without --jobs and --doublecheck")
+    dask = dask_address(executor, is_alone=jobs == 1 and not doublecheck, others="--jobs and --doublecheck")
     if seeds is not None:
         wanted = _range(seeds)
     else:
@@ -132,9 +131,16 @@ def simulate(
     run = partial(run_seed, profile=PROFILES[profile], fsync=policy, without=without, traced=trace is not None)
     campaign = Campaign(PROFILES[profile], wanted, minutes, fsync, without)
     report = Report(campaign, jobs=jobs, out=out, trace=trace, coverage=coverage, as_json=as_json)
-    results = _results(wanted, partial(measured, run) if coverage else run, jobs, executor, twice=doublecheck)
+    results = _results(wanted, partial(measured, run) if coverage else run, jobs, dask, twice=doublecheck)
     with closing(results):
         return report.follow(results)
+
+
+def dask_address(executor: str | None, *, is_alone: bool, others: str) -> str | None:
+    """The address of the scheduler in `--executor`. It must be given without the `others`."""
+    if executor is not None and not (_DASK.fullmatch(executor) and is_alone):
+        raise Usage(f"--executor {executor}: expected dask://HOST:PORT, without {others}")
+    return executor and executor.removeprefix("dask://")
 
 
 def _print_list(texts: dict[str, str], *, as_json: bool) -> None:
@@ -196,7 +202,7 @@ def _range(text: str) -> range:
 
 
 def _results(
-    seeds: range, run: Callable[[int], Result], jobs: int, executor: str | None, *, twice: bool
+    seeds: range, run: Callable[[int], Result], jobs: int, dask: str | None, *, twice: bool
 ) -> Generator[Result, None, None]:
     from tautolog.campaign.dask_cluster import ClusterError
     from tautolog.campaign.executor import run_seeds, run_seeds_twice
@@ -204,8 +210,7 @@ def _results(
     if twice:
         yield from run_seeds_twice(seeds, run, jobs)
         return
-    dask = None if executor is None else executor.removeprefix("dask://")
     try:
         yield from run_seeds(seeds, run, jobs, dask)
     except ClusterError as error:
-        raise Usage(f"--executor {executor}: {error}") from error
+        raise Usage(f"--executor dask://{dask}: {error}") from error

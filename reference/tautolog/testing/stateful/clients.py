@@ -37,13 +37,19 @@ class SendCall(NamedTuple):
     result: CallResult
 
 
-class BackgroundHold(NamedTuple):
-    """A request that the workload has held by itself, so that no step shows it."""
+@attrs.define
+class HeldRequest:
+    """A request that was held for a time. Unless it `is_step`, the workload has held it by itself."""
 
     at_ms: int
     client: str
     api: int
     for_ms: int
+    is_step: bool
+    correlation_id: int | None
+    delivered_ms: int | None = None
+    arrived_in: int | None = None
+    """The number of the transaction that its client had begun last when it was delivered."""
 
 
 @attrs.frozen
@@ -57,7 +63,7 @@ class Surroundings:
     refusals: Refusals
     sends: dict[int, SendCall] = attrs.field(factory=dict)
     """By the number of the record."""
-    background_holds: list[BackgroundHold] = attrs.field(factory=list)
+    held_requests: list[HeldRequest] = attrs.field(factory=list)
     counts: Counter[str] = attrs.field(factory=lambda: Counter(sends=0, transactions=0, commits=0, faults=0))
     """The faults, and the work that has succeeded."""
 

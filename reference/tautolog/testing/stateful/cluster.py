@@ -33,6 +33,7 @@ from tautolog.testing.stateful.arguments import (
 from tautolog.testing.stateful.clients import REQUEST_MS
 from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.contents import NUMBER_HEADER, content_of
+from tautolog.testing.stateful.features import NEEDS, with_dependents
 from tautolog.testing.stateful.model.records import SIMULATED_CLOCK_ERROR_MS
 from tautolog.testing.stateful.nemesis import AcceptedLoss
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
@@ -147,6 +148,7 @@ class Cluster:
         self._simulated = (target, seed) if isinstance(target, SimulatedKafka) else None
         if self._simulated is not None:
             self._session.model.records.clock_error_ms = SIMULATED_CLOCK_ERROR_MS
+        self._keeps_topics = isinstance(target, ExternalKafka) and target.keep_topics
         self._steps: list[failures.TakenStep] = []
         self._work: workload.BackgroundWork | None = None
         self._ended = self._took_wrong_step = False
@@ -186,6 +188,16 @@ class Cluster:
             yield
         if feature in self._session.admin.lacks:
             del self._steps[steps:]
+
+    @_step
+    def leave_out(self, features: Sequence[str]) -> CallResult:
+        """Treat these features as ones that the brokers lack, so that `start_workload` does without them."""
+        require(isinstance(features, list), f"features={features!r}: expected a list of names")
+        for feature in features:
+            require_among("feature", feature, NEEDS)
+        for feature in with_dependents(features):
+            self._session.admin.lacks.setdefault(feature, "the test has left it out")
+        return CallResult("ok")
 
     # topics
 
@@ -554,21 +566,31 @@ class Cluster:
         *,
         response: bool = False,
         for_ms: int | None = None,
+        after_ms: int = 0,
         timeout_ms: int = 0,
     ) -> CallResult:
         """Hold the next such request of a client, for example `EndTxn`, or its `response`. It arrives after `for_ms`, `release` or `heal`.
 
         It arrives on its old connection, even if the client has repeated it on a new one after two seconds. The call waits up to
         `timeout_ms` for the request, and the value is its sender. In the simulator, the client `@brokers` means any broker.
+        With `after_ms`, the call returns at once, and the hold begins that much later.
         """
         session, between_brokers = self._session, client == BROKERS and self._simulated
         require_among("request", request, aiming.REQUESTS if between_brokers else aiming.OF_CLIENTS)
         if client is not None and not between_brokers:
             require_among("client", client, [*session.producers, *session.consumers])
-            if self._work is not None and client in self._work.applications:
-                client = self._work.applications[client].name  # it has another one after `replace`
+        require(not after_ms or not timeout_ms, "with after_ms, the call does not wait for timeout_ms")
         part: Part = "response" if response else "request"
-        return self._await(session.nemesis.hold(aiming.REQUESTS[request], part, client, for_ms), timeout_ms)
+
+        def begin() -> CallResult:
+            application = self._work.applications.get(client or "") if self._work else None
+            name = client if application is None else application.name  # it has another one after `replace`
+            return session.nemesis.hold(aiming.REQUESTS[request], part, name, for_ms)
+
+        if after_ms:
+            session.clock.after(after_ms, begin)
+            return CallResult("ok")
+        return self._await(begin(), timeout_ms)
 
     def _await(self, moment: CallResult, timeout_ms: int) -> CallResult:
         if self._work is None:
@@ -656,32 +678,37 @@ class Cluster:
         return failures.report(findings, lambda watch: Replay(simulated[0], findings.plan, watch).run())
 
     def _finish(self, own_failure: str | None) -> failures.Findings:
+        has_failed = own_failure is not None
         try:
-            last_read = None if self._took_wrong_step else inspection.finish(self._session, self._work)
-            return failures.Findings(
+            findings = failures.Findings(
                 self._session,
                 self._steps,
-                last_read,
+                self._last_read(),
                 self._simulated,
                 own_failure,
                 fail_on_known_flaws=self._fail_on_known_flaws,
             )
+            has_failed |= findings.is_violated
+            return findings
         finally:
-            self._close()
+            self._close(keep=has_failed and self._keeps_topics)
 
-    def _close(self) -> None:
+    def _last_read(self) -> CallResult | None:
+        return None if self._took_wrong_step else inspection.finish(self._session, self._work)
+
+    def _close(self, *, keep: bool = False) -> None:
         self._ended = True
         if self._work is not None:
             self._work.stop()
         try:
-            left = self._session.clean() if self._simulated is None else []
+            left = self._session.clean(keep=keep) if self._simulated is None else []
             if refused := self._session.refusals.summary:
                 under_hypothesis.warn_without_failing(
                     f"this Kafka refuses a part of the test, which is left out:{refused}"
                 )
             if left:
-                problem = f"these topics and groups of the test were not deleted: {', '.join(left)}"
-                if sys.exception() is None:
+                problem = f"these topics and groups of the test {'are kept' if keep else 'were not deleted'}: {', '.join(left)}"
+                if sys.exception() is None and not keep:
                     warnings.warn(problem, stacklevel=3)
                 else:
                     under_hypothesis.warn_without_failing(problem)

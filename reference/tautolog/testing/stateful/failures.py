@@ -7,6 +7,7 @@ import shlex
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from hashlib import sha256
+from math import inf
 from typing import Any, Final
 
 import attrs
@@ -19,11 +20,12 @@ from tautolog.sim.guarantees import guarantee_of
 from tautolog.sim.plan import Plan
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.saved import save
-from tautolog.testing.stateful.clients import SendCall
-from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.clients import HeldRequest, SendCall
+from tautolog.testing.stateful.features import FOR_CLEANING, api_name
 from tautolog.testing.stateful.history import key_of
-from tautolog.testing.stateful.model.late_requests import FLAW
-from tautolog.testing.stateful.model.violations import GUARANTEES, Violation
+from tautolog.testing.stateful.model.late_requests import FLAW, FLAW_NAME
+from tautolog.testing.stateful.model.violations import GUARANTEES, Violation, guarantee_name
+from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import Session
 from tautolog.testing.stateful.simulator import SimulatorTransport
@@ -131,7 +133,7 @@ class Findings:
             call = self.session.around.sends[number]
             if not any(result is call.result for result in results):
                 lines.append((call.at_ms, _background_send(call)))
-        lines += self._background_holds(named)
+        lines += self._held_requests(named)
         lines.sort(key=lambda line: line[0])
         if last_read is None:
             return [line for _, line in lines]
@@ -139,19 +141,49 @@ class Findings:
             last_read = attrs.evolve(last_read, value=f"{len(last_read.value)} records")
         return [*(line for _, line in lines), f"   at last  all faults end, and a new consumer reads -> {last_read}"]
 
-    def _background_holds(self, named: Collection[int]) -> list[tuple[int, str]]:
-        """The held requests of the senders around the named records, or else the last ones of the run."""
-        holds, sends = self.session.around.background_holds, self.session.around.sends
+    def _held_requests(self, named: Collection[int]) -> list[tuple[int, str]]:
+        """The held requests that were delivered during a transaction of the finding.
+
+        Otherwise those of the workload around the named records, or else all those of the workload.
+        """
+        holds, sends = self.session.around.held_requests, self.session.around.sends
         calls = [sends[number] for number in named if number in sends]
+        violations = (self._blame.of_brokers or self._blame.of_protocol)[:1]
+        transactions = {number for violation in violations for number, _ in violation.suspicions}
+        guilty = [hold for hold in holds if hold.arrived_in in transactions]
+        background = [hold for hold in holds if not hold.is_step]
         near = [
             hold
-            for hold in holds
+            for hold in background
             if any(hold.client == call.client and abs(hold.at_ms - call.at_ms) <= hold.for_ms for call in calls)
         ]
-        return [
-            (at_ms, f"{at_ms / 1000:7.3f} s  ({api_name(api)} of {client} is held for up to {for_ms} ms)")
-            for at_ms, client, api, for_ms in near or holds[-_LISTED_RECORDS:]
-        ]
+        lines = []
+        for hold in guilty or near or background:
+            request = f"{api_name(hold.api)} of {hold.client}"
+            if not hold.is_step:
+                lines.append((hold.at_ms, f"{request} is held for up to {hold.for_ms} ms"))
+            if guilty and hold.delivered_ms is not None:
+                with_id = "" if hold.correlation_id is None else f", with correlation id {hold.correlation_id},"
+                lines.append((hold.delivered_ms, f"the held {request}{with_id} is delivered"))
+        return [(at_ms, f"{at_ms / 1000:7.3f} s  ({text})") for at_ms, text in lines]
+
+    @property
+    def kind(self) -> str | None:
+        """The key of `GUARANTEES` that the `cause` breaks, or the name of the known flaw."""
+        if self.cause is None:
+            return None
+        return FLAW_NAME if self.cause.text.endswith(f"({FLAW})") else guarantee_name(self.cause.name)
+
+    @property
+    def broken_guarantees(self) -> set[str]:
+        """The keys of `GUARANTEES` that the brokers have broken, whether as the cause or after it."""
+        names = {violation.name for violation in self._blame.of_brokers} | {*self.of_checkers.forbidden}
+        return set(map(guarantee_name, names))
+
+    @property
+    def steps(self) -> list[dict[str, Any]]:
+        """The steps of the `plan`."""
+        return list(self.plan.workload["steps"])
 
     @property
     def is_violated(self) -> bool:
@@ -195,7 +227,12 @@ class Findings:
             **({"fail_on_known_flaws": True} if self._fail_on_known_flaws else {}),
         }
         if simulated is None:
-            return Plan(0, settings={"real": True, "tautolog": __version__}, workload=workload)
+            workload["steps"] = _with_holds_as_steps(steps, self.session.around.held_requests)
+            # A replay must leave out what the brokers have refused, because the steps that have shown it are not saved.
+            if lacks := [name for name in self.session.admin.lacks if name not in FOR_CLEANING]:
+                workload["steps"].insert(0, {"call": "leave_out", "arguments": {"features": lacks}})
+            finding = {} if self.kind is None else {"finding": self.kind}
+            return Plan(0, settings={"real": True, **finding, "tautolog": __version__}, workload=workload)
         (target, seed), transport = simulated, self.session.transport
         assert isinstance(transport, SimulatorTransport)
         settings: dict[str, Any] = {
@@ -229,6 +266,23 @@ class Findings:
         )
 
 
+def _with_holds_as_steps(steps: Sequence[TakenStep], holds: Sequence[HeldRequest]) -> list[dict[str, Any]]:
+    """On real brokers, the seed does not decide which requests the workload holds. So each becomes a step, which shrinking can remove."""
+    saved: list[dict[str, Any]] = []
+    for step, end_ms in zip(steps, [*(later.at_ms for later in steps[1:]), inf], strict=False):
+        if step.call == "start_workload":
+            saved.append({"call": step.call, "arguments": step.arguments | {"late_percent": 0}})
+        if step.call in {"start_workload", "leave_out"}:
+            continue
+        for hold in holds:
+            if not hold.is_step and step.at_ms <= hold.at_ms < end_ms:
+                request = {"request": api_name(hold.api), "client": hold.client.removesuffix("-spare")}
+                times = {"for_ms": hold.for_ms, "after_ms": hold.at_ms - step.at_ms}
+                saved.append({"call": "hold", "arguments": request | times})
+        saved.append({"call": step.call, "arguments": step.arguments})
+    return saved
+
+
 def _background_send(call: SendCall) -> str:
     transaction = call.sent.transaction
     within = "" if transaction is None else f", in a transaction that is {transaction.state} in the end"
@@ -243,24 +297,34 @@ def _picture(findings: Findings, name: str, repeat: Callable[[Watch], Findings] 
     return render_page(read_lines(findings.whole_history, Problems(name)), findings.verdict, name)
 
 
-def report(findings: Findings, repeat: Callable[[Watch], Findings] | None) -> str:
-    """Save the files of a failure, and return its message. `repeat` runs simulated steps again."""
-    cause, name = findings.cause, "-".join([NAME, *findings.plan.without])
-    picture = _picture(findings, name, repeat)
-    path = save(
-        name, {"json": findings.plan.text().encode(), "jsonl": findings.checked_history, "html": picture.encode()}
-    )
-    if "real" in findings.plan.settings:
-        replay = [
-            f"steps: {path}.json",
-            "real brokers give no exact replay; `tautolog replay` tries these steps in the simulator",
-        ]
-    else:
-        replay = [f"replay: tautolog replay {shlex.quote(f'{path}.json')}"]
+def files(findings: Findings, repeat: Callable[[Watch], Findings] | None) -> dict[str, bytes]:
+    """The steps, the history and the picture of a failure, by their suffixes. `repeat` runs simulated steps again."""
+    picture = _picture(findings, _name(findings), repeat)
+    return {"json": findings.plan.text().encode(), "jsonl": findings.checked_history, "html": picture.encode()}
+
+
+def _name(findings: Findings) -> str:
+    return "-".join([NAME, *findings.plan.without])
+
+
+def message(findings: Findings) -> list[str]:
+    """The lines that tell a failure."""
+    cause, transport = findings.cause, findings.session.transport
     found = ["Kafka has broken no guarantee"]
     if cause is not None:
         found = [f"broken guarantee: {guarantee_of_anomaly(cause)}", f"{cause.name}: {cause.text}"]
     errors = [f"errors in all responses: {seen}"] if (seen := str(findings.session.refusals.errors)) else []
-    return "\n".join(
-        [*found, "steps:", *findings.story, *errors, f"history: {path}.jsonl", f"picture: {path}.html", *replay]
-    )
+    identifiers = transport.identifiers.lines() if isinstance(transport, SocketTransport) else []
+    return [*found, "steps:", *findings.story, *errors, *identifiers]
+
+
+def report(findings: Findings, repeat: Callable[[Watch], Findings] | None) -> str:
+    """Save the files of a failure, and return its message."""
+    path = save(_name(findings), files(findings, repeat))
+    steps = shlex.quote(f"{path}.json")
+    replay = [f"replay: tautolog replay {steps}"]
+    if "real" in findings.plan.settings:
+        replay = [f"steps: {path}.json"]
+        if findings.is_violated:
+            replay.append(f"real brokers give no exact replay; try: tautolog test-broker HOST:PORT --replay {steps}")
+    return "\n".join([*message(findings), f"history: {path}.jsonl", f"picture: {path}.html", *replay])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from tautolog.client.protocol import Api
@@ -41,7 +41,13 @@ DEPENDENTS: Final = {
     "groups": ("offsets in transactions", "consumer protocol"),
 }
 """The features that need the same permission as another one."""
+FOR_CLEANING: Final = ("delete topics", "delete groups")
 _TRANSACTIONS_2: Final = {keys.PRODUCE: 12, keys.END_TXN: 5, keys.TXN_OFFSET_COMMIT: 5}
+
+
+def with_dependents(features: Iterable[str]) -> list[str]:
+    """These features, and those that need one of them."""
+    return list(dict.fromkeys(name for feature in features for name in (feature, *DEPENDENTS.get(feature, ()))))
 
 
 def api_name(key: int) -> str:

@@ -96,7 +96,7 @@ def _aims(machine: KafkaMachine) -> Sequence[tuple[str, str]]:
 
 
 def _lacks(machine: KafkaMachine) -> Collection[str]:
-    return () if _is_simulated(machine) else machine._cluster_before_set_up().lacks  # noqa: SLF001  # a part of the machine
+    return machine._left_out if _is_simulated(machine) else machine._cluster_before_set_up().lacks  # noqa: SLF001  # a part of the machine
 
 
 def _needs(feature: str) -> Callable[[_Rule], _Rule]:
@@ -218,6 +218,7 @@ class KafkaMachine(RuleBasedStateMachine):
     group_protocol = "classic"
     background_workload: Workload | None = Workload()
     fail_on_known_flaws = False
+    _left_out: frozenset[str] = frozenset()
 
     def __init__(self, target: SimulatedKafka | Kafka | ExternalKafka | None = None) -> None:
         super().__init__()
@@ -250,8 +251,13 @@ class KafkaMachine(RuleBasedStateMachine):
 
     def _cluster_before_set_up(self) -> Cluster:
         if self._cluster is None:
-            self._cluster = Cluster(self.target, seed=self._seed, fail_on_known_flaws=self.fail_on_known_flaws)
+            self._cluster = self._new_cluster()
+            if self._left_out:
+                self._cluster.leave_out(sorted(self._left_out))
         return self._cluster
+
+    def _new_cluster(self) -> Cluster:
+        return Cluster(self.target, seed=self._seed, fail_on_known_flaws=self.fail_on_known_flaws)
 
     # Two underscores keep these likely names free for subclasses.
 

@@ -7,9 +7,10 @@ from functools import partial
 from math import inf
 from typing import Final, NamedTuple
 
+from tautolog.core.runtime.node import Request
 from tautolog.testing.stateful.admin import ClusterAdmin
 from tautolog.testing.stateful.aiming import Aim, Aiming
-from tautolog.testing.stateful.clients import REQUEST_MS, BackgroundHold, Surroundings
+from tautolog.testing.stateful.clients import REQUEST_MS, HeldRequest, Surroundings
 from tautolog.testing.stateful.clock import BackgroundClock
 from tautolog.testing.stateful.model.records import CLOCK_ERROR_MS
 from tautolog.testing.stateful.results import CallResult
@@ -113,19 +114,28 @@ class Nemesis:
 
     def hold(self, api: int, part: Part, client: str | None, for_ms: int | None, *, is_step: bool = True) -> CallResult:
         """Hold the next such message. The result gets the name of its client."""
-        result = CallResult()
+        result, caught = CallResult(), list[HeldRequest]()
 
-        def held(name: str, _: object) -> None:
+        def held(name: str, request: Request | None) -> None:
             result.status, result.value = "ok", name
             self.note(f"hold-{part}", name)
             if client == BROKERS:
                 self._unsettle("hold")
             if for_ms is not None:
                 self._clock.after(for_ms, release)
-                if not is_step:
-                    self._around.background_holds.append(BackgroundHold(self._now_ms(), name, api, for_ms))
+            if for_ms is not None and part == "request":
+                token = None if request is None else request.token
+                caught.append(HeldRequest(self._now_ms(), name, api, for_ms, is_step, token))
+                self._around.held_requests.extend(caught)
 
-        release = self._transport.hold(api, part, client, held)
+        def release() -> None:
+            if caught:
+                request, begun = caught.pop(), self._around.model.transactions.begun
+                own = (known for known in reversed(begun) if known.client == request.client)
+                request.delivered_ms, request.arrived_in = self._now_ms(), next((known.number for known in own), None)
+            deliver()
+
+        deliver = self._transport.hold(api, part, client, held)
         self._pending.append((result, release))
         return result
 

@@ -182,6 +182,7 @@ class RecordedTransactions(RecordedProducer):
         if self._open is None:
             transaction = self._model.transactions.begin(self.transactional_id)
             self._open = _OpenTransaction(transaction, self._history.begin(self.name, "txn"))
+            transaction.client = self.name
             self._count_strays(transaction)
             self._note_ownership()
             self._act(self._node.begin)

@@ -1,7 +1,7 @@
 """Runs the steps of a failed `Cluster` again in the simulator, for `tautolog replay`. No code of the test runs.
 
 The `workload` of such a plan has the number of `brokers`, the `steps`, and perhaps the `failure` that the test itself has raised, and `fail_on_known_flaws`.
-The `settings` are `fsync`, `configs`, `check_invariants` and the version of Tautolog. With `real`, the steps come from real brokers.
+The `settings` are `fsync`, `configs`, `check_invariants` and the version of Tautolog. With `real`, the steps come from real brokers, and `finding` is the kind of their failure.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from tautolog.campaign.run import Result
 from tautolog.drawing.watching import Watch
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.testing.stateful.cluster import STEPS, Cluster, Replay
-from tautolog.testing.stateful.targets import SimulatedKafka
+from tautolog.testing.stateful.real.transport import faults_of
+from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog_checkers import Outcome
 
-_SETTINGS: Final = ("fsync", "configs", "check_invariants", "tautolog", "checksums", "real")
+_SETTINGS: Final = ("fsync", "configs", "check_invariants", "tautolog", "checksums", "real", "finding")
 _WORKLOAD: Final = ("brokers", "steps", "failure", "fail_on_known_flaws")
 
 
 def run_steps(plan: Plan, watch: Watch | None = None) -> tuple[Result, list[str]]:
     """Return the result, and the lines that tell the steps. Raises `PlanError`."""
     target = _target(plan)
-    _check_steps(plan)
     findings = Replay(target, plan, watch).run()
     result, own_failure = findings.result(), findings.own_failure
     if own_failure is not None and not findings.is_violated and findings.plan.digest != plan.digest:
@@ -35,8 +35,30 @@ def run_steps(plan: Plan, watch: Watch | None = None) -> tuple[Result, list[str]
         result = attrs.evolve(
             result, verdict=attrs.evolve(findings.of_checkers, outcome=Outcome.UNKNOWN, reason=reason)
         )
+    elif "real" in plan.settings and not findings.is_violated:
+        reason = (
+            "the steps have failed on other brokers, and have now run only on Tautolog's own in the simulator; "
+            "`tautolog test-broker HOST:PORT --replay FILE` runs them there"
+        )
+        result = attrs.evolve(result, verdict=attrs.evolve(result.verdict, outcome=Outcome.UNKNOWN, reason=reason))
     flaw = [f"excused: {findings.known_flaw}"] if findings.known_flaw and not findings.is_violated else []
     return result, [*flaw, *findings.story]
+
+
+def target_for(plan: Plan, real: ExternalKafka | None) -> SimulatedKafka | ExternalKafka:
+    """The Kafka on which the steps of a plan can fail again. Raises `PlanError`."""
+    if "steps" not in plan.workload:
+        raise PlanError("has no 'steps' of a stateful test; `tautolog replay` runs it")
+    simulated = _target(plan)
+    if real is None and "real" in plan.settings:
+        raise PlanError("comes from real brokers, so it needs their HOST:PORT")
+    if "failure" in plan.workload and "real" in plan.settings and "finding" not in plan.settings:
+        raise PlanError("shows an assertion of a test, which only that test can check again")
+    faults = [step["arguments"]["fault"] for step in plan.workload["steps"] if step["call"] == "fault"]
+    if real is not None and (absent := [fault for fault in faults if fault not in faults_of(real)]):
+        remedy = {"stop": "needs --stop and --start", "pause": "needs --pause and --resume"}
+        raise PlanError(f"has the fault {absent[0]}, which {remedy.get(str(absent[0]), 'these brokers lack')}")
+    return simulated if real is None else real
 
 
 def _target(plan: Plan) -> SimulatedKafka:
@@ -47,6 +69,7 @@ def _target(plan: Plan) -> SimulatedKafka:
     for name in ("configs", "checksums"):
         if not isinstance(plan.settings.get(name, {}), dict):
             raise PlanError(f"has a wrong setting {name!r}: {plan.settings[name]}")
+    _check_steps(plan)
     options = {"config": plan.settings.get("configs", {}), "fsync": plan.settings.get("fsync", "always")}
     options["check_invariants"] = plan.settings.get("check_invariants", False)
     try:

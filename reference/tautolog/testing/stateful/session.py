@@ -452,8 +452,8 @@ class Session:
 
     # the end
 
-    def clean(self) -> list[str]:
-        """End the faults, and delete the topics and groups of this run. Return the real names of those that are left."""
+    def clean(self, *, keep: bool) -> list[str]:
+        """End the faults, and delete the topics and groups of this run, unless they are to `keep`. Return the real names of those that are left."""
         left: list[tuple[str, Callable[[str], bool], str]]
         left = [(name, self._topic_is_gone, "delete topics") for name in self._may_exist]
         left += [(group, self.admin.delete_group, "delete groups") for group in self.groups()]
@@ -474,7 +474,7 @@ class Session:
                 self.heal()
             end_ms = self.now_ms() + (RECOVERY_MS if is_usable else LAST_ATTEMPT_MS)
 
-            untried = [entry for entry in left if entry[2] not in self.admin.lacks]
+            untried = [entry for entry in left if entry[2] not in self.admin.lacks and not keep]
 
             def all_gone() -> bool:
                 for entry in list(untried):

@@ -80,6 +80,7 @@ class ExternalKafka:
         pause, resume: freeze a broker, and let it go on. They add the fault `pause`.
         client_config: the client configs for TLS and SASL, as for `-X`; or the path of a file, as for `--command-config`,
             from which only those configs are taken.
+        keep_topics: whether a run that fails leaves its topics and groups on the brokers, so that you can look at them.
         time_scale: makes all timeouts, waits and faults this many times as long, for brokers with a high latency.
         prefix: the beginning of all names, for a login whose ACLs have a prefix; `tautolog-` by default.
         max_versions: the highest version of some APIs, such as `{"JoinGroup": 5}`, for a broker that advertises more than it
@@ -95,6 +96,7 @@ class ExternalKafka:
     client_config: Mapping[str, object] | str | os.PathLike[str] | None = attrs.field(
         default=None, kw_only=True, repr=False, hash=False
     )
+    keep_topics: bool = attrs.field(default=False, kw_only=True)
     time_scale: int = attrs.field(default=1, kw_only=True)
     max_versions: Mapping[str, int | None] = attrs.field(factory=dict, kw_only=True, hash=False)
     prefix: str = attrs.field(default=DEFAULT_PREFIX, kw_only=True)

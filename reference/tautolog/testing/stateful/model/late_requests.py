@@ -17,8 +17,9 @@ from tautolog.protocol.messages.api_keys import END_TXN, TXN_OFFSET_COMMIT
 from tautolog.testing.stateful.model.transactions import Transaction
 from tautolog.testing.stateful.model.violations import RequestKind, Suspicion, Violation
 
+FLAW_NAME: Final = "KAFKA-17754"
 FLAW: Final = (
-    "KAFKA-17754, a known flaw of the protocol: with version 1 of transactions, a request that arrives late "
+    f"{FLAW_NAME}, a known flaw of the protocol: with version 1 of transactions, a request that arrives late "
     "takes effect in a later transaction"
 )
 API_OF: Final[dict[RequestKind, int]] = {"commit": END_TXN, "abort": END_TXN, "offsets": TXN_OFFSET_COMMIT}

@@ -39,6 +39,7 @@ class Transaction:
     """Its requests that got no response."""
     strays: Counter[int] | None = None
     """By API key, the requests of earlier transactions that reached a broker while it ran. Only the simulator can count them."""
+    client: str = ""
     visible_since: float = inf
     """The moment at which a client first got one of its records or offsets."""
 

@@ -31,6 +31,7 @@ from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful.features import API_KEYS, api_name
 from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange
 from tautolog.testing.stateful.real.health import Health
+from tautolog.testing.stateful.real.identifiers import Identifiers
 from tautolog.testing.stateful.real.processes import Action, processes_of
 from tautolog.testing.stateful.targets import DEFAULT_PREFIX, MOST_BROKERS, ExternalKafka, addresses, security_of
 from tautolog.testing.stateful.transport import OBSERVERS, Part
@@ -115,6 +116,9 @@ class SocketTransport:
         self.faults: Collection[str] = faults_of(target)
         self.time_scale = 1 if isinstance(target, Kafka) else target.time_scale
         self.health = Health(self.time_scale)
+        self.identifiers = Identifiers(self.bootstrap, self.prefix, self.time_scale)
+        self.on_turn: Callable[[], None] = lambda: None
+        """It is called between the steps of the clients, and never while a broker stops or starts. So it may raise."""
         self._security = None if isinstance(target, Kafka) else security_of(target.client_config)
         max_versions = {} if isinstance(target, Kafka) else target.max_versions
         self._max_versions = {API_KEYS[name]: -1 if most is None else most for name, most in max_versions.items()}
@@ -149,6 +153,7 @@ class SocketTransport:
         __tracebackhide__ = True
         end_ms = self._now_ms() + duration_ms
         while True:
+            self.on_turn()
             self._notify()
             self.health.check_silences(self._now_ms())
             if (diagnosis := self.health.diagnosis) is not None:
@@ -249,6 +254,7 @@ class SocketTransport:
         try:
             for exchange in connection.receive():
                 self.health.responded(connection, exchange, self._now_ms(), late=is_abandoned)
+                self.identifiers.responded(connection.client, exchange, self._now_ms())
                 if is_abandoned:
                     connection.is_disturbed = True  # the next requests have waited behind this one
                 elif self._has("lose-responses", connection):

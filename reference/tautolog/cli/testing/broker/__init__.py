@@ -1,0 +1,1 @@
+"""`tautolog test-broker`: `command.py` reads the options, `running.py` searches or repeats, and `results.py` prints the end of a search."""

@@ -1,0 +1,181 @@
+"""`tautolog test-broker`: the options, and the Kafka that they describe.
+
+No option comes from the environment, because an exported address or login can belong to a cluster that is not disposable.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from click.core import ParameterSource
+
+from tautolog.cli import option_types
+from tautolog.cli.errors import Usage
+from tautolog.cli.evidence.runs import FALLBACK
+from tautolog.cli.evidence.simulate import dask_address
+
+if TYPE_CHECKING:
+    from tautolog.testing.stateful.report.known import KnownFailure
+    from tautolog.testing.stateful.report.trial import Target
+
+_SHELL_LINES: Final = ("stop", "start", "pause", "resume")
+_OF_CONNECTION: Final = ("command_config", "prefix", "time_scale", "max_versions", *_SHELL_LINES)
+_MAX_VERSION: Final = re.compile(r"(\w+)=([0-9]{1,4}|none)", re.ASCII)
+_FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.argument("address", metavar="[HOST:PORT]", required=False)
+@click.option(
+    "--minutes",
+    metavar="N",
+    type=option_types.Amount("minutes", 0, 100_000),
+    default=5,
+    show_default=True,
+    help="How long to search, or to shrink with --replay. The last example still checks its result and cleans up.",
+)
+@click.option(
+    "--out",
+    metavar="DIR",
+    type=option_types.Path(file_okay=False, path_type=Path),
+    default=FALLBACK,
+    show_default=True,
+    help="The folder for the files of failures.",
+)
+@click.option(
+    "--known",
+    metavar="FILE",
+    type=_FILE,
+    help="Failures that do not fail the run. Each line has the name of a guarantee, and optionally a text from its finding.",
+)
+@click.option("--seed", type=click.IntRange(0), help="Choose the rules of the examples.  [default: random]")
+@click.option("--replay", metavar="FILE", type=_FILE, help="Run the saved steps of a failure again, and shrink them.")
+@click.option(
+    "--tries",
+    type=click.IntRange(1, 1000),
+    help="How often --replay runs the steps, before and after it shrinks them.  [default: 5; in the simulator: 1]",
+)
+@click.option("--stop", metavar="LINE", help="A shell line that stops or kills broker {id}. It needs --start.")
+@click.option("--start", metavar="LINE", help="A shell line that starts broker {id} again, in the background.")
+@click.option("--pause", metavar="LINE", help="A shell line that freezes broker {id}. It needs --resume.")
+@click.option("--resume", metavar="LINE", help="A shell line that lets broker {id} continue.")
+@click.option("--command-config", metavar="FILE", type=_FILE, help="Read the TLS and SASL settings from this file.")
+@click.option(
+    "--prefix",
+    metavar="TEXT",
+    default="tautolog-",
+    show_default=True,
+    help="The beginning of the names of topics, groups and transactional ids. A random part follows it.",
+)
+@click.option("--keep-topics", is_flag=True, help="Do not delete the topics and groups of an example that fails.")
+@click.option(
+    "--time-scale",
+    metavar="N",
+    type=click.IntRange(1),
+    default=1,
+    help="Multiply all timeouts and waits by N, for a broker with a high latency.",
+)
+@click.option(
+    "--max-version",
+    "max_versions",
+    metavar="API=N",
+    multiple=True,
+    help="Use at most this version of an API, as in JoinGroup=5. EndTxn=none leaves an API out. Repeatable.",
+)
+@click.option("--jobs", type=click.IntRange(1, 1024), default=1, help="Number of processes, in the simulator.")
+@click.option("--executor", metavar="dask://HOST:PORT", help="Run the simulator on the workers of this Dask scheduler.")
+@click.option(
+    "--without",
+    multiple=True,
+    metavar="FIX",
+    help="Disable a protection of the simulated brokers. 'tautolog simulate --without list' prints them.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool, **options: Any) -> int:
+    """Test any Kafka broker with a state machine, and print a verdict for each guarantee.
+
+    Producers, consumer groups and transactions work while requests are delayed and connections fail. Shell lines add faults of the
+    brokers. Use a disposable cluster. Without an address, the test runs Tautolog's own brokers in the simulator.
+
+    The test goes on after a finding, and later examples leave out the feature that has failed. Ctrl-C or SIGTERM ends it early; it
+    then restarts the stopped brokers, and deletes its topics and groups.
+
+    Exit codes: 0 no new failure, 1 a guarantee is violated, 2 the broker could not be tested or the failure of --replay did not return,
+    130 interrupted without a new failure.
+    """
+    from tautolog.cli.testing.broker import running
+
+    _refuse_misplaced_options(is_real=address is not None, is_replay=options["replay"] is not None)
+    dask = dask_address(options["executor"], is_alone=options["jobs"] == 1, others="--jobs")
+    target = _target(address, options)
+    run = running.Run(target, out, _command(address), as_json=as_json)
+    if options["replay"] is not None:
+        return run.repeat(options["replay"], options["tries"] or (5 if address else 1), 60 * minutes)
+    if not minutes:
+        raise Usage("--minutes 0: a search needs some time")
+    seed = secrets.randbelow(2**32) if options["seed"] is None else options["seed"]
+    return run.search(60 * minutes, seed, _known(options["known"]), options["jobs"], dask)
+
+
+def _refuse_misplaced_options(*, is_real: bool, is_replay: bool) -> None:
+    context = click.get_current_context()
+    misplaced = dict.fromkeys(("known", "seed", "jobs", "executor", "without"), "has no effect with --replay")
+    if not is_replay:
+        misplaced = {"tries": "needs --replay"}
+    if is_real:
+        misplaced |= dict.fromkeys(("jobs", "executor", "without"), "is for the simulator: leave out the address")
+    else:
+        misplaced |= dict.fromkeys((*_OF_CONNECTION, "keep_topics"), "needs the address of a broker")
+    for option in context.command.params:
+        if option.name in misplaced and context.get_parameter_source(option.name) is not ParameterSource.DEFAULT:
+            raise Usage(f"{option.opts[0]} {misplaced[option.name]}")
+
+
+def _target(address: str | None, options: dict[str, Any]) -> Target:
+    from tautolog.cli.testing.broker.results import in_options
+    from tautolog.testing.stateful.real.shell import ShellLine
+    from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
+
+    versions = {}
+    for text in options["max_versions"]:
+        if (match := _MAX_VERSION.fullmatch(text)) is None:
+            raise Usage(f"--max-version {text}: write API=N or API=none, as in JoinGroup=5")
+        versions[match[1]] = None if match[2] == "none" else int(match[2])
+    for first, second in (("stop", "start"), ("pause", "resume")):
+        if (options[first] is None) != (options[second] is None):
+            raise Usage(f"give both --{first} and --{second}, or neither")
+    lines = {name: ShellLine(options[name]) for name in _SHELL_LINES if options[name] is not None}
+    others = {name: options[name] for name in ("prefix", "keep_topics", "time_scale")}
+    try:
+        if address is None:
+            return SimulatedKafka(without=options["without"], check_invariants=True)
+        return ExternalKafka(address, client_config=options["command_config"], max_versions=versions, **lines, **others)
+    except ValueError as error:
+        raise Usage(in_options(str(error))) from None
+
+
+def _command(address: str | None) -> str:
+    """The beginning of a line that tests the same Kafka."""
+    context, words = click.get_current_context(), [] if address is None else [address]
+    for option in context.command.params:
+        if option.name in _OF_CONNECTION and context.get_parameter_source(option.name) is not ParameterSource.DEFAULT:
+            given = context.params[option.name]
+            for value in given if option.multiple else [given]:
+                words += [option.opts[0], str(value)]
+    return shlex.join(["tautolog", "test-broker", *words])
+
+
+def _known(path: Path | None) -> list[KnownFailure]:
+    from tautolog.testing.stateful.report import known
+    from tautolog_files import read_text
+
+    content = "" if path is None else read_text(path)
+    try:
+        return known.parse(content)
+    except ValueError as error:
+        raise Usage(f"--known {path}, {error}") from None

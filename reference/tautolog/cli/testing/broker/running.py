@@ -1,0 +1,229 @@
+"""The search and the replay of `tautolog test-broker`, with their progress, their signals and their files."""
+
+from __future__ import annotations
+
+import shlex
+import signal
+import time
+import warnings
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import BrokenExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+from tautolog.campaign import executor
+from tautolog.campaign.dask_cluster import ClusterError
+from tautolog.cli import printing
+from tautolog.cli.errors import Usage
+from tautolog.cli.evidence import runs
+from tautolog.cli.printing import count
+from tautolog.cli.testing.broker.results import FILES, Ending, Results, in_options
+from tautolog.sim import plan as plans
+from tautolog.testing.stateful import replay
+from tautolog.testing.stateful.failures import Findings
+from tautolog.testing.stateful.model.late_requests import FLAW_NAME
+from tautolog.testing.stateful.real.shell import NODE_ID, ShellLine
+from tautolog.testing.stateful.report.examples import Failure, Task, failure_of, run_example
+from tautolog.testing.stateful.report.known import KnownFailure
+from tautolog.testing.stateful.report.repeating import Repeating
+from tautolog.testing.stateful.report.rows import Totals
+from tautolog.testing.stateful.report.suspects import Suspects
+from tautolog.testing.stateful.report.trial import Stopped, Target, Trial
+from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.unusable import UnusableKafkaError
+
+_REFRESH_SECONDS: Final = 0.5
+
+
+class Run:
+    """One run of the command. `command` is the beginning of a line that tests the same Kafka."""
+
+    def __init__(self, target: Target, out: Path, command: str, *, as_json: bool) -> None:
+        self._target, self._out, self._command, self._as_json = target, out, command, as_json
+        self._ending = Ending()
+        self._began = self._shown = time.monotonic()
+        self._state = "connecting"
+        self._show: Callable[[str], None] = lambda _: None
+
+    # what both kinds of runs share
+
+    @contextmanager
+    def _supervised(self) -> Iterator[None]:
+        """Show the progress of the block. A signal or an unusable broker ends it, and `_ending` tells which."""
+        with ExitStack() as stack:
+            for number in (signal.SIGINT, signal.SIGTERM):
+                stack.callback(signal.signal, number, signal.signal(number, self._interrupt))
+            stack.enter_context(warnings.catch_warnings())
+            warnings.showwarning = lambda message, *_: printing.above_status(f"tautolog: {message}")  # type: ignore[assignment]  # it needs only the message
+            self._show = stack.enter_context(printing.status())
+            try:
+                yield
+            except (Stopped, KeyboardInterrupt):
+                self._ending.is_interrupted = True
+            except BrokenExecutor:
+                self._ending.problem = "a worker process was killed, perhaps because it needed too much memory"
+            except UnusableKafkaError as error:
+                self._ending.problem = in_options(str(error))
+                for steps in getattr(error, "__notes__", ()):  # they may have crashed the broker
+                    printing.above_status(steps)
+        if self._ending.problem is not None:
+            printing.problem(self._ending.problem)
+
+    def _interrupt(self, *_: object) -> None:
+        """An exception at an arbitrary place could leave a broker stopped. So only a second signal raises one there."""
+        if self._ending.is_interrupted or isinstance(self._target, SimulatedKafka):
+            raise KeyboardInterrupt
+        self._ending.is_interrupted = True
+
+    def _on_turn(self) -> None:
+        if self._ending.is_interrupted:
+            if self._state:
+                self._state = ""
+                printing.above_status("interrupted: ending the faults and deleting the topics")
+            raise Stopped
+        if time.monotonic() >= self._shown + _REFRESH_SECONDS:
+            self._shown = time.monotonic()
+            self._show(f"{self._shown - self._began:.0f} s: {self._state}")
+
+    def _introduce(self) -> None:
+        """Say what the test will do, and check that it can."""
+        runs.make_folder(self._out)
+        if not isinstance(target := self._target, ExternalKafka):
+            printing.above_status(
+                "testing Tautolog's own brokers in the simulator; give HOST:PORT to test another Kafka"
+            )
+            return
+        printing.above_status(
+            f"testing {target.bootstrap}. Use a disposable cluster: the test touches only its own names, which begin with "
+            f"{target.prefix}, but it sends late requests, which can leave a transaction hanging"
+        )
+        trial = Trial(target, 0, None)
+        trial.abandon()
+        for name in ("stop", "start", "pause", "resume") if trial.brokers[1:] else ():
+            if isinstance(shell := getattr(target, name), ShellLine) and NODE_ID not in shell.line:
+                raise Usage(f"--{name} needs {NODE_ID} for the node id, because there are {len(trial.brokers)} brokers")
+
+    def _save(self, name: str, failure: Failure) -> tuple[dict[str, Path], str]:
+        """Return the path of each kind of file, and the line that repeats the failure."""
+        paths = {kind: self._out / f"{name}.{suffix}" for suffix, kind in FILES.items()}
+        for suffix, kind in FILES.items():
+            runs.write(paths[kind], failure.files[suffix])
+        return paths, f"{self._command} --replay {shlex.quote(str(paths['steps']))}"
+
+    # the search
+
+    def search(self, seconds: float, seed: int, known: Sequence[KnownFailure], jobs: int, dask: str | None) -> int:
+        """Run examples for this time, print the rows, and return the exit code."""
+        is_real, chance = isinstance(self._target, ExternalKafka), Random(seed)  # noqa: S311  # not for secrets
+        totals, suspects = Totals(known, is_real=is_real), Suspects(Random(seed))  # noqa: S311  # same
+        saved = {}
+
+        def tasks() -> Iterator[Task]:
+            while True:
+                yield Task(self._target, chance.getrandbits(64), suspects.left_out())
+
+        with self._supervised():
+            self._introduce()
+            end = time.monotonic() + seconds
+            self._state = "example 1"
+            try:
+                with executor.workers(jobs, dask) as run_all:
+                    run = partial(run_example, end=end, on_turn=self._on_turn) if is_real else run_example
+                    for example in run_all(run, tasks()):
+                        kind = example.failure and example.failure.kind
+                        suspects.add(example.used, None if kind == FLAW_NAME else kind)
+                        if (finding := totals.add(example)) is not None:
+                            saved[finding.name] = self._save(finding.name, finding.failure)
+                            printing.above_status(f"found {in_options(finding.failure.finding)}")
+                        if time.monotonic() >= end:
+                            break
+                        self._state = _progress(totals)
+                        self._on_turn()
+            except ClusterError as error:
+                raise Usage(f"--executor dask://{dask}: {error}") from error
+        results = Results(totals, saved, self._ending, seed, time.monotonic() - self._began)
+        if self._as_json:
+            printing.show_json(results.as_json())
+        elif totals.counts["examples"]:
+            results.print()
+        return results.exit_code
+
+    # the replay
+
+    def repeat(self, path: Path, tries: int, seconds: float) -> int:
+        """Try the steps of a file, shrink them for `seconds`, and try the result. Return the exit code."""
+        report: dict[str, Any] = {"saved": None, "shrunk": None}
+        best: list[Findings] = []
+        try:
+            plan = plans.read(path)
+        except plans.PlanError as error:
+            raise Usage(str(error)) from error
+        try:
+            target = replay.target_for(plan, self._target if isinstance(self._target, ExternalKafka) else None)
+            with self._supervised():
+                self._introduce()
+                repeating = Repeating(target, plan, self._on_turn)
+                wanted = plan.settings.get("finding")
+                report["saved"] = self._try(repeating, plan.workload["steps"], tries, wanted, best)
+                if best and seconds:
+                    self._shrink(repeating, seconds, best)
+                    if len(best[-1].steps) < len(plan.workload["steps"]):
+                        report["shrunk"] = self._try(repeating, best[-1].steps, tries, best[0].kind, best)
+        except plans.PlanError as error:
+            raise Usage(f"plan {path}: {error}") from error
+        if best:
+            failure = failure_of(best[-1], target)
+            files, line = self._save(f"{path.stem}-{len(best[-1].steps)}-steps", failure)
+            report |= {"finding": failure.finding, "repeat": line, **{kind: str(file) for kind, file in files.items()}}
+            if not self._as_json:
+                printing.lines(in_options(failure.files["txt"].decode().rstrip()))
+                printing.lines(f"report: {files['report']}\nrepeat: {line}")
+        has_failed = bool(best or (report["saved"] and report["saved"]["other_failures"]))
+        self._print_tries(report, has_failed=has_failed)
+        return self._ending.exit_code(is_violated=has_failed, holds=False)
+
+    def _try(
+        self, repeating: Repeating, steps: Any, tries: int, kind: str | None, best: list[Findings]
+    ) -> dict[str, Any]:
+        """Add the shortest run with a failure of this kind to `best`. Without a kind, the most frequent one counts."""
+        self._state = f"trying {count(len(steps), 'step')} {count(tries, 'time')}"
+        ended = repeating.tries(steps, tries)
+        kinds = Counter(findings.kind for findings in ended if findings.kind)
+        kind = kind or next(iter(dict(kinds.most_common())), None)
+        failed = [findings for findings in ended if kind and findings.kind == kind]
+        best += sorted(failed, key=lambda findings: len(findings.steps))[:1]
+        others = {other: number for other, number in kinds.items() if other != kind}
+        return {"steps": len(steps), "tries": tries, "returned": len(failed), "other_failures": others}
+
+    def _shrink(self, repeating: Repeating, seconds: float, best: list[Findings]) -> None:
+        def progress(findings: Findings) -> None:
+            best[1:] = [findings]
+            self._state = f"shrinking, now {count(len(findings.steps), 'step')}"
+
+        progress(best[0])
+        repeating.shrink(best[0], seconds, progress)
+
+    def _print_tries(self, report: dict[str, Any], *, has_failed: bool) -> None:
+        if self._as_json:
+            ending = {"interrupted": self._ending.is_interrupted, "error": self._ending.problem}
+            printing.show_json({"verdict": "violated" if has_failed else "unknown", **report, **ending})
+            return
+        for name in ("saved", "shrunk"):
+            if (tried := report[name]) is not None:
+                others = "".join(f"; {number} had {kind} instead" for kind, number in tried["other_failures"].items())
+                times = f"{tried['returned']} of {tried['tries']} {'try' if tried['tries'] == 1 else 'tries'}"
+                printing.line(
+                    f"with the {count(tried['steps'], f'{name} step')}, the failure returned in {times}{others}"
+                )
+        if report["saved"] is not None and not has_failed:
+            printing.line("this does not show that the bug is fixed, because the tries may have missed its moment")
+
+
+def _progress(totals: Totals) -> str:
+    work = ", ".join(f"{name}: {number}" for name, number in totals.counts.items())
+    found = ", ".join(dict.fromkeys(finding.failure.kind for finding in totals.findings))
+    return f"{work}; found: {found or 'nothing'}"

@@ -1,0 +1,45 @@
+"""Shell lines that stop, start, pause and resume a broker."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import tempfile
+from typing import Final
+
+import attrs
+
+from tautolog.testing.stateful.unusable import UnusableKafkaError
+
+NODE_ID: Final = "{id}"
+TIMEOUT_SECONDS: Final = 300
+_QUOTED_CHARACTERS: Final = 500
+
+
+@attrs.frozen
+class ShellLine:
+    """A function for `ExternalKafka`. It runs `line` with the node id in place of `{id}`, and raises `UnusableKafkaError` if that fails."""
+
+    line: str
+
+    def __call__(self, node_id: int) -> None:
+        """Run the line for one broker."""
+        line = self.line.replace(NODE_ID, str(node_id))
+        # A broker in the background would keep a pipe open. In a session of its own, it also survives Ctrl-C.
+        with (
+            tempfile.TemporaryFile() as output,
+            subprocess.Popen(  # noqa: S602  # the user's own line
+                line, shell=True, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+            ) as shell,
+        ):
+            try:
+                code = shell.wait(TIMEOUT_SECONDS)
+            except subprocess.TimeoutExpired:
+                os.killpg(shell.pid, signal.SIGKILL)
+                problem = f"has not ended within {TIMEOUT_SECONDS} s; a broker must run in the background"
+                raise UnusableKafkaError(f"`{line}` {problem}") from None
+            if code:
+                output.seek(0)
+                said = " ".join(output.read().decode(errors="replace").split())[-_QUOTED_CHARACTERS:]
+                raise UnusableKafkaError(f"`{line}` has ended with exit code {code}" + f": {said}" * bool(said))

@@ -1,0 +1,163 @@
+"""Runs one example of the stock `KafkaMachine` without some features, and sums it up in a value that another process can send."""
+
+from __future__ import annotations
+
+import time
+import warnings
+from collections import Counter
+from collections.abc import Callable, Mapping
+from functools import cache
+from math import inf
+from typing import Any, Final
+
+import attrs
+from hypothesis.stateful import invariant
+
+from tautolog.testing.stateful import failures, search
+from tautolog.testing.stateful.cluster import Cluster, Replay
+from tautolog.testing.stateful.features import with_dependents
+from tautolog.testing.stateful.machine import KafkaMachine
+from tautolog.testing.stateful.model.late_requests import FLAW_NAME
+from tautolog.testing.stateful.producers import RecordedTransactions
+from tautolog.testing.stateful.report.trial import Target, Trial
+from tautolog.testing.stateful.strategies import Workload
+from tautolog.testing.stateful.targets import SimulatedKafka
+from tautolog.testing.stateful.unusable import UnusableKafkaError
+
+STEPS: Final = 40
+_RULES: Final = {
+    "broker faults": [name for name, rule in vars(KafkaMachine).items() if hasattr(rule, "fault")],
+    "late requests": ["deliver_late"],
+    "topic changes": ["set_retention", "set_cleanup_policy", "set_min_insync_replicas", "delete_topic"],
+    "compaction": ["set_cleanup_policy"],
+}
+"""The features that each broker has, with the rules that use them."""
+
+
+@attrs.frozen
+class Failure:
+    """A finding, and the `files` that show it, by their suffixes."""
+
+    kind: str
+    finding: str
+    files: Mapping[str, bytes]
+
+
+@attrs.frozen
+class Example:
+    """What an example has tested and found. `work` is by guarantee and unit, and `skipped` has the reason for each missing feature.
+
+    `also_broken` has the guarantees that it has broken after its failure. That proves nothing, because they may be its consequences.
+    """
+
+    counts: Mapping[str, int]
+    work: Counter[tuple[str, str]]
+    used: frozenset[str]
+    skipped: Mapping[str, str]
+    failure: Failure | None = None
+    also_broken: frozenset[str] = frozenset()
+
+
+@attrs.frozen
+class Task:
+    """An example to run. `left_out` has the kind of failure of which each feature is suspected."""
+
+    target: Target
+    seed: int
+    left_out: Mapping[str, str] = attrs.field(factory=dict)
+
+
+class _Ended(Exception):  # noqa: N818  # not an error
+    """The example needs no more rules."""
+
+
+class _Machine(KafkaMachine):
+    def __init__(self, task: Task, end: float, on_turn: Callable[[], None] | None) -> None:
+        super().__init__(task.target)
+        self._task, self._end, self._on_turn = task, end, on_turn
+        self._left_out = frozenset(with_dependents(task.left_out.keys() - _RULES.keys()))
+        self.background_workload = Workload(compacted=False if "compaction" in task.left_out else None)
+
+    def _new_cluster(self) -> Cluster:
+        return Trial(self._task.target, self._seed, self._on_turn)
+
+    @invariant()
+    def _end_at_a_failure_or_in_time(self) -> None:
+        if self._has_stock_clients:
+            self._end_if_failed()
+            if time.monotonic() >= self._end:
+                self.cluster.assert_holds()
+                raise _Ended
+
+
+@cache
+def _without(rules: frozenset[str]) -> type[Any]:
+    return type("Machine", (_Machine,), dict.fromkeys(rules))
+
+
+def run_example(task: Task, end: float = inf, on_turn: Callable[[], None] | None = None) -> Example:
+    """Run rules until the first finding, or until `time.monotonic()` is `end`, and check the run. Raises `UnusableKafkaError`."""
+    machine = _without(frozenset(rule for feature in task.left_out for rule in _RULES.get(feature, ())))
+    ended: list[Any] = []
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "this Kafka (lacks|refuses)")  # the rows say it
+        error = search.one_example(machine, [task, end, on_turn], STEPS, task.seed, ended.append)
+    trial = ended[-1]._cluster  # noqa: SLF001  # a part of the machine
+    findings = None if trial is None else trial.findings
+    if findings is None or not (findings.is_violated or error is None or isinstance(error, _Ended)):
+        assert error is not None
+        if isinstance(error, AssertionError) and findings is not None:  # the set-up has failed, but the end has not
+            raise UnusableKafkaError(str(error)) from None
+        raise error
+    return _summed_up(task, trial, findings)
+
+
+def _summed_up(task: Task, trial: Trial, findings: failures.Findings) -> Example:
+    session, kind = findings.session, findings.kind
+    work = session.model.violations.work.copy()
+    work["history-anomaly", "operations"] = findings.of_checkers.operations
+    work["wrong-response", "examples"] = 1
+    work["broker-failed", "examples"] = isinstance(task.target, SimulatedKafka)
+    work["unconverged", "examples"] = kind in {None, FLAW_NAME}
+    broken = findings.broken_guarantees
+    skipped = dict(trial.skipped)
+    for feature, suspected in task.left_out.items():
+        skipped |= dict.fromkeys(with_dependents([feature]), f"left out after {suspected}")
+    return Example(
+        trial.counts,
+        Counter({key: count for key, count in (+work).items() if key[0] not in broken}),
+        _used(trial, findings),
+        skipped,
+        None if kind is None else failure_of(findings, task.target),
+        frozenset(broken - {kind}),
+    )
+
+
+def failure_of(findings: failures.Findings, target: Target) -> Failure:
+    """The cause of a run, with its files."""
+    assert findings.cause is not None
+    assert findings.kind is not None
+    if isinstance(target, SimulatedKafka):
+        files = failures.files(findings, lambda watch: Replay(target, findings.plan, watch).run())
+    else:
+        files = failures.files(findings, None)
+    files["txt"] = "\n".join([*failures.message(findings), ""]).encode()
+    return Failure(findings.kind, f"{findings.cause.name}: {findings.cause.text}", files)
+
+
+def _used(trial: Trial, findings: failures.Findings) -> frozenset[str]:
+    """The features that the example has reached, among those that another one can leave out."""
+    session, calls = findings.session, {step["call"] for step in findings.plan.workload["steps"]}
+    transactional = [producer for producer in session.producers.values() if isinstance(producer, RecordedTransactions)]
+    used = {
+        "idempotence": "idempotence" not in trial.lacks,
+        "transactions": transactional,
+        "groups": session.consumers,
+        "consumer protocol": any(consumer.protocol == "consumer" for consumer in session.consumers.values()),
+        "offsets in transactions": any(producer.groups for producer in transactional),
+        "broker faults": "fault" in calls,
+        "late requests": "hold" in calls or session.around.held_requests,
+        "topic changes": calls & {"configure_topic", "delete_topic"},
+        "compaction": any(topic.compacted for topic in session.model.records.topics.values()),
+    }
+    return frozenset(feature for feature, is_used in used.items() if is_used)

@@ -1,0 +1,117 @@
+"""The rows of `tautolog test-broker` say what was tested, and one bug does not hide the others."""
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from support.command import command
+from tautolog.testing.stateful.report import known
+from tautolog.testing.stateful.report.examples import Example, Failure
+from tautolog.testing.stateful.report.rows import Totals
+from tautolog.testing.stateful.report.suspects import Suspects
+from tautolog.testing.stateful.shrinking import remove_steps
+
+FEATURES = frozenset("abcdefgh")
+
+
+def example(work=(), failure=None, skipped=(), also_broken=()):
+    found = failure and Failure(failure.partition(":")[0], failure, {})
+    return Example({}, Counter(dict(work)), frozenset(), dict(skipped), found, frozenset(also_broken))
+
+
+def rows_of(totals, *examples):
+    for ended in examples:
+        totals.add(ended)
+    return {row.name: (row.verdict, row.detail) for row in totals.rows()}
+
+
+def test_guarantee_holds_only_with_work_and_otherwise_has_a_reason():
+    work = {("lost-record", "records"): 2}
+    rows = rows_of(
+        Totals([], is_real=True),
+        example(work, skipped={"transactions": "no ACL"}),
+        example(work, "moved-record: twice", also_broken=["skipped-record"]),
+    )
+    assert rows["lost-record"] == ("holds", "4 records")
+    assert rows["moved-record"] == ("violated", "new, in 1 of 2 examples: twice")
+    assert rows["torn-transaction"] == ("not tested", "transactions: no ACL")
+    assert rows["skipped-record"] == ("not tested", "it broke only after moved-record, perhaps as a consequence")
+    assert rows["broker-failed"] == ("not tested", "only the simulator can look into a broker")
+    assert rows["two-owners"] == ("not tested", "no example has exercised it")
+
+
+def test_known_failure_excuses_only_findings_with_its_text():
+    totals = Totals(known.parse("# ours\nmoved-record is at the offsets\nzombie-commit"), is_real=True)
+    rows = rows_of(totals, example(failure="moved-record: 1 is at the offsets 0 and 1"), example(failure="KAFKA-17754"))
+    assert (rows["moved-record"][0], totals.has_new_failure) == ("violated", False)
+    assert list(map(str, totals.known_but_not_shown())) == ["zombie-commit"]
+    assert totals.add(example(failure="moved-record: 1 was replaced")).name == "moved-record-2"
+    assert totals.has_new_failure
+
+
+@pytest.mark.parametrize(
+    "bugs", [{"a": "lost"}, {"a": "lost", "b": "torn", "c": "moved"}, {"a": "lost", "b": "lost"}], ids=str
+)
+@pytest.mark.parametrize("seed", range(5))
+def test_later_examples_find_each_bug_and_leave_out_only_the_guilty_features(bugs, seed):
+    suspects, found = Suspects(Random(seed)), []
+    for _ in range(100):
+        used = FEATURES - suspects.left_out().keys()
+        guilty = min(used & bugs.keys(), default=None)
+        suspects.add(used, bugs.get(guilty))
+        found.append((guilty, used))
+    assert {guilty for guilty, _ in found} == {None, *bugs}
+    assert found[1][0] is None
+    assert found[50:].count((None, FEATURES - bugs.keys())) > 40
+
+
+def test_rare_bug_hides_no_feature_for_ever():
+    suspects = Suspects(Random(0))
+    suspects.add(FEATURES - {"a"}, None)
+    suspects.add(FEATURES, "lost")
+    assert suspects.left_out() == {"a": "lost"}
+    suspects.add(FEATURES - {"a"}, None)
+    assert not all(suspects.left_out() for _ in range(10))
+
+
+@pytest.mark.parametrize("at_once", [1, 5])
+def test_shrinking_keeps_only_the_needed_steps_and_those_that_excuse(at_once):
+    calls = ["leave_out", "create_topic", "create_topic", "start_producer", *["send"] * 30]
+    steps = [{"call": call, "arguments": {"number": number}} for number, call in enumerate(calls)]
+    needed = [steps[2], steps[3], steps[9], steps[30]]
+
+    def shortest_failure(candidates):
+        assert len(candidates) <= at_once
+        return next((kept for kept in candidates if all(step in kept for step in needed)), None)
+
+    assert remove_steps(steps, shortest_failure, lambda _: at_once) == [steps[0], *needed]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        ("127.0.0.1:1 --jobs 2", "--jobs is for the simulator"),
+        ("--stop true --start true", "--stop needs the address"),
+        ("127.0.0.1:1 --stop true", "give both --stop and --start"),
+        ("127.0.0.1:1 --max-version Join=1", "--max-version: there is no API 'Join'"),
+        ("127.0.0.1:1 --max-version Fetch", "write API=N"),
+        ("127.0.0.1:1 --prefix a/b", "--prefix 'a/b'"),
+        ("127.0.0.1:1 --command-config absent", "--command-config"),
+        ("--tries 2", "--tries needs --replay"),
+        ("--replay steps.json --known known.txt", "--known has no effect"),
+        ("--replay steps.json", "comes from real brokers"),
+        ("127.0.0.1:1 --replay steps.json", "has the fault stop, which needs --stop and --start"),
+        ("--known known.txt", "line 2: there is no guarantee 'lost'"),
+        ("--executor localhost", "expected dask://HOST:PORT"),
+    ],
+)
+def test_wrong_option_is_refused(arguments, problem, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "known.txt").write_text("\nlost\n")
+    (tmp_path / "steps.json").write_text(
+        '{"version": 1, "seed": 0, "settings": {"real": true}, "without": [], "faults": [], "digest": "", "workload": '
+        '{"brokers": 1, "steps": [{"call": "fault", "arguments": {"fault": "stop", "broker": 1}}]}}'
+    )
+    code, message = command("test-broker", *arguments.split())
+    assert (code, problem in message) == (64, True), message
