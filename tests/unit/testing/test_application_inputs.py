@@ -8,6 +8,7 @@ import inspect
 import pytest
 
 from tautolog.client.backlog import Standing
+from tautolog.local.programs.faults import Fault
 from tautolog.testing.application import real
 from tautolog.testing.application.arguments import Arguments
 from tautolog.testing.application.check import Check, Unfinished
@@ -32,6 +33,7 @@ def arguments(**given):
         ({"ignore": "at", "how": "id"}, "needs no id"),
         ({"records": 5}, "is for the comparison"),
         ({"deadline_s": 0}, "deadline=0"),
+        ({"outage_s": 0}, "outage=0"),
     ],
 )
 def test_no_argument_is_dropped(given, message):
@@ -40,10 +42,18 @@ def test_no_argument_is_dropped(given, message):
 
 
 def test_what_was_not_tried_comes_with_the_way_to_try_it():
-    narrow = "\n".join(arguments(faults="kill", allow="duplicates").not_tried([("kill", "after_commit")], 1, []))
-    wide = "\n".join(arguments(compare=True).not_tried([("kill", "after_commit")], 2, ["db"]))
-    for words in ("--instances 2", "--dependency", "reset: leave out --faults", "duplicates: leave out", "--compare"):
+    struck = [Fault("kill", "after_commit")]
+    narrow = "\n".join(arguments(faults="kill", allow="duplicates").not_tried(struck, 1, []))
+    wide = "\n".join(arguments(compare=True).not_tried(struck, 2, ["db"]))
+    for words in ("--instances 2", "--dependency", "broker: leave out --faults", "duplicates: leave out", "--compare"):
         assert (words in narrow, words in wide) == (True, False)
+
+
+def test_dependency_without_an_error_response_and_an_excluded_fault_are_named():
+    struck = [Fault("fail_request", "before_request", "db"), Fault("reset", "before_request", "search")]
+    texts = arguments(exclude_faults="outage").not_tried(struck, 1, ["db", "search"])
+    assert "outage: leave out --exclude-faults" in texts
+    assert [text.partition(":")[0] for text in texts if "TLS" in text] == ["error responses of search"]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])

@@ -15,7 +15,7 @@ from tautolog.protocol.codec import decode_request, encode_request
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.testing.application.forecast import Forecast, Speed
-from tautolog.testing.application.schedule import plan
+from tautolog.testing.application.schedule import outages, plan
 from tautolog.testing.application.story import MOST_STEPS, tell, tell_run
 from tautolog.testing.fixtures.last_read import as_record
 
@@ -28,9 +28,24 @@ PLANNED = [fault for group in plan(0, *choose(None, None), ProgramState(commands
 
 
 def test_each_planned_fault_can_be_printed_and_given_again():
-    faults = [fault._replace(share=0.5) for fault in PLANNED]
+    faults = [fault._replace(share=0.5) for fault in [*PLANNED, *outages(*choose(None, None), ["db"], 2.5)]]
     assert [Fault.parse(str(fault)) for fault in faults] == faults
     assert {fault.kind for fault in faults} == set(KINDS)
+
+
+@pytest.mark.parametrize(
+    ("choice", "expected"),
+    [
+        ((None, None), {"reset", "fail_request", "outage"}),
+        ((None, None, ["outage"]), {"reset", "fail_request"}),
+        ((None, ["before_request", "from_request"]), {"reset"}),
+        ((["kill", "reset"], None), {"reset"}),
+    ],
+)
+def test_error_responses_and_outages_join_only_the_default_faults(choice, expected):
+    kinds, moments = choose(*choice)
+    errors = plan(0, kinds, moments, ProgramState(commands=COMMANDS)).dependency_errors
+    assert {fault.kind for fault in errors + outages(kinds, moments, ["db"], 30)} - {"kill"} == expected
 
 
 def test_each_command_gets_the_faults_of_its_own_moments():
@@ -50,6 +65,9 @@ def test_each_command_gets_the_faults_of_its_own_moments():
         (lambda: choose(["kill", "fail_commit"], "after_fetch"), "fail-commit needs one of the moments before_commit"),
         (lambda: choose("reset", None, has_dependencies=False), "the program has none"),
         (lambda: choose([], None), "at least one"),
+        (lambda: choose(None, None, ["flood"]), "exclude_faults: there is no fault 'flood'"),
+        (lambda: choose("cut-off", None, ["cut-off"]), "no fault is left without cut-off"),
+        (lambda: Fault.parse("outage@from_request:db"), "an outage needs a length"),
         (lambda: read_dependencies({"db": "0:localhost:1"}), "fixed port"),
         (lambda: read_dependencies({"db": "1:localhost:1"}), "the server's own port"),
         (lambda: read_dependencies({"db": "5432"}), "HOST:PORT"),

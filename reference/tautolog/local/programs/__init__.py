@@ -10,6 +10,7 @@ So a program ends with its test, even if the process of the test is killed, and 
 * `activity` and `pace` learn from the traffic of a command, and `state` is what the process of the test gets to know.
 * `taps` finds the run of each connection to Kafka, and shows it the bytes. `refusals` answers in the place of the broker.
 * `contacts` notes why a client does not get to its work.
-* `dependencies` has the proxy for each other server of a program, and `addresses` puts it into the program's settings.
+* `dependencies` has the proxy for each other server of a program, and `addresses` puts it into the program's settings. `protocols`
+  lets that proxy respond with an error.
 * `peers` collects the servers that have no proxy, with the help of `connects`.
 """

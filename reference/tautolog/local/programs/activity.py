@@ -28,6 +28,7 @@ class Activity:
         self.seen: set[str] = set()
         self.usual_topics: set[str] = set()
         self.requests: Counter[str] = Counter()
+        self.refusable: Counter[str] = Counter()
         self.readers: dict[Place, Run] = {}
         self.starts: dict[Place, int] = {}
         """Where the present reader of each partition has begun."""

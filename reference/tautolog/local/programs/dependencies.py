@@ -1,5 +1,6 @@
-"""A proxy between a program and one of its other servers, such as a database. It knows no protocol, so it also works with TLS.
+"""A proxy between a program and one of its other servers, such as a database.
 
+It needs to know the protocol only for an error response, so its other faults also work with TLS.
 A *request* is all that the program sends on a connection until the server sends something, and the *response* is what follows.
 So a pipeline of commands is one request, and each step of a handshake is one.
 """
@@ -14,6 +15,7 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Final
 
 from tautolog.local.programs.faults import Route
+from tautolog.local.programs.protocols.parser import Parser
 from tautolog.local.proxy import CHUNK, listen, listen_on_localhost
 from tautolog.net.addresses import join
 
@@ -25,6 +27,12 @@ NO_LINGER: Final = struct.pack("ii", 1, 0)
 """With this option, closing a socket resets its connection."""
 
 
+def _reset(client: asyncio.StreamWriter) -> None:
+    if not client.is_closing():
+        client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, NO_LINGER)
+        client.transport.abort()
+
+
 class DependencyConnection:
     """One connection to a dependency. If no `run` has opened it, its bytes only pass."""
 
@@ -34,12 +42,11 @@ class DependencyConnection:
         self._run = run
         self._client, self._server = ends
         self._awaits_response = False
+        self._parser: Parser | None = None
 
     def reset(self) -> None:
         """Break the connection. The server still gets the bytes that have passed."""
-        if not self._client.is_closing():
-            self._client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, NO_LINGER)
-            self._client.transport.abort()
+        _reset(self._client)
         self._server.close()
 
     async def carry(self, requests: asyncio.StreamReader, responses: asyncio.StreamReader) -> None:
@@ -55,13 +62,32 @@ class DependencyConnection:
             while data := await reader.read(CHUNK):
                 if self._run is not None:
                     await self._look(self._run, is_request=is_request)
+                    data = await self._parse_request(self._run, data) if is_request else self._parse_response(data)
                 if writer.is_closing():
                     raise ConnectionResetError  # the same as an error of the socket
-                writer.write(data)
-                await writer.drain()
+                if data:
+                    writer.write(data)
+                    await writer.drain()
             writer.write_eof()  # a client may end its requests, and still wait for the response
         except OSError:
             self.reset()
+
+    async def _parse_request(self, run: Run, data: bytes) -> bytes:
+        from tautolog.local.programs.protocols.choice import parser_for  # noqa: PLC0415  # only dependencies need h11
+
+        parser = self._parser = self._parser or parser_for(data)
+        if parser is None or self._server.is_closing():
+            return data
+        data = parser.request(data)
+        if not (parser.can_refuse and await self._injector.refuses(run, self.dependency, parser.error)):
+            return data
+        if parser.last_response:  # closing the socket now would reset a client that still sends its request
+            self._client.write(parser.last_response)
+            self._client.write_eof()
+        return parser.refuse()
+
+    def _parse_response(self, data: bytes) -> bytes:
+        return data if self._parser is None else self._parser.response(data)
 
     async def _look(self, run: Run, *, is_request: bool) -> None:
         turns, self._awaits_response = self._awaits_response != is_request, is_request
@@ -86,6 +112,7 @@ class Dependency:
         self.port: int = self._listeners[0].getsockname()[1]
         self._serving: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[None]] = set()
+        self._connections: set[DependencyConnection] = set()
 
     async def serve(
         self, injector: FaultInjector, run_of: Callable[[asyncio.BaseTransport], Run | None], say: Callable[[str], None]
@@ -98,6 +125,11 @@ class Dependency:
             task.add_done_callback(self._tasks.discard)
 
         self._serving = [await asyncio.start_server(connected, sock=sock, limit=CHUNK) for sock in self._listeners]
+
+    def reset_connections(self) -> None:
+        """Break the connections of the program."""
+        for connection in self._connections:
+            connection.reset()
 
     async def close(self) -> None:
         """End all connections, and free the port."""
@@ -116,10 +148,20 @@ class Dependency:
         client: asyncio.StreamWriter,
     ) -> None:
         with closing(client), suppress(OSError):
+            if run is not None and injector.down == self.name:
+                run.note("noted", f"tries to connect to {self.name}, but its connection is reset")
+                _reset(client)
+                return
             try:
                 responses, server = await asyncio.open_connection(*self.target, limit=CHUNK)
             except OSError as error:
                 say(f"{self.name} cannot be reached at {join(*self.target)}: {error}")
                 return
-            with closing(server):
-                await DependencyConnection(self.name, injector, run, client, server).carry(requests, responses)
+            connection = DependencyConnection(self.name, injector, run, client, server)
+            if run is not None:
+                self._connections.add(connection)
+            try:
+                await connection.carry(requests, responses)
+            finally:
+                self._connections.discard(connection)
+                server.close()

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from tautolog.local.programs.names import (
     ALL_MOMENTS,
+    DEPENDENCY_ERRORS,
     DEPENDENCY_MOMENTS,
     FAULTS,
     KINDS,
@@ -20,6 +21,7 @@ DEPENDENCY: Final = r"[A-Za-z][A-Za-z0-9_-]*"
 LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 _TEXT: Final = re.compile(
     rf"(\w+)@(\w+)(?::({DEPENDENCY}))?(?:#([1-9]\d*))?(?:~(0\.\d+))?(?:>([\w.-]+))?(?: of ({DEPENDENCY}))?( alone)?"
+    r"(?: for (\d+(?:\.\d+)?) s)?"
 )
 
 
@@ -28,6 +30,7 @@ class Fault(NamedTuple):
 
     `share` is from 0 to below 1. It chooses the time after a fetch, and the instance that causes a rebalance. With a
     `topic`, only the produces to it count, and with a `command` only its runs. If it `is_alone`, the test sends one record at a time.
+    An outage `lasts_s`. For `fail_request`, only the requests count to which the server could respond with an error.
 
     >>> fault = Fault("reset", "before_response", "db", 3)
     >>> str(fault), Fault.parse(str(fault)) == fault
@@ -44,6 +47,7 @@ class Fault(NamedTuple):
     topic: str = ""
     command: str = ""
     is_alone: bool = False
+    lasts_s: float = 0.0
 
     def __str__(self) -> str:
         dependency = f":{self.dependency}" if self.dependency else ""
@@ -51,7 +55,8 @@ class Fault(NamedTuple):
         share = f"~{min(self.share, 0.99):.2f}" if self.share else ""
         topic = f">{self.topic}" if self.topic else ""
         command = f" of {self.command}" if self.command else ""
-        return f"{self.kind}@{self.moment}{dependency}{number}{share}{topic}{command}{' alone' * self.is_alone}"
+        length = f" for {self.lasts_s:g} s" if self.lasts_s else ""
+        return f"{self.kind}@{self.moment}{dependency}{number}{share}{topic}{command}{' alone' * self.is_alone}{length}"
 
     @classmethod
     def parse(cls, text: str) -> Fault:
@@ -59,14 +64,17 @@ class Fault(NamedTuple):
         found = _TEXT.fullmatch(text)
         if found is None:
             raise ValueError(f"{text!r} is no fault: write it like kill@after_commit or reset@before_request:db#2")
-        kind, moment, dependency, number, share, topic, command, alone = found.groups("")
+        kind, moment, dependency, number, share, topic, command, alone, length = found.groups("")
         _chosen(kind, KINDS, text)
         _chosen(moment, moments_of(kind), text)
         if bool(dependency) != (moment in DEPENDENCY_MOMENTS):
             raise ValueError(f"{text}: {', '.join(DEPENDENCY_MOMENTS)} need a dependency, and no other moment has one")
         if topic and moment != "before_produce":
             raise ValueError(f"{text}: only before_produce has a topic")
-        return cls(kind, moment, dependency, int(number or 1), float(share or 0), topic, command, bool(alone))
+        if bool(length) != (kind == "outage"):
+            raise ValueError(f"{text}: an outage needs a length, such as `for 30 s`, and no other fault has one")
+        lasts_s = float(length or 0)
+        return cls(kind, moment, dependency, int(number or 1), float(share or 0), topic, command, bool(alone), lasts_s)
 
     def is_for(self, command: str) -> bool:
         """Whether it may strike the runs of a command."""
@@ -83,7 +91,8 @@ class Fault(NamedTuple):
 
         If the kind of fault has only one moment, the sentence leaves the moment out.
         """
-        return f"{KINDS[self.kind]} {self.when}" if len(moments_of(self.kind)) > 1 else KINDS[self.kind]
+        what = KINDS[self.kind].format_map(self._asdict())
+        return f"{what} {self.when}" if len(moments_of(self.kind)) > 1 else what
 
 
 def listed(faults: Iterable[Fault]) -> str:
@@ -116,11 +125,15 @@ def _chosen(given: str | Iterable[str], known: Collection[str], name: str) -> li
 
 
 def choose(
-    faults: str | Iterable[str] | None, moments: str | Iterable[str] | None, *, has_dependencies: bool = True
+    faults: str | Iterable[str] | None,
+    moments: str | Iterable[str] | None,
+    excluded: Iterable[str] = (),
+    *,
+    has_dependencies: bool = True,
 ) -> tuple[list[str], list[str]]:
     """Return the kinds and the moments of a test, or raise `ValueError`. None stands for the default.
 
-    A test that names only its moments gets no errors of Kafka, because it asks what happens if the program ends there.
+    A test that names only its moments gets no error but `reset`, because it asks what happens if the program ends there.
 
     >>> choose(None, "after_commit")
     (['kill', 'stop', 'pause', 'cut_off', 'reset'], ['after_commit'])
@@ -133,10 +146,13 @@ def choose(
         for kind in kinds:
             if not set(times) & set(moments_of(kind)):
                 raise ValueError(f"faults: {NAMES.name(kind)} needs one of the moments {', '.join(moments_of(kind))}")
+    left_out = [NAMES.require(name, "exclude_faults") for name in excluded]
+    if not (kinds := [kind for kind in kinds if kind not in left_out]):
+        raise ValueError(f"no fault is left without {NAMES.listed(left_out)}")
     named = [*(kinds if faults is not None else ()), *(times if moments is not None else ())]
     for one in named:
-        if not has_dependencies and one in {"reset", *DEPENDENCY_MOMENTS}:
-            raise ValueError(f"{one} is injected at a dependency, but the program has none")
+        if not has_dependencies and one in {*DEPENDENCY_ERRORS, *DEPENDENCY_MOMENTS}:
+            raise ValueError(f"{NAMES.name(one)} is injected at a dependency, but the program has none")
     return kinds, times
 
 

@@ -7,6 +7,7 @@ has moved:
 * A program is frozen at the first byte of its commit, and stays so until Kafka has stored it. So its handler cannot finish meanwhile.
 * A refused produce counts as a fault until the next commit, and a test sends nothing during a fault. Otherwise the next record
   could crash the program before it commits, and so repair the loss.
+* An outage has its whole length, whatever the program does, because a commit meanwhile may be that of an earlier record.
 """
 
 from __future__ import annotations
@@ -68,6 +69,9 @@ class Target(Protocol):
     def strike(self, run: Run, fault: str, when: str = "") -> None:
         """Begin a fault of the processes."""
 
+    def disconnect(self, dependency: str) -> None:
+        """Reset the connections to a dependency."""
+
     def tell(self, run: Run, error: Fault) -> None:
         """Note an error."""
 
@@ -110,6 +114,8 @@ class FaultInjector:
         self._refused: tuple[Run, set[str], ErrorCode] | None = None
         self._unreachable: tuple[Run, str] | None = None
         """The dependency that resets each request of a run."""
+        self.down: str | None = None
+        """The dependency that has an outage."""
         self.brokers_are_away = self.hurries = False
         self._freezer = Freezer()
         self._thawing: asyncio.Task[None] | None = None
@@ -133,12 +139,20 @@ class FaultInjector:
         self.struck, self.topics_after_error = [], set()
         for activity in self.activities.values():
             activity.requests.clear()
+            activity.refusable.clear()
         self._prepare()
 
-    def disarm(self) -> None:
-        """Begin no more faults. One that has begun goes on to its end."""
+    def stop_waiting(self) -> None:
+        """Drop the faults that wait. One that has begun goes on to its end."""
         self._waiting.clear()
         self._end_freezing()
+
+    def disarm(self) -> None:
+        """Begin no more faults, and kill no run that hangs."""
+        self.stop_waiting()
+        self._end_watches()
+
+    def _end_watches(self) -> None:
         while self._watches:
             self._watches.pop().cancel()
 
@@ -226,21 +240,30 @@ class FaultInjector:
         name = connection.dependency
         self.activities[run.command].requests[name] += 1
         run.connected()
-        if self._unreachable == (run, name):
+        if name == self.down or self._unreachable == (run, name):
             connection.reset()
             run.note("noted", f"tries a request to {name}, but its connection is reset")
             return
-        fault = self._take(run, lambda one: one.dependency == name)
+        fault = self._take(run, lambda fault: fault.dependency == name and fault.kind != "fail_request")
         if fault is not None and fault.moment != "before_response":
-            self._unreachable = (run, name) if fault.moment == "from_request" else None
-            hold = None if fault.kind == "reset" else self._hold(run, f"its request {fault.number} to {name}")
+            self._unreachable = (run, name) if fault[:2] == ("reset", "from_request") else None
+            hold = None if fault.kind in ERRORS else self._hold(run, f"its request {fault.number} to {name}")
             self._note_error()  # the program may give up a request that is held
             await self._launch(run, fault, hold, connection=connection).wait()
-            if fault.kind in {"kill", "reset"}:
+            if fault.kind in {"kill", "reset", "outage"}:
                 return
         elif fault is not None:
             self._launch(run, fault, self._expect(connection), connection=connection)
         run.note("requested", name)
+
+    async def refuses(self, run: Run, dependency: str, error: str) -> bool:
+        """Look at a request to which a dependency could respond with an error. Return whether it must."""
+        self.activities[run.command].refusable[dependency] += 1
+        fault = self._take(run, lambda fault: fault.dependency == dependency and fault.kind == "fail_request")
+        if fault is not None:
+            await self._launch(run, fault).wait()
+            run.note("noted", f"gets {error} from {dependency}, which has not executed the request")
+        return fault is not None
 
     async def hold_response(self, request: object) -> None:
         """If a fault waits for this response, let it strike first."""
@@ -350,13 +373,20 @@ class FaultInjector:
                 self._program.strike(run, fault.kind, fault.when)
             if fault.kind == "reset" and connection is not None:
                 connection.reset()
+            elif fault.kind == "outage":
+                self.down = fault.dependency
+                self._end_watches()
+                self._program.disconnect(fault.dependency)
             elif fault.kind == "restart_broker":
                 self.brokers_are_away = True
                 for one in self._program.runs.values():
                     one.break_connections()
         finally:
             begun.set()
-        await (self._outlast_error(run) if fault.kind in ERRORS else self._outlast(run))
+        if fault.kind == "outage":
+            await self._outlast_outage(run, fault)
+        else:
+            await (self._outlast_error(run) if fault.kind in ERRORS else self._outlast(run))
         struck.append(str(fault))
         self._striking -= 1
         self._prepare()
@@ -408,21 +438,37 @@ class FaultInjector:
         activity = self.activities[run.command]
         if was_refused and activity.may_commit and run.commits == commits:
             await self._until_commit(run, activity.hold_s)
-        self._program.forget_failures()
-        consumers = [other for other in runs if self.activities[other.command].may_commit]
-        self._watches += [self._program.spawn(self._revive(consumer)) for consumer in consumers]
+        self._watch(runs)
 
-    async def _revive(self, run: Run) -> None:
+    async def _outlast_outage(self, run: Run, fault: Fault) -> None:
+        await asyncio.sleep(fault.lasts_s)
+        self.down = None
+        runs = list(self._program.runs.values())
+        successor = run if run in runs else next(other for other in runs if other.command == run.command)
+        successor.note("fault", f"can reach {fault.dependency} again")
+        self._watch(runs, backoff_s=fault.lasts_s)  # a backoff that doubles is at most as long as all waits before it
+
+    def _watch(self, runs: Iterable[Run], backoff_s: float = 0.0) -> None:
+        """An error is over, so the program must get back to its work."""
+        self._program.forget_failures()
+        consumers = [run for run in runs if self.activities[run.command].may_commit]
+        self._watches += [self._program.spawn(self._revive(consumer, backoff_s)) for consumer in consumers]
+
+    async def _revive(self, run: Run, backoff_s: float) -> None:
         """Kill a run that has given up after an error, as a health check would. Often only the thread of its consumer has ended."""
         commits = run.commits
-        wait_s = max(self._timeout_s / 2, self.activities[run.command].hold_s)
+        wait_s = backoff_s + max(self._timeout_s / 2, self.activities[run.command].hold_s)
         await asyncio.sleep(wait_s)
         if run.has_ended or run.fault is not None:
             return
         if run.commits == commits:
-            self._program.strike(run, "kill", f"because it has committed nothing for {wait_s:.0f} s after an error")
+            sign = f"has committed nothing for {wait_s:.0f} s after an error"
         elif run.has_left:  # a consumer that closes may commit a last time
-            self._program.strike(run, "kill", "because it has left its group after an error")
+            sign = "has left its group after an error"
+        else:
+            return
+        run.note("hung", sign)
+        self._program.strike(run, "kill", f"because it {sign}")
 
 
 def _topics(exchange: Exchange) -> set[str]:

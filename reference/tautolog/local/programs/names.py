@@ -14,6 +14,8 @@ ERRORS: Final = {
     "abort_transaction": "must abort its transaction",
     "restart_broker": "sees the brokers restart",
     "reset": "has its connection reset",
+    "fail_request": "has a request to {dependency} fail",
+    "outage": "cannot reach {dependency} for {lasts_s:g} s",
 }
 """Each fault that the program sees as an error, and its words in a story."""
 
@@ -50,5 +52,11 @@ MOMENTS_OF_ERRORS: Final = {
     "abort_transaction": ("in_transaction",),
     "restart_broker": ("before_produce", "after_produce", "after_fetch", "before_commit", "after_commit"),
     "reset": ("before_request", "before_response", "from_request"),
+    "fail_request": ("before_request",),
+    "outage": ("from_request",),
 }
 """Where each error can strike."""
+
+DEPENDENCY_ERRORS: Final = ("reset", "fail_request", "outage")
+OUTAGE_S: Final = 30
+"""The default length of an outage. It outlasts a few retries, also with an exponential backoff."""

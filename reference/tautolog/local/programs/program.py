@@ -103,6 +103,7 @@ class Program:
             seen=sorted(activity.seen),
             usual_topics=sorted(activity.usual_topics),
             requests={name: activity.requests[name] for name in self.dependencies},
+            refusable=dict(activity.refusable),
             commits_offsets=activity.commits_offsets,
             commit_interval_s=activity.pace.interval_s(may_commit=activity.may_commit),
             uncommitted=activity.uncommitted(),
@@ -229,6 +230,10 @@ class Program:
         self._disturbed.add(run)
         run.strike(fault, when)
         self._say(f"{NAMES.name(fault)}: {run.name} {when}".strip())
+
+    def disconnect(self, dependency: str) -> None:
+        """Reset the connections of all runs to a dependency."""
+        self.dependencies[dependency].reset_connections()
 
     def tell(self, run: Run, error: Fault) -> None:
         """Write an error into the story and into the output."""

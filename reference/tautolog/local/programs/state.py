@@ -34,6 +34,8 @@ class CommandState:
     """The topics that it has written before the first error."""
     requests: dict[str, int] = attrs.field(factory=dict)
     """How many requests the command has sent to each dependency since faults were last armed."""
+    refusable: dict[str, int] = attrs.field(factory=dict)
+    """How often in that time a dependency could have responded with an error that the test knows."""
     commits_offsets: bool = True
     """False if it has committed only in transactions, or as a member of a share group."""
     commit_interval_s: float = 0.0

@@ -234,6 +234,10 @@ class Programs:
         """Begin no more faults."""
         self._get(log).injector.disarm()
 
+    async def stop_waiting(self, log: str) -> None:
+        """Drop the faults that wait for their moments. Unlike after `disarm`, a run that hangs after an earlier error is still killed."""
+        self._get(log).injector.stop_waiting()
+
     async def hurry(self, log: str) -> None:
         """Shorten the waits of a program that a check drives."""
         self._get(log).injector.hurry(self._paces.setdefault(log, {}))

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.local.programs.faults import choose
-from tautolog.local.programs.names import KINDS, NAMES
+from tautolog.local.programs.faults import Fault, choose
+from tautolog.local.programs.names import DEPENDENCY_ERRORS, KINDS, NAMES, OUTAGE_S
 from tautolog.testing.application import check
 from tautolog.testing.application.check import chosen, require_seconds
 from tautolog.testing.application.comparison import Id
@@ -20,6 +20,10 @@ LATE_START: Final = "late-start"
 ALLOWED: Final = (*check.ALLOWED, LATE_START)
 START_TIMEOUT_S: Final = 60.0
 """The default of the time for a start, unless the timeout is longer."""
+KNOWN_ERRORS: Final = (
+    "the test knows them only without TLS, for HTTP/1, for writes to Redis outside of scripts, and for statements of PostgreSQL "
+    "that lock rows"
+)
 
 
 def _listed(given: Any) -> list[Any]:
@@ -42,6 +46,8 @@ class Arguments:
     allow: list[str] = attrs.field(converter=_listed)
     faults: str | Iterable[str] | None
     moments: str | Iterable[str] | None
+    exclude_faults: list[str] = attrs.field(converter=_listed)
+    outage_s: float | None
     timeout_s: float
     start_timeout_s: float | None
     deadline_s: float
@@ -59,6 +65,7 @@ class Arguments:
         require_seconds("timeout", self.timeout_s)
         require_seconds("start_timeout", self.start_s)
         require_seconds("deadline", self.deadline_s)
+        require_seconds("outage", self.outage_length_s)
         names = [*self.places, *self.written_topics]
         has_own_load = bool(self.load or self.load_command)
         for is_wrong, words in (
@@ -90,6 +97,11 @@ class Arguments:
         return max(START_TIMEOUT_S, self.timeout_s) if self.start_timeout_s is None else self.start_timeout_s
 
     @property
+    def outage_length_s(self) -> float:
+        """How long each dependency is down."""
+        return OUTAGE_S if self.outage_s is None else self.outage_s
+
+    @property
     def written_topics(self) -> list[str]:
         """The topics of results and of dead letters."""
         return [*self.results_topics, *(one for one in self.dead_letters if isinstance(one, str))]
@@ -106,18 +118,23 @@ class Arguments:
             self.compare or len(self.topics) > 1 or self.load or self.load_command or self.last_value or self.ignore
         )
 
-    def not_tried(
-        self, struck: Collection[tuple[str, str]], instances: int, dependencies: Collection[str]
-    ) -> list[str]:
+    def not_tried(self, struck: Collection[Fault], instances: int, dependencies: Collection[str]) -> list[str]:
         """Say what a test that has passed leaves out, and how to try it."""
-        kinds = choose(self.faults, self.moments)[0]
-        never = [one for one in kinds if all(one != kind for kind, _ in struck) and (dependencies or one != "reset")]
-        left_out = [one for one in KINDS if one not in kinds]
+        named, kinds = (choose(self.faults, self.moments, excluded)[0] for excluded in ((), self.exclude_faults))
+        possible = [kind for kind in KINDS if dependencies or kind not in DEPENDENCY_ERRORS]
+        seen = {fault.kind for fault in struck}
+        never = [kind for kind in kinds if kind in possible and kind not in {*seen, "fail_request"}]
+        left_out = [kind for kind in possible if kind not in named]
+        excluded = [kind for kind in named if kind in possible and kind not in kinds]
+        refusing = {fault.dependency for fault in struck if fault.kind == "fail_request"}
+        opaque = [name for name in dependencies if name not in refusing and "fail_request" in kinds]
         found = {
             "a second instance that takes over while the first still works: --instances 2": instances == 1,
             "faults at a database or another server: --dependency db=HOST:PORT": not dependencies,
             f"{NAMES.listed(left_out)}: leave out --faults and --moments": left_out,
-            "long outages of a dependency, and errors such as a deadlock: the test only resets connections, for up to 3 s": dependencies,
+            f"{NAMES.listed(excluded)}: leave out --exclude-faults": excluded,
+            f"error responses of {', '.join(opaque)}: {KNOWN_ERRORS}": opaque,
+            f"outages of more than {self.outage_length_s:g} s: --outage SECONDS": "outage" in seen,
             "the other moments: leave out --moments": self.moments is not None,
             f"{NAMES.listed(never)}: the program has no request at which they can strike": never,
             f"{' and '.join(self.allow)}: leave out --allow": self.allow,

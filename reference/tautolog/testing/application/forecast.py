@@ -6,11 +6,19 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from tautolog.common.text import count
+from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.schedule import COMMITS, command_of, runs_of
 
-FAULT_S: Final = {"kill": 0.3, "stop": 0.4, "reset": 0.6, "fail_commit": 0.4, "refuse_produce": 3.3}
+FAULT_S: Final = {
+    "kill": 0.3,
+    "stop": 0.4,
+    "reset": 0.6,
+    "fail_request": 0.6,
+    "fail_commit": 0.4,
+    "refuse_produce": 3.3,
+}
 OTHER_FAULT_S: Final = 1.2
 """The usual time of a fault in a service that starts, works and commits at once."""
 RECORDS: Final = 6
@@ -36,12 +44,13 @@ class Forecast(NamedTuple):
     seeds: Sequence[int]
     kinds: Sequence[str]
     moments: Sequence[str]
+    outages: Sequence[Fault] = ()
 
     def words(self, state: ProgramState, speed: Speed) -> str:
         """Return the estimate. `state` has the requests of one input."""
         first, later = (self._costs(state, speed, is_first=is_first) for is_first in (True, False))
         costs = {cause: first[cause] + (len(self.seeds) - 1) * later[cause] for cause in first}
-        total_s = sum(costs.values())
+        total_s = sum(costs.values()) + sum(outage.lasts_s for outage in self.outages)
         text = (
             f"The test will take about {_rounded(total_s)} for {count(len(self.seeds), 'seed')}, unless it finds a bug."
         )

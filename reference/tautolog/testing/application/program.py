@@ -134,8 +134,9 @@ class Program:
     def _prepare(self, env: Mapping[str, object], instances: int) -> dict[str, str]:
         """Return the environment of the commands."""
         __tracebackhide__ = True
-        if find_spec("psutil") is None:
-            raise ModuleNotFoundError(f"kafka.run() needs psutil: {how_to_install('testing')}", name="psutil")
+        for library in ["psutil", *["h11"] * bool(self._dependencies)]:
+            if find_spec(library) is None:
+                raise ModuleNotFoundError(f"kafka.run() needs {library}: {how_to_install('testing')}", name=library)
         if type(instances) is not int or instances < 1:
             raise ValueError(f"instances={instances!r}: expected a number from 1 on")
         unbuffered = {"PYTHONUNBUFFERED": "1"}  # a kill would lose buffered output
@@ -221,6 +222,8 @@ class Program:
         load_command: str | Callable[[int], object] | None = None,
         records: int | None = None,
         start_timeout: float | None = None,
+        exclude_faults: str | Iterable[str] = (),
+        outage: float | None = None,
     ) -> dict[tuple[str, str], int]:
         """Send records, inject faults into the program, and assert that it has processed each record once and in order.
 
@@ -242,8 +245,8 @@ class Program:
             id: as for `Kafka.assert_processed`.
             allow: as for `Kafka.assert_processed`, plus `late-start`.
             seeds: the number of seeds, or the specific seeds to run. A seed chooses the faults, their order and their moments.
-            faults: the faults to inject, such as `kill` or `fail-commit`. By default all, except that Kafka error responses are
-                excluded if `moments` is given.
+            faults: the faults to inject, such as `kill` or `fail-commit`. By default all. If `moments` is given, the default has
+                no error but `reset`.
             moments: the injection points, such as `after_fetch` or `before_commit`. By default all.
             timeout: the maximum number of seconds between results, and between commits. The test waits this long for a missing result.
             deadline: the time limit per run, in seconds. There is one run per seed, or several with `compare`.
@@ -260,16 +263,22 @@ class Program:
                 that number. The request counts as accepted if the command or function succeeds, and prints or returns something.
             records: the number of records or requests per run with `compare`.
             start_timeout: the program's startup timeout, in seconds. By default 60, or `timeout` if that is longer.
+            exclude_faults: the faults to leave out, such as `outage`.
+            outage: how long each dependency is down in its outage, in seconds. By default 30.
 
         """
         __tracebackhide__ = True
         from tautolog.testing.application import checks  # noqa: PLC0415  # other tests need not load it
         from tautolog.testing.application.arguments import Arguments  # noqa: PLC0415  # same
         from tautolog.testing.application.forecast import Forecast  # noqa: PLC0415  # same
+        from tautolog.testing.application.schedule import outages  # noqa: PLC0415  # same
         from tautolog.testing.application.servers import SHORT_CONNECTIONS  # noqa: PLC0415  # same
 
         faults, moments = (one if one is None or isinstance(one, str) else list(one) for one in (faults, moments))
-        kinds, times = choose(faults, moments, has_dependencies=bool(self._dependencies))
+        excluded = [exclude_faults] if isinstance(exclude_faults, str) else list(exclude_faults)
+        kinds, times = choose(faults, moments, excluded, has_dependencies=bool(self._dependencies))
+        if outage is not None and not self._dependencies:
+            raise ValueError("outage is injected at a dependency, but the program has none")
         numbers = list(range(seeds) if isinstance(seeds, int) else seeds)
         if not numbers:
             raise ValueError("seeds: expected at least one")
@@ -285,6 +294,8 @@ class Program:
             allow=allow,
             faults=faults,
             moments=moments,
+            exclude_faults=excluded,
+            outage_s=outage,
             timeout_s=timeout,
             start_timeout_s=start_timeout,
             deadline_s=deadline,
@@ -297,7 +308,8 @@ class Program:
             ignore=ignore,
         )
         limit = Deadline(deadline, self._progress or _logging(), self._say or _log.info)
-        forecast = Forecast(options.seeds(numbers), kinds, times)
+        planned_outages = outages(kinds, times, self._dependencies, arguments.outage_length_s)
+        forecast = Forecast(options.seeds(numbers), kinds, times, planned_outages)
         setting = checks.Setting(
             self._kafka,
             self._ask,
@@ -331,7 +343,7 @@ class Program:
         for text in coverage.warnings(driver.state):
             warnings.warn(text, stacklevel=2)
         self.not_tried = [server.not_tried for server in self._servers_without_faults()]
-        self.not_tried += arguments.not_tried(coverage.struck, self._instances, self._dependencies)
+        self.not_tried += arguments.not_tried(coverage.faults, self._instances, self._dependencies)
         self.not_tried += [SHORT_CONNECTIONS] * (not self._control("servers")[1]) + coverage.undecided
         options.note_not_tried(self.not_tried)
         return dict(coverage.struck)

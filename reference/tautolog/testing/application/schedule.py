@@ -8,7 +8,8 @@ each other kind. A `Plan` has five groups:
    instance can do the same work meanwhile.
 2. The first kind at each moment in the traffic with Kafka. It strikes the work three times, because the windows inside of a handler
    are not visible in the protocol. A produce is struck for each topic, because the next one nearly always goes to the busiest topic.
-3. The errors of the dependencies. A request that is held is one too, for a program with a short timeout.
+3. The errors of the dependencies. A request that is held is one too, for a program with a short timeout. Their `outages` are in no
+   plan, because they need so much time that only the first seed has them.
 4. The errors of Kafka, each once. `reject_produce` strikes a single record and a busy program, because a further record may crash
    the program before its commit, and that repairs the loss.
 5. The other kinds, which find least.
@@ -22,7 +23,7 @@ because the records that are delivered again could repair what the error has los
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from tautolog.local.programs.faults import Fault, moments_of
@@ -63,6 +64,12 @@ def plan(seed: int, kinds: Sequence[str], moments: Sequence[str], state: Program
     return whole
 
 
+def outages(kinds: Sequence[str], moments: Sequence[str], dependencies: Iterable[str], lasts_s: float) -> list[Fault]:
+    """Return an outage of each dependency, for all commands. They come in turn, because a service that waits for one uses no other."""
+    is_chosen = "outage" in kinds and "from_request" in moments
+    return [Fault("outage", "from_request", name, lasts_s=lasts_s) for name in dependencies if is_chosen]
+
+
 def _of_command(seed: int, kinds: Sequence[str], moments: Sequence[str], command: CommandState, instances: int) -> Plan:
     seen = [moment for moment in moments if moment in MOMENTS and moment in command.seen]
     of_processes = [kind for kind in kinds if kind in FAULTS]
@@ -79,6 +86,7 @@ def _of_command(seed: int, kinds: Sequence[str], moments: Sequence[str], command
         at_requests(first + pause, "before_response"),
         _for_each_topic(seed, [fault for fault in planned if fault.kind in first], command.usual_topics),
         [
+            *at_requests(["fail_request"] * ("fail_request" in kinds), "before_request"),
             *at_requests(reset, "before_request"),
             *at_requests(reset, "before_response"),
             *at_requests(first, "before_request"),
@@ -141,6 +149,13 @@ def command_of(fault: Fault, state: ProgramState) -> CommandState:
     return next(command for name, command in state.commands.items() if fault.is_for(name))
 
 
+def requests_for(fault: Fault, state: ProgramState) -> int:
+    """Return how many requests a fault at a dependency could have struck."""
+    command = command_of(fault, state)
+    count = command.requests[fault.dependency]
+    return min(count, command.refusable.get(fault.dependency, 0)) if fault.kind == "fail_request" else count
+
+
 def runs_of(
     seed: int, kinds: Sequence[str], moments: Sequence[str], state: ProgramState, *, is_first: bool
 ) -> list[list[Fault]]:
@@ -155,18 +170,18 @@ def runs_of(
     def numbered(faults: Sequence[Fault]) -> list[Fault]:
         found = []
         for fault in faults:
-            count = min(command_of(fault, state).requests[fault.dependency], MOST_REQUESTS)
+            count = min(requests_for(fault, state), MOST_REQUESTS)
             each = [fault._replace(number=number) for number in range(1, count + 1)]
             found += each if is_first else chance.sample(each, min(2, count))
         return found
 
     pauses, at_responses = _split(planned.at_responses, lambda fault: fault.kind == "pause")
-    resets, held = _split(planned.dependency_errors, lambda fault: fault.kind == "reset")
+    errors, held = _split(planned.dependency_errors, lambda fault: fault.kind in ERRORS)
     second_produces = (fault._replace(number=2, topic="") for fault in planned.first_kind if fault.moment in PRODUCES)
     runs = [
         planned.kafka_errors,
         planned.first_kind + list(dict.fromkeys(second_produces)) + numbered(at_responses),
-        numbered(held) + numbered(resets),
+        numbered(held) + numbered(errors),
         numbered(pauses) + planned.other_kinds,
     ]
     return [faults for faults in runs if faults]

@@ -26,7 +26,7 @@ from tautolog.cli.testing.application import option_file
 from tautolog.cli.testing.application.passwords import Passwords
 from tautolog.cli.testing.application.reports import Verdict, write_without_verdict
 from tautolog.cli.testing.application.schemas import PLACEHOLDER, with_schema_registry
-from tautolog.local.programs.names import ALL_MOMENTS, NAMES
+from tautolog.local.programs.names import ALL_MOMENTS, NAMES, OUTAGE_S
 from tautolog_files import expand
 
 if TYPE_CHECKING:
@@ -232,6 +232,14 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
 @click.option("--seed", type=int, help="Run only this seed.")
 @click.option("--faults", metavar="FAULT,…", multiple=True, callback=_names, help=f"Faults to inject, from: {NAMES}.")
 @click.option(
+    "--exclude-faults", metavar="FAULT,…", multiple=True, callback=_names, help="Faults to leave out, such as outage."
+)
+@click.option(
+    "--outage",
+    type=option_types.Amount("seconds", 1, 86_400),
+    help=f"Seconds for which each dependency is down in its outage.  [default: {OUTAGE_S}]",
+)
+@click.option(
     "--moments",
     metavar="MOMENT,…",
     multiple=True,
@@ -314,8 +322,9 @@ def test(**options: Any) -> int:
     try:
         for name, known in (("allow", ALLOWED), ("moments", ALL_MOMENTS)):
             chosen(options[name], known, f"--{name}")
-        for name in options["faults"]:
-            NAMES.require(name, "--faults")
+        for option in ("faults", "exclude-faults"):
+            for name in options[option.replace("-", "_")]:
+                NAMES.require(name, f"--{option}")
         if options["init"]:
             return _init(context, options)
         if not (options["files"] or options["lines"] or options["results_topics"]):
@@ -522,6 +531,8 @@ def _run(
                 dead_letters=[*options["dead_letters"], *letters],
                 faults=options["faults"] or None,
                 moments=options["moments"] or None,
+                exclude_faults=options["exclude_faults"],
+                outage=options["outage"],
                 **{name: options[name] for name in same + of_comparison},
             )
         verdict.moments = [moment for moment in ALL_MOMENTS if any(moment == one for _, one in struck)]
