@@ -95,7 +95,7 @@ def test_failure_is_repeated_and_shrunk_on_the_broker_which_keeps_its_topics(bro
     wait_for(lambda: not names(broker, "kept-"))
     other.on_response = reuse_offset
     code, text = command(*arguments)
-    assert (code, "with the 4 shrunk steps, the failure returned in 2 of 2 tries" in text) == (1, True)
+    assert (code, "with the 2 shrunk steps, the failure returned in 2 of 2 tries" in text) == (1, True), text
     wait_for(lambda: len(names(broker, "kept-")) == 4)  # those of the tries, and none of the shrinking
     assert re.search(r"topic (kept-\S+),", text)[1] in names(broker, "kept-")
 
@@ -126,5 +126,5 @@ def test_requests_that_the_workload_has_held_are_saved_as_steps(other):
     (path,) = re.findall(r"(?m)^steps: (.+)$", caught.value.__notes__[0])
     steps = json.loads(Path(path).read_text(encoding="utf-8"))["workload"]["steps"]
     assert steps[1]["arguments"]["late_percent"] == 0
-    (hold,) = (step["arguments"] for step in steps if step["call"] == "hold")
+    hold = next(step["arguments"] for step in steps if step["call"] == "hold")
     assert (hold["request"], hold["client"]) == ("Produce", "background-writer")

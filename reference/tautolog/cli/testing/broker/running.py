@@ -176,8 +176,8 @@ class Run:
         except plans.PlanError as error:
             raise Usage(f"plan {path}: {error}") from error
         if best:
-            failure = failure_of(best[-1], target)
-            files, line = self._save(f"{path.stem}-{len(best[-1].steps)}-steps", failure)
+            failure, is_shorter = failure_of(best[-1], target), len(best[-1].steps) < len(plan.workload["steps"])
+            files, line = self._save(f"{path.stem}-{'shrunk' if is_shorter else 'again'}", failure)
             report |= {"finding": failure.finding, "repeat": line, **{kind: str(file) for kind, file in files.items()}}
             if not self._as_json:
                 printing.lines(in_options(failure.files["txt"].decode().rstrip()))
