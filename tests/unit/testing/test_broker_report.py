@@ -33,12 +33,22 @@ def test_guarantee_holds_only_with_work_and_otherwise_has_a_reason():
         example(work, skipped={"transactions": "no ACL"}),
         example(work, "moved-record: twice", also_broken=["skipped-record"]),
     )
-    assert rows["lost-record"] == ("holds", "4 records")
+    assert rows["lost-record"] == ("holds", "records: 4")
     assert rows["moved-record"] == ("violated", "new, in 1 of 2 examples: twice")
     assert rows["torn-transaction"] == ("not tested", "transactions: no ACL")
     assert rows["skipped-record"] == ("not tested", "it broke only after moved-record, perhaps as a consequence")
-    assert rows["broker-failed"] == ("not tested", "only the simulator can look into a broker")
+    assert rows["broker-failed"] == ("not tested", "simulator: only there can the test look into a broker")
     assert rows["two-owners"] == ("not tested", "no example has exercised it")
+
+
+def test_second_bug_of_a_guarantee_is_reported_too():
+    totals = Totals([], is_real=True)
+    findings = ["it lacks JoinGroup v5", "it lacks JoinGroup v6", "a wrong checksum"]
+    rows_of(totals, *(example(failure=f"wrong-response: {finding}") for finding in findings))
+    assert [(found.name, found.examples) for found in totals.findings] == [
+        ("wrong-response", 2),
+        ("wrong-response-2", 1),
+    ]
 
 
 def test_known_failure_excuses_only_findings_with_its_text():

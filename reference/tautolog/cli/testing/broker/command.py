@@ -149,7 +149,7 @@ def _target(address: str | None, options: dict[str, Any]) -> Target:
     for first, second in (("stop", "start"), ("pause", "resume")):
         if (options[first] is None) != (options[second] is None):
             raise Usage(f"give both --{first} and --{second}, or neither")
-    lines = {name: ShellLine(options[name]) for name in _SHELL_LINES if options[name] is not None}
+    lines: dict[str, Any] = {name: ShellLine(options[name]) for name in _SHELL_LINES if options[name] is not None}
     others = {name: options[name] for name in ("prefix", "keep_topics", "time_scale")}
     try:
         if address is None:

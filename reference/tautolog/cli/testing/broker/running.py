@@ -58,7 +58,7 @@ class Run:
             for number in (signal.SIGINT, signal.SIGTERM):
                 stack.callback(signal.signal, number, signal.signal(number, self._interrupt))
             stack.enter_context(warnings.catch_warnings())
-            warnings.showwarning = lambda message, *_: printing.above_status(f"tautolog: {message}")  # type: ignore[assignment]  # it needs only the message
+            warnings.showwarning = lambda message, *_: printing.above_status(f"tautolog: {message}")
             self._show = stack.enter_context(printing.status())
             try:
                 yield

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import cycle, islice
 from math import inf
 from typing import Final
 
@@ -47,7 +48,7 @@ class Repeating:
         def shortest_failure(candidates: Sequence[Steps]) -> Steps | None:
             # Free places go to second tries, because a failure need not return at the first.
             places = self._at_once(candidates[0])
-            runs = self._run_all(target, [*candidates, *candidates * places][: max(places, len(candidates))], end)
+            runs = self._run_all(target, list(islice(cycle(candidates), max(places, len(candidates)))), end)
             if not (failed := [findings for findings in runs if findings.kind == failure.kind]):
                 return None
             progress(shortest := min(failed, key=lambda findings: len(findings.steps)))

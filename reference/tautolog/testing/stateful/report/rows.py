@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
@@ -15,6 +16,8 @@ from tautolog.testing.stateful.report.known import KnownFailure
 
 ROWS: Final = [name for name in GUARANTEES if "accepted losses" not in NEEDED_FEATURES.get(name, ())]
 """The stock machine accepts no loss."""
+MOST_WORDINGS: Final = 3
+"""Two bugs can break one guarantee. So new failures are reported apart if their findings differ in more than numbers."""
 
 
 @attrs.define
@@ -42,15 +45,16 @@ class Totals:
     def __init__(self, known: Sequence[KnownFailure], *, is_real: bool) -> None:
         self.counts: Counter[str] = Counter(examples=0)
         self.findings: list[Finding] = []
-        self.skipped = {"simulator": "only the simulator can look into a broker"} if is_real else {}
+        self.skipped = {"simulator": "only there can the test look into a broker"} if is_real else {}
         """The last reason why an example has not used a feature."""
         self._known = known
         self._work: Counter[tuple[str, str]] = Counter()
         self._used: set[str] = set()
         self._broken_after: dict[str, str] = {}
+        self._broken_by_flaw: set[str] = set()
 
     def add(self, example: Example) -> Finding | None:
-        """Return the finding, if it is the first of its kind."""
+        """Return the finding, unless an earlier one is like it."""
         self.counts.update(example.counts, examples=1)
         self.skipped |= example.skipped
         self._work += example.work
@@ -58,13 +62,17 @@ class Totals:
         if (failure := example.failure) is None:
             return None
         self._broken_after |= dict.fromkeys(example.also_broken, failure.kind)
+        if failure.kind == FLAW_NAME:
+            self._broken_by_flaw.add(failure.finding.partition(":")[0])
         entries = [*self._known, KnownFailure(FLAW_NAME)]
         known = next((entry for entry in entries if entry.matches(failure.kind, failure.finding)), None)
         earlier = self._of(failure.kind)
-        for finding in earlier:
-            if finding.known == known:
-                finding.examples += 1
-                return None
+        alike = [finding for finding in earlier if finding.known == known]
+        if known is None and len(alike) < MOST_WORDINGS:
+            alike = [finding for finding in alike if _wording(finding.failure) == _wording(failure)]
+        if alike:
+            alike[0].examples += 1
+            return None
         self.findings.append(Finding(f"{failure.kind}-{len(earlier) + 1}" if earlier else failure.kind, failure, known))
         return self.findings[-1]
 
@@ -97,13 +105,16 @@ class Totals:
             return Row(name, "violated", f"{'new' if shown.known is None else 'known'}, in {examples}: {text}", work)
         after = self._broken_after.get(name)
         if work:
-            detail = ", ".join(f"{count} {unit}" for unit, count in work.items())
-            return Row(name, "holds", detail + (f" (not counting examples with {after})" if after else ""), work)
+            detail = ", ".join(f"{unit}: {count}" for unit, count in work.items())
+            detail += f"; apart from {FLAW_NAME}" * (name in self._broken_by_flaw)
+            return Row(name, "holds", detail + f"; not counting examples with {after}" * bool(after), work)
         if after:
             return Row(name, "not tested", f"it broke only after {after}, perhaps as a consequence", work)
         for feature in NEEDED_FEATURES.get(name, ()):
-            if feature == "simulator" and feature in self.skipped:
-                return Row(name, "not tested", self.skipped[feature], work)
             if feature in self.skipped:
                 return Row(name, "not tested", f"{feature}: {self.skipped[feature]}", work)
         return Row(name, "not tested", "no example has exercised it", work)
+
+
+def _wording(failure: Failure) -> str:
+    return re.sub(r"\d+", "", failure.finding)
