@@ -265,10 +265,16 @@ def ledger():
         server.shutdown()
 
 
-def test_request_with_a_503_never_reaches_the_server(ledger):
+@pytest.mark.parametrize("headers", [{}, {"Connection": "Upgrade", "Upgrade": "h2c"}])
+def test_request_with_a_503_never_reaches_the_server(ledger, headers):
     ledger.may_respond.set()
-    with proxy(ledger.server_port, False, True) as port, httpx.Client(trust_env=False, timeout=60) as client:
-        responses = [client.post(f"http://127.0.0.1:{port}", content=letter * (3 << 20)) for letter in "abc"]
+    with (
+        proxy(ledger.server_port, False, True) as port,
+        httpx.Client(headers=headers, trust_env=False, verify=False) as client,
+    ):
+        responses = [
+            client.post(f"http://127.0.0.1:{port}", content=letter * (1 << 20), timeout=60) for letter in "abc"
+        ]
     assert ([response.status_code for response in responses], ledger.got) == ([200, 503, 200], [b"a", b"c"])
 
 

@@ -6,9 +6,14 @@ executed. Responses keep the order of their requests, so a request is refused on
 
 from __future__ import annotations
 
+from typing import Final
+
 import h11
 
 from tautolog.local.programs.protocols.parser import Parser
+
+_SENT: Final = (h11.DONE, h11.MIGHT_SWITCH_PROTOCOL)
+"""The states after a whole request. Java's client offers an upgrade to HTTP/2 with each request, which most servers ignore."""
 
 
 class HttpParser(Parser):
@@ -27,7 +32,7 @@ class HttpParser(Parser):
         self.can_refuse = False
         if self._has_refused:
             return b""
-        is_idle = self._is_new or self._requests.their_state is self._responses.their_state is h11.DONE
+        is_idle = self._is_new or (self._requests.their_state in _SENT and self._responses.their_state is h11.DONE)
         if is_idle and not self._has_given_up:
             self._requests, self._responses = h11.Connection(h11.SERVER), h11.Connection(h11.CLIENT)
         self._is_new = False
@@ -55,7 +60,7 @@ class HttpParser(Parser):
                 if isinstance(event, h11.Request):  # the method says whether the response has a body
                     self._responses.send(h11.Request(method=event.method, target="/", headers=[("Host", "server")]))
                     has_request = True
-            self._has_given_up = event is h11.PAUSED
+            self._has_given_up = event is h11.PAUSED and bool(side.trailing_data[0])
         except h11.ProtocolError:
             self._has_given_up = True
         return has_request
