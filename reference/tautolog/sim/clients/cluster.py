@@ -80,6 +80,7 @@ class ClusterClient(ClientNode):
         self._attempt = 0
         self._turn = 0
         self._fresh_until_ms = -1
+        """-1 while no timer waits for that time."""
         self._refresh_timer_set = False
 
     def want(self, topic: str) -> None:
@@ -173,12 +174,13 @@ class ClusterClient(ClientNode):
 
     def _expire_later(self) -> None:
         due = self.now.monotonic_ms + self.max_age_ms
-        if self._fresh_until_ms < self.now.monotonic_ms:
+        if self._fresh_until_ms < 0:
             self.timers.at(due, self._aged)
         self._fresh_until_ms = due
 
     def _aged(self) -> None:
         if self.now.monotonic_ms >= self._fresh_until_ms:
+            self._fresh_until_ms = -1
             self._refresh()
         else:
             self.timers.at(self._fresh_until_ms, self._aged)

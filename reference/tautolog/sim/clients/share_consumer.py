@@ -27,6 +27,7 @@ from tautolog.sim.clients.fetching import Consumed, unpack
 from tautolog.sim.clients.link import Destination, Failure, Outcome
 
 MAX_WAIT_MS: Final = 500
+_LEAVE: Final = -1
 
 Answers: TypeAlias = dict[int, dict[int, AcknowledgeType]]
 """Partition -> offset -> answer."""
@@ -92,6 +93,8 @@ class ShareConsumer(ClusterClient):
         self._strict = strict
         self._member_id = chance.uuid().hex()
         self._member_epoch = 0
+        self._coordinator: Destination | None = None
+        self._has_left = False
         self._assigned: list[int] = []
         self._sessions: dict[Destination, _ShareSession] = {}
         self._events: list[Sent | RequestEnded] = []
@@ -126,6 +129,14 @@ class ShareConsumer(ClusterClient):
             if session.answers or close:
                 self._acknowledge(session, close=close)
 
+    def leave(self, now: Instant) -> None:
+        """End the sessions and the heartbeats, and leave the group."""
+        self.commit(now, close=True)
+        self._has_left, self._assigned = True, []
+        if self._coordinator is not None:
+            body = ShareGroupHeartbeatRequest(self.group_id, self._member_id, _LEAVE)
+            self.call(self._coordinator, SHARE_GROUP_HEARTBEAT, lambda _: body, lambda _: None)
+
     # membership
 
     def _begin(self) -> None:
@@ -148,6 +159,9 @@ class ShareConsumer(ClusterClient):
             self._find_later()
 
     def _beat(self, coordinator: Destination, topics: list[str] | None = None) -> None:
+        if self._has_left:
+            return
+        self._coordinator = coordinator
         body = ShareGroupHeartbeatRequest(self.group_id, self._member_id, self._member_epoch, None, topics)
         self.call(coordinator, SHARE_GROUP_HEARTBEAT, lambda _: body, partial(self._beat_answered, coordinator))
 

@@ -60,11 +60,22 @@ class CreatedTopic(NamedTuple):
     configs: Mapping[str, str]
 
 
+def result_of(part: Any) -> CallResult:
+    """The result of a change, from the part of its response that has the error."""
+    if part is None:
+        return CallResult(error=NO_RESPONSE)
+    if not part.error_code:
+        return CallResult("ok")
+    return CallResult("unknown" if part.error_code in _MAY_BE_DONE else "refused", error=error_name(part.error_code))
+
+
 class ClusterAdmin:
     """`wait(ms, done)` lets time pass, and `faulty` has the brokers with a fault. Raises `UnusableKafkaError`.
 
     Attributes:
         lacks: the features that some broker does not offer, or that the brokers refuse, each with the reason.
+        offer: the APIs of the brokers.
+        after_response: the observers of its requests.
         refusals: how many refusals it has got.
         last_error: the error of its last change of a topic, with the broker's message.
 
@@ -79,14 +90,15 @@ class ClusterAdmin:
         self._node = ClientNode(around.choices.stream(f"client/{NAME}"), client_id=NAME)
         self._refusals, self.refusals, self.last_error = around.refusals, 0, ""
         around.refusals.watch(NAME, self._node, self._refused)
+        self.after_response = self._node.after_response
         self._host = around.transport.start_client(NAME, self._node)
         self.brokers = self._find_brokers()
-        self._features = Features([self._versions(broker) for broker in self.brokers], self._node.speaks)
-        if missing := self._features.missing(ESSENTIAL):
+        self.offer = Features([self._versions(broker) for broker in self.brokers], self._node.speaks)
+        if missing := self.offer.missing(ESSENTIAL):
             raise MissingApiError(f"this Kafka lacks {missing}, without which nothing can be tested")
         self.lacks = around.refusals.lacks
-        self.lacks |= {feature: f"it does not offer {apis}" for feature, apis in self._features.lacks.items()}
-        self.transaction_version = self._features.transaction_version
+        self.lacks |= {feature: f"it does not offer {apis}" for feature, apis in self.offer.lacks.items()}
+        self.transaction_version = self.offer.transaction_version
 
     def _find_brokers(self) -> dict[int, Destination]:
         """Ask at all bootstrap addresses, because one broker may not have heard of a new one yet."""
@@ -191,7 +203,7 @@ class ClusterAdmin:
 
     def controller(self) -> int | None:
         """The broker that is the active controller. With KRaft, Metadata names a random broker, so the quorum is asked first."""
-        if not self._features.missing({keys.DESCRIBE_QUORUM: 0}):
+        if not self.offer.missing({keys.DESCRIBE_QUORUM: 0}):
             body = DescribeQuorumRequest([QuorumTopic("__cluster_metadata", [QuorumPartition(0)])])
             response = self._ask(self.brokers[self.any_broker], body)
             for partition in (part for topic in (response.topics if response else ()) for part in topic.partitions):
@@ -271,16 +283,9 @@ class ClusterAdmin:
         return self._result(keys.DELETE_TOPICS, response and response.responses[0])
 
     def _result(self, key: int, part: Any) -> CallResult:
-        """The result of a change, from the part of its response that has the error."""
-        if part is None:
-            self.last_error = NO_RESPONSE
-            return CallResult(error=NO_RESPONSE)
-        if not part.error_code:
-            return CallResult("ok")
-        self.last_error = str(next(errors_in(key, part)))
-        return CallResult(
-            "unknown" if part.error_code in _MAY_BE_DONE else "refused", error=error_name(part.error_code)
-        )
+        if not (result := result_of(part)).ok:
+            self.last_error = NO_RESPONSE if part is None else str(next(errors_in(key, part)))
+        return result
 
     def topics(self, broker: int, names: Iterable[str]) -> dict[str, MetadataResponseTopic] | None:
         """The topics among `names` that a broker knows, or None without a response."""
@@ -317,11 +322,11 @@ class ClusterAdmin:
 
     # offsets
 
-    def end_offset(self, leader: int, place: TopicPartition) -> int | None:
-        """The high watermark of a partition, or None if this broker does not say it."""
+    def end_offset(self, leader: int, place: TopicPartition, end: int = _LATEST) -> int | None:
+        """The high watermark of a partition or its other `end`, or None if this broker does not say it."""
         if leader not in self.brokers:
             return None
-        response = self._ask(self.brokers[leader], requests.list_offsets(self._prefix + place[0], _LATEST, place[1]))
+        response = self._ask(self.brokers[leader], requests.list_offsets(self._prefix + place[0], end, place[1]))
         found = response and response.topics[0].partitions[0]
         return None if not found or found.error_code else int(found.offset)
 

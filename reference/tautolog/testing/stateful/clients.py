@@ -52,6 +52,14 @@ class HeldRequest:
     """The number of the transaction that its client had begun last when it was delivered."""
 
 
+class BackgroundCall(NamedTuple):
+    """A change that a feature of the workload has asked for, so that no step shows it."""
+
+    at_ms: int
+    text: str
+    result: CallResult
+
+
 @attrs.frozen
 class Surroundings:
     """What all clients of a run share."""
@@ -64,6 +72,7 @@ class Surroundings:
     sends: dict[int, SendCall] = attrs.field(factory=dict)
     """By the number of the record."""
     held_requests: list[HeldRequest] = attrs.field(factory=list)
+    background_calls: list[BackgroundCall] = attrs.field(factory=list)
     counts: Counter[str] = attrs.field(factory=lambda: Counter(sends=0, transactions=0, commits=0, faults=0))
     """The faults, and the work that has succeeded."""
 
@@ -83,6 +92,11 @@ class RecordedClient:
         around.refusals.watch(name, self._node, self._refused)
         self.host = around.transport.start_client(name, self._node)
         self.host.on_step = lambda _: self._look()
+
+    @property
+    def node(self) -> Any:
+        """The client of the simulator, for the features that observe its requests."""
+        return self._node
 
     def kill(self) -> None:
         """End the client at once. Its calls without a result stay unknown."""

@@ -20,7 +20,17 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.sim.process import NodeFailed
 from tautolog.testing.fixtures.brokers import Kafka
-from tautolog.testing.stateful import admin, aiming, failures, inspection, shrinking, under_hypothesis, workload
+from tautolog.testing.stateful import (
+    admin,
+    aiming,
+    background,
+    failures,
+    inspection,
+    shrinking,
+    swarm,
+    under_hypothesis,
+    workload,
+)
 from tautolog.testing.stateful.arguments import (
     ArgumentError,
     header_pairs,
@@ -143,6 +153,7 @@ class Cluster:
         except BaseException:
             transport.close()
             raise
+        self._session.admin.lacks |= swarm.unsupported(self._session.admin.offer)
         self.brokers = tuple(self._session.admin.brokers)
         self.faults = tuple(transport.faults)
         self._simulated = (target, seed) if isinstance(target, SimulatedKafka) else None
@@ -165,6 +176,11 @@ class Cluster:
     def counts(self) -> dict[str, int]:
         """How many `sends`, `transactions` and `commits` of offsets have succeeded, and how many `faults` were injected."""
         return dict(self._session.around.counts)
+
+    @property
+    def features(self) -> dict[str, int]:
+        """The features of the workload, and how often the brokers have served each. With 0, a feature was not tested."""
+        return {feature.name: feature.uses for feature in (self._work.features if self._work else ())}
 
     @property
     def lacks(self) -> frozenset[str]:
@@ -194,7 +210,7 @@ class Cluster:
         """Treat these features as ones that the brokers lack, so that `start_workload` does without them."""
         require(isinstance(features, list), f"features={features!r}: expected a list of names")
         for feature in features:
-            require_among("feature", feature, NEEDS)
+            require_among("feature", feature, [*NEEDS, *swarm.FEATURES])
         for feature in with_dependents(features):
             self._session.admin.lacks.setdefault(feature, "the test has left it out")
         return CallResult("ok")
@@ -460,6 +476,7 @@ class Cluster:
         every_ms: int = 400,
         late_percent: int = 0,
         churn_percent: int = 0,
+        features: Sequence[str] = (),
         seed: int | None = None,
     ) -> CallResult:
         """Let seven applications work during all later calls, each about once in `every_ms`. `seed` replaces that of the cluster.
@@ -470,28 +487,36 @@ class Cluster:
         application if the brokers lack its APIs.
         In `churn_percent` of the rounds, an application gets a fault of `disturb`.
         In `late_percent` of its turns, a request of an application is held for some seconds, as by `hold`.
+        `features` adds static members, operators and more; [the guide](../how-to/test-a-broker.md#features) lists their names.
+        The call leaves out those in `lacks`.
         """
         session, configs = self._session, topic_config({} if config is None else config)
         names = [*session.producers, *session.consumers, *session.partitions, *session.groups()]
-        is_free = not any(name.startswith(workload.PREFIX) for name in names)
-        require(is_free, f"a cluster has one workload, and only its names may begin with {workload.PREFIX}")
+        is_free = not any(name.startswith(background.PREFIX) for name in names)
+        require(is_free, f"a cluster has one workload, and only its names may begin with {background.PREFIX}")
         require_among("group_protocol", group_protocol, ("classic", "consumer"))
         require(churn_percent <= 100, f"churn_percent={churn_percent}: expected at most 100")
         brokers = len(self.brokers)
         require(replicas is None or 1 <= replicas <= brokers, f"replicas={replicas}: expected 1 to {brokers}")
         require(every_ms, "every_ms=0: expected at least 1")
         require(late_percent <= 100, f"late_percent={late_percent}: expected at most 100")
+        require(isinstance(features, list | tuple), f"features={features!r}: expected a list of names")
+        for feature in features:
+            require_among("feature", feature, swarm.FEATURES)
         version = self._transaction_version(library, transaction_version)
         if group_protocol == "consumer" and "groups" not in session.admin.lacks:
             session.admin.require("consumer protocol")
-        for topic, partitions in workload.PARTITIONS.items():
+        for topic, partitions in background.PARTITIONS.items():
             created = session.create_topic(topic, partitions, self._replicas(replicas), configs, adapts=True)
             session.require_created(topic, created)
             if not created.ok:  # a test that went on would be idle, and pass for nothing
                 session.require(f"the topic {topic} was not created: {created.error}")
                 return created
         choices = session.around.choices if seed is None else Seeded(seed)
-        style = workload.Style(group_protocol, library, version, every_ms, late_percent, churn_percent, choices)
+        offered = [feature for feature in swarm.FEATURES if feature in features and feature not in session.admin.lacks]
+        style = background.Style(
+            group_protocol, library, version, every_ms, late_percent, churn_percent, choices, offered, configs
+        )
         self._work = workload.BackgroundWork(session, style)
         if self._simulated is not None:
             self._work.compact_internal_topics()
@@ -747,7 +772,7 @@ class Cluster:
         return version or highest
 
     def _is_of_workload(self, name: str) -> bool:
-        return self._work is not None and name.startswith(workload.PREFIX)
+        return self._work is not None and name.startswith(background.PREFIX)
 
     def _consumer(self, name: str) -> RecordedConsumer:
         require_among("consumer", name, [own for own in self._session.consumers if not self._is_of_workload(own)])

@@ -24,7 +24,7 @@ from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.fetching import Consumed
 from tautolog.sim.clients.link import Outcome
 from tautolog.testing.stateful.clients import POLL_MS, RETRY_MS, SESSION_MS, RecordedClient, Surroundings
-from tautolog.testing.stateful.contents import Content
+from tautolog.testing.stateful.contents import content_read
 from tautolog.testing.stateful.error_log import BrokerError
 from tautolog.testing.stateful.history import Operation, key_of
 from tautolog.testing.stateful.model.groups import Claim, Commit, Owner
@@ -47,12 +47,17 @@ class Polled(NamedTuple):
 
 
 class RecordedConsumer(RecordedClient):
-    """A consumer with `read_committed` that begins at the first offset. Without a group, it reads the partitions of `assign`."""
+    """A consumer that begins at the first offset. Without a group, it reads the partitions of `assign`.
+
+    It has `read_committed`, unless `committed_only` is False. Then the history lacks its polls, because the checkers expect that level.
+    """
 
     def __init__(
         self, around: Surroundings, name: str, group: str | None = None, protocol: str = "classic", **options: Any
     ) -> None:
         self.group, self.protocol = group, protocol
+        self.instance_id: str | None = options.get("instance_id")
+        self._committed_only: bool = options.setdefault("committed_only", True)
         self.process = around.history.new_process(name)
         self.topics: Sequence[str] = ()
         self.started = CallResult()
@@ -84,7 +89,6 @@ class RecordedConsumer(RecordedClient):
             max_poll_interval_ms=session_ms,
             api_timeout_ms=RETRY_MS,
             auto_offset_reset="earliest",
-            committed_only=True,
             **{"heartbeat_interval_ms": 500} | options,
         )
         self._node.fetcher.on_data = self._fetched
@@ -167,7 +171,7 @@ class RecordedConsumer(RecordedClient):
             self._look()  # a rebalance comes before the records
             records = [self._take(consumed) for consumed in self._node.poll(now, max_records)]
             result.status, result.value = "ok", records
-            parts = [((record.topic, record.partition), record) for record in records]
+            parts = [((record.topic, record.partition), record) for record in records if self._committed_only]
             self._history.whole(self.process, "poll", parts, **({} if self.group is None else {"group": self.group}))
             for place, record in parts if self.group is not None else ():
                 self._history.whole(self.process, "process", [(place, record.offset)], group=self.group)
@@ -179,11 +183,11 @@ class RecordedConsumer(RecordedClient):
 
     def _take(self, consumed: Consumed) -> NumberedRecord:
         place = self._place((consumed.topic, consumed.partition))
-        headers = tuple((name, _copy(value)) for name, value in consumed.headers)
-        timestamp_ms = None if place in self._restamped else consumed.timestamp_ms
-        content = Content(_copy(consumed.key), _copy(consumed.value), headers, timestamp_ms)
+        content = content_read(consumed)
+        if place in self._restamped:
+            content = content._replace(timestamp_ms=None)
         record, position = content.record(place, consumed.offset), self._next[place] or 0
-        self._model.records.polled(record, content, position)
+        self._model.records.polled(record, content, position, committed_only=self._committed_only)
         self._uncommitted.setdefault(place, position)
         self._next[place] = consumed.offset + 1
         return record
@@ -278,7 +282,8 @@ class RecordedConsumer(RecordedClient):
             return
         if any(batch.log_append_time for batch in batches(data.records or b"")):
             self._restamped.add(place)
-        for name, limit in (("high watermark", data.high_watermark), ("last stable offset", data.last_stable_offset)):
+        stable = [("last stable offset", data.last_stable_offset)] * self._committed_only
+        for name, limit in (("high watermark", data.high_watermark), *stable):
             times = self._beyond[place, name] = (self._beyond[place, name] + 1) * (0 <= limit <= records[-1].offset)
             if times > _STALE_LIMITS * self._around.transport.is_real:
                 text = f"a fetch returned offset {records[-1].offset} of {key_of(place)} with the {name} {limit}"
@@ -332,7 +337,15 @@ class RecordedConsumer(RecordedClient):
             if isinstance(event, events.Revoked):
                 self.owned.pop(place).has_revoked = True
             else:
-                self.owned[place] = Owner(self.name, str(self.group), place, -1, self._began, self._model.moment())
+                self.owned[place] = Owner(
+                    self.name,
+                    str(self.group),
+                    place,
+                    -1,
+                    self._began,
+                    self._model.moment(),
+                    instance_id=self.instance_id,
+                )
         if isinstance(event, events.Assigned):
             self.started.status = "ok"
             fields |= self._generation(event.generation)
@@ -341,8 +354,10 @@ class RecordedConsumer(RecordedClient):
         self._history.whole(self.process, "assigned", [(self._place(real), None) for real in event.held], **fields)
 
     def _generation(self, generation: int) -> dict[str, int]:
-        """The checkers know only the generations of the classic protocol, and expect that they never start again."""
-        is_comparable = self.protocol == "classic" and self.group not in self._model.groups.renumbered
+        """The checkers know only the generations of the classic protocol, and expect that they never start again or change their members."""
+        is_comparable = (
+            self.protocol == "classic" and self.instance_id is None and self.group not in self._model.groups.renumbered
+        )
         return {"generation": generation} if is_comparable else {}
 
     def _found(self, event: events.Found) -> None:
@@ -372,8 +387,3 @@ class RecordedConsumer(RecordedClient):
         self._history.end(operation, event.outcome)
         if result.ok and event.unanswered:  # the first attempt is a commit of its own, whose result is unknown
             self._history.end(self._history.begin(self.name, "commit", operation.parts, **operation.fields), "info")
-
-
-def _copy(data: bytes | None) -> bytes | None:
-    """A decoded field can be a view of the response."""
-    return None if data is None else bytes(data)

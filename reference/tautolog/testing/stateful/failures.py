@@ -134,6 +134,9 @@ class Findings:
             if not any(result is call.result for result in results):
                 lines.append((call.at_ms, _background_send(call)))
         lines += self._held_requests(named)
+        for at_ms, change, result in self.session.around.background_calls:
+            if self.cause is None or self.cause.key is None or self.cause.key.rpartition("-")[0] in change:
+                lines.append((at_ms, f"{at_ms / 1000:7.3f} s  ({change} -> {result})"))
         lines.sort(key=lambda line: line[0])
         if last_read is None:
             return [line for _, line in lines]
@@ -241,6 +244,7 @@ class Findings:
             "tautolog": __version__,
         }
         settings |= {"check_invariants": True} if target.check_invariants else {}
+        settings |= {"small_limits": True} if target.small_limits else {}
         digest = sha256(self.whole_history + "".join([*self.story, transport.disks()]).encode()).hexdigest()[:32]
         return Plan(seed, (), settings, tuple(map(str, target.without)), workload, digest).with_checksums()
 

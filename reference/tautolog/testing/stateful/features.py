@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Final
 
 from tautolog.client.protocol import Api
@@ -42,7 +43,7 @@ DEPENDENTS: Final = {
 }
 """The features that need the same permission as another one."""
 FOR_CLEANING: Final = ("delete topics", "delete groups")
-_TRANSACTIONS_2: Final = {keys.PRODUCE: 12, keys.END_TXN: 5, keys.TXN_OFFSET_COMMIT: 5}
+TRANSACTIONS_2: Final = {keys.PRODUCE: 12, keys.END_TXN: 5, keys.TXN_OFFSET_COMMIT: 5}
 
 
 def with_dependents(features: Iterable[str]) -> list[str]:
@@ -74,10 +75,9 @@ class Features:
             {api.api_key: (api.min_version, api.max_version) for api in response.api_keys} for response in responses
         ]
         self.lacks = {feature: missing for feature, apis in NEEDS.items() if (missing := self.missing(apis))}
-        supported = {feature.name for response in responses for feature in response.supported_features}
-        if "group.version" in supported and not self._level("group.version"):
+        if self.is_switched_off("group.version"):
             self.lacks.setdefault("consumer protocol", "group.version=1")
-        has_version_2 = self._level("transaction.version") >= 2 and not self.missing(_TRANSACTIONS_2)
+        has_version_2 = self._level("transaction.version") >= 2 and not self.missing(TRANSACTIONS_2)
         self.transaction_version = 2 if has_version_2 else 1
 
     def missing(self, apis: Mapping[int, int]) -> str:
@@ -90,6 +90,20 @@ class Features:
                 for offered in self._versions
             )
         )
+
+    @cached_property
+    def versions(self) -> dict[int, tuple[int, int]]:
+        """The lowest and the highest version of each API that the clients and all brokers have."""
+        ranges = {
+            key: [spoken, *(offered.get(key, (0, -1)) for offered in self._versions)]
+            for key, spoken in self._spoken.items()
+        }
+        return {key: (max(low for low, _ in each), min(high for _, high in each)) for key, each in ranges.items()}
+
+    def is_switched_off(self, name: str) -> bool:
+        """Whether the brokers know this feature flag, and it has the level 0."""
+        supported = {feature.name for response in self._responses for feature in response.supported_features}
+        return name in supported and not self._level(name)
 
     def _level(self, name: str) -> int:
         return min(

@@ -37,6 +37,7 @@ def inspect(session: Session, work: BackgroundWork | None, after_ms: int) -> Cal
         topics = [topic for topic in session.partitions if topic not in blocked]
         if session.require(session.read(topics, RECOVERY_MS).error):
             _committed_offsets(session, topics)
+            _await_features(session, work)
     if work is not None:
         work.is_suspended = False
     return CallResult(error=session.unfinished[0]) if session.unfinished else CallResult("ok")
@@ -49,6 +50,15 @@ def _settle(session: Session, work: BackgroundWork | None, after_ms: int) -> boo
     if session.heal().ok and work is not None and not session.repeat(work.wind_down):
         session.require(_calls_without_result(session))
     return not session.unfinished
+
+
+def _await_features(session: Session, work: BackgroundWork | None) -> None:
+    """An election is among the things that they wait for, so the cluster must become whole once more."""
+    if work is not None and work.features and not session.has_failed():
+        if not session.repeat(lambda: not work.pending()):
+            for violation in work.pending():
+                session.model.violations.append(violation)
+        session.heal()
 
 
 def _calls_without_result(session: Session) -> str:
@@ -113,6 +123,7 @@ def _finish(session: Session, work: BackgroundWork | None) -> CallResult:
     for consumer in session.consumers.values():
         consumer.host.resume()
     _settle(session, work, 0)
+    _await_features(session, work)
     for producer in session.transactional_producers():
         producer.end(commit=False)
     session.repeat(lambda: not _calls_without_result(session))

@@ -15,8 +15,10 @@ from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from tautolog.core.partition.fetch.fetches import BY_RACK
 from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful import strategies
+from tautolog.testing.stateful.background import OUTPUT
 from tautolog.testing.stateful.clients import REQUEST_MS, SESSION_MS
 from tautolog.testing.stateful.cluster import Cluster
 from tautolog.testing.stateful.real.transport import faults_of
@@ -24,9 +26,10 @@ from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.search import search
 from tautolog.testing.stateful.simulator import EFFECTS
 from tautolog.testing.stateful.strategies import Workload
+from tautolog.testing.stateful.swarm import FEATURES
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.under_hypothesis import deadline_problem, warn_without_failing
-from tautolog.testing.stateful.workload import APPLICATIONS, CLIENT_FAULTS, FAULT_DURATIONS_MS, OUTPUT
+from tautolog.testing.stateful.workload import APPLICATIONS, CLIENT_FAULTS, FAULT_DURATIONS_MS
 
 _Rule = TypeVar("_Rule", bound=Callable[..., None])
 PARTITIONS: Final = st.sampled_from([("orders", 0), ("orders", 1), ("events", 0)])
@@ -92,7 +95,25 @@ def _method(machine: KafkaMachine, name: str) -> Callable[..., None]:
 
 
 def _aims(machine: KafkaMachine) -> Sequence[tuple[str, str]]:
-    return strategies.AFTER_REQUESTS + strategies.AFTER_EVENTS * _is_simulated(machine)
+    of_features = tuple(aim for feature in _features(machine) for aim in FEATURES[feature].aims)
+    return strategies.AFTER_REQUESTS + (strategies.AFTER_EVENTS + of_features) * _is_simulated(machine)
+
+
+def _features(machine: KafkaMachine) -> Sequence[str]:
+    drawn = machine._drawn_workload  # noqa: SLF001  # a part of the machine
+    return (drawn and drawn.features) or ()
+
+
+def _open_features(machine: KafkaMachine, chosen: Workload) -> list[str]:
+    """The features that an example may draw. None of them undoes what a subclass has pinned or removed."""
+    undoes = {
+        "reassignments": chosen.replicas is not None,
+        "delete records": chosen.retention_ms == -1 or not _keeps(machine, "set_retention"),
+        "small limits": not _is_simulated(machine),
+        "static members": "groups" in _lacks(machine),
+        "commit metadata": "groups" in _lacks(machine),
+    }
+    return [feature for feature in FEATURES if not undoes.get(feature) and feature not in _lacks(machine)]
 
 
 def _lacks(machine: KafkaMachine) -> Collection[str]:
@@ -127,6 +148,7 @@ def _workloads(machine: KafkaMachine) -> st.SearchStrategy[Workload | None]:
     """A subclass also chooses with its `group_protocol`, and by removing the rule that lowers `min.insync.replicas`."""
     if (chosen := machine.background_workload) is None:
         return st.none()
+    features = _open_features(machine, chosen)
     if isinstance(machine.target, SimulatedKafka):
         brokers, version = machine.target.brokers, 2
     else:
@@ -146,7 +168,7 @@ def _workloads(machine: KafkaMachine) -> st.SearchStrategy[Workload | None]:
         least = chosen.min_insync_replicas or min(2, chosen.replicas or brokers)
         chosen = attrs.evolve(chosen, min_insync_replicas=least)
     return strategies.workloads(
-        chosen, brokers, version, LATE_PERCENTS if _is_simulated(machine) else REAL_LATE_PERCENTS
+        chosen, brokers, version, LATE_PERCENTS if _is_simulated(machine) else REAL_LATE_PERCENTS, features
     )
 
 
@@ -256,8 +278,17 @@ class KafkaMachine(RuleBasedStateMachine):
                 self._cluster.leave_out(sorted(self._left_out))
         return self._cluster
 
+    def _target_of_example(self) -> SimulatedKafka | Kafka | ExternalKafka:
+        """Two features also need something of simulated brokers."""
+        target, features = self.target, _features(self)
+        if not isinstance(target, SimulatedKafka):
+            return target
+        if "follower fetching" in features:
+            target = attrs.evolve(target, config={"replica.selector.class": BY_RACK, **target.config})
+        return attrs.evolve(target, small_limits=target.small_limits or "small limits" in features)
+
     def _new_cluster(self) -> Cluster:
-        return Cluster(self.target, seed=self._seed, fail_on_known_flaws=self.fail_on_known_flaws)
+        return Cluster(self._target_of_example(), seed=self._seed, fail_on_known_flaws=self.fail_on_known_flaws)
 
     # Two underscores keep these likely names free for subclasses.
 

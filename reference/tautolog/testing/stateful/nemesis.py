@@ -49,6 +49,11 @@ class Nemesis:
         return self._transport.now_ns() // 1_000_000
 
     @property
+    def no_broker_is_stale(self) -> bool:
+        """Whether no fault since the cluster was last whole can have left a deposed leader or coordinator running."""
+        return self._unhealed.keys() <= DOWN | {"cut-off", "lose-responses"}
+
+    @property
     def next_end_ms(self) -> float:
         return min(self._ends_ms.values(), default=inf)
 

@@ -53,6 +53,8 @@ class RecordedProducer(RecordedClient):
         self.started = CallResult("ok")
         self.in_flight = 0
         """How many sends have no result."""
+        self.clock_ahead_ms: Callable[[], int] = lambda: 0
+        """Gives what it adds to the timestamp of its next record."""
         self._accept_loss = accept_loss
         self._identity = around.model.moment()
         self._sends: dict[int, tuple[Sent, CallResult, Operation | None]] = {}
@@ -81,6 +83,7 @@ class RecordedProducer(RecordedClient):
         self._around.sends[record.number] = SendCall(self._around.transport.now_ns() // 10**6, self.name, sent, result)
 
         def send(now: Instant) -> None:
+            now = now._replace(wall_ms=now.wall_ms + self.clock_ahead_ms())
             sent.content = content._replace(timestamp_ms=now.wall_ms)
             options = {"key": content.key, "partition": record.partition, "headers": content.headers}
             ticket = self._node.send(now, self.prefix + record.topic, content.value, **options)

@@ -1,7 +1,7 @@
 """Runs the steps of a failed `Cluster` again in the simulator, for `tautolog replay`. No code of the test runs.
 
 The `workload` of such a plan has the number of `brokers`, the `steps`, and perhaps the `failure` that the test itself has raised, and `fail_on_known_flaws`.
-The `settings` are `fsync`, `configs`, `check_invariants` and the version of Tautolog. With `real`, the steps come from real brokers, and `finding` is the kind of their failure.
+The `settings` are `fsync`, `configs`, `check_invariants`, `small_limits` and the version of Tautolog. With `real`, the steps come from real brokers, and `finding` is the kind of their failure.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tautolog.testing.stateful.real.transport import faults_of
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog_checkers import Outcome
 
-_SETTINGS: Final = ("fsync", "configs", "check_invariants", "tautolog", "checksums", "real", "finding")
+_SETTINGS: Final = ("fsync", "configs", "check_invariants", "small_limits", "tautolog", "checksums", "real", "finding")
 _WORKLOAD: Final = ("brokers", "steps", "failure", "fail_on_known_flaws")
 
 
@@ -71,7 +71,7 @@ def _target(plan: Plan) -> SimulatedKafka:
             raise PlanError(f"has a wrong setting {name!r}: {plan.settings[name]}")
     _check_steps(plan)
     options = {"config": plan.settings.get("configs", {}), "fsync": plan.settings.get("fsync", "always")}
-    options["check_invariants"] = plan.settings.get("check_invariants", False)
+    options |= {name: plan.settings.get(name, False) for name in ("check_invariants", "small_limits")}
     try:
         return SimulatedKafka(plan.workload.get("brokers", 0), without=plan.without, **options)
     except ValueError as error:

@@ -56,6 +56,7 @@ class Session:
         self._policy = TopicPolicy(self.refusals, is_real=transport.is_real)
         self.producers: dict[str, RecordedProducer] = {}
         self.consumers: dict[str, RecordedConsumer] = {}
+        self.share_groups: list[str] = []
         self.partitions: dict[str, int] = {}
         """The most partitions that each topic was asked to have."""
         self.created: dict[str, int] = {}
@@ -456,7 +457,7 @@ class Session:
         """End the faults, and delete the topics and groups of this run, unless they are to `keep`. Return the real names of those that are left."""
         left: list[tuple[str, Callable[[str], bool], str]]
         left = [(name, self._topic_is_gone, "delete topics") for name in self._may_exist]
-        left += [(group, self.admin.delete_group, "delete groups") for group in self.groups()]
+        left += [(group, self.admin.delete_group, "delete groups") for group in (*self.groups(), *self.share_groups)]
         is_usable, self.unusable = self.unusable is None, None
         self.refusals.go_on()
         self.unfinished = []  # the deletions get their full time

@@ -10,8 +10,10 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
+from tautolog.campaign.swarm.settings import small_limits
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import REPLICATION_FACTORS
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.protections import Protection
 from tautolog.drawing.watching import Watch
@@ -71,6 +73,11 @@ SETTINGS: Final = {
     "group.consumer.session.timeout.ms": "6000",
     "group.consumer.min.heartbeat.interval.ms": "500",
     "group.consumer.heartbeat.interval.ms": "500",
+    "group.share.min.heartbeat.interval.ms": "1000",
+    "group.share.heartbeat.interval.ms": "1000",
+    "group.share.min.record.lock.duration.ms": "4000",
+    "group.share.record.lock.duration.ms": "4000",
+    "share.coordinator.state.topic.num.partitions": "1",
     "offsets.topic.num.partitions": "1",
     "transaction.state.log.num.partitions": "1",
     "log.initial.task.delay.ms": "0",
@@ -86,6 +93,25 @@ SETTINGS: Final = {
 snapshot, and each follower would catch up with one fetch. A third of the requests of an idle cluster would be empty fetches of followers."""
 _LOADS_EVERY: Final = 5
 """The checks that load stored state get one look in so many, because they would otherwise take most of the time."""
+
+_MIN_INSYNC_REPLICAS: Final = (
+    "min.insync.replicas",
+    "transaction.state.log.min.isr",
+    "share.coordinator.state.topic.min.isr",
+)
+_SMALL_BUFFERS: Final = {
+    "unbounded_read_bytes": 200,
+    "cleaner_write_bytes": 200,
+    "shared_buffer_bytes": 4096,
+    "joined_bytes": 200,
+    "requests_in_turn": 1,
+}
+"""The limits that the swarm reaches with its amounts of data, and the few records of an example do not."""
+
+
+def _small_limits(choices: Seeded) -> NodeLimits:
+    buffers = choices.stream("small buffers").some(list(_SMALL_BUFFERS), 500_000)
+    return NodeLimits(**small_limits(choices) | {name: _SMALL_BUFFERS[name] for name in buffers})
 
 
 @attrs.define(eq=False)
@@ -110,18 +136,20 @@ class SimulatorTransport:
     time_scale = 1
 
     def __init__(self, target: SimulatedKafka, seed: int, watch: Watch | None = None) -> None:
-        self.world = World(Seeded(seed))
+        choices = Seeded(seed)
+        self.world = World(choices, _small_limits(choices) if target.small_limits else SHIPPED)
         self.struck: list[Fault] = []
         """The faults that have ended, each with its duration."""
         self.failures: list[NodeFailed] = []
         """The bugs that have stopped a broker. Without `check_invariants` the run goes on, and shows what they mean for the clients."""
         least = str(min(2, target.brokers))
         settings = SETTINGS | dict.fromkeys(REPLICATION_FACTORS, str(min(3, target.brokers)))
-        settings |= {"min.insync.replicas": least, "transaction.state.log.min.isr": least, **as_text(target.config)}
+        settings |= dict.fromkeys(_MIN_INSYNC_REPLICAS, least) | as_text(target.config)
         make = partial(
             Broker if watch is None else watch.make_broker, without=frozenset(map(Protection, target.without))
         )
-        self._cluster = Cluster(self.world, target.brokers, settings, Fsync(target.fsync), make)
+        racks = "replica.selector.class" in settings  # it chooses among the racks
+        self._cluster = Cluster(self.world, target.brokers, settings, Fsync(target.fsync), make, racks=racks)
         self._checks: AttachedChecks | None = None
         if target.check_invariants:
             brokers, observer = self._cluster.brokers, steps.observer(Fsync(target.fsync), self.world)

@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import attrs
 from attrs.validators import ge, in_, instance_of, optional
 from hypothesis import strategies as st
 
+from tautolog.testing.stateful.background import PREFIX
+from tautolog.testing.stateful.swarm import FEATURES
 from tautolog.testing.stateful.transport import BROKERS
-from tautolog.testing.stateful.workload import PREFIX
 
 _POSITIVE: Final = optional((instance_of(int), ge(1)))
+_DRAWS_A_FEATURE: Final = st.sampled_from([False, False, False, True, True])
+
+
+def _features(names: Iterable[str] | None) -> tuple[str, ...] | None:
+    given = None if names is None else (names,) if isinstance(names, str) else tuple(names)
+    for name in given or ():
+        if name not in FEATURES:
+            raise ValueError(f"features: there is no feature {name!r}; choose among {', '.join(FEATURES)}")
+    return given
 
 
 @attrs.frozen(kw_only=True)
@@ -21,7 +31,7 @@ class Workload:
 
     Attributes:
         replicas, min_insync_replicas, compacted, retention_ms: the configs of its topics.
-        group_protocol, library, transaction_version, every_ms, late_percent, churn_percent: as for `Cluster.start_workload`.
+        group_protocol, library, transaction_version, every_ms, late_percent, churn_percent, features: as for `Cluster.start_workload`.
 
     """
 
@@ -35,13 +45,19 @@ class Workload:
     every_ms: int | None = attrs.field(default=None, validator=_POSITIVE)
     late_percent: int | None = attrs.field(default=None, validator=optional(in_(range(101))))
     churn_percent: int | None = attrs.field(default=None, validator=optional(in_(range(101))))
+    features: Sequence[str] | None = attrs.field(default=None, converter=_features)
 
 
 @st.composite
 def workloads(
-    draw: st.DrawFn, chosen: Workload, brokers: int, highest_version: int, late_percents: Sequence[int]
+    draw: st.DrawFn,
+    chosen: Workload,
+    brokers: int,
+    highest_version: int,
+    late_percents: Sequence[int],
+    features: Sequence[str],
 ) -> Workload:
-    """Fill in what the user has left open."""
+    """Fill in what the user has left open. It draws a few of the `features`."""
 
     def either(value: Any, *options: Any) -> Any:
         return draw(st.sampled_from(options)) if value is None else value
@@ -60,6 +76,7 @@ def workloads(
         churn_percent=either(chosen.churn_percent, 0, 5, 10, 20),
         retention_ms=either(chosen.retention_ms, -1, -1, -1, 6000),
         every_ms=either(chosen.every_ms, 200, 400, 200),
+        features=[name for name in features if draw(_DRAWS_A_FEATURE)] if chosen.features is None else chosen.features,
     )
 
 

@@ -43,6 +43,7 @@ class SimulatedKafka:
         fsync: as for `tautolog serve`; `always` by default. With another value, the fault `power-off` can lose records.
         check_invariants: whether the checks of `tautolog simulate` look into the brokers. Then the call during which a broker
             takes a wrong step ends the run, and raises `AssertionError`. It is off by default, except in the stock `KafkaMachine`.
+        small_limits: whether the seed makes some internal limits tiny, so that a few records need a second buffer or slice.
 
     """
 
@@ -51,6 +52,7 @@ class SimulatedKafka:
     config: Mapping[str, object] = attrs.field(factory=dict, kw_only=True)
     fsync: str = attrs.field(default="always", kw_only=True)
     check_invariants: bool = attrs.field(default=False, kw_only=True)
+    small_limits: bool = attrs.field(default=False, kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         if type(self.brokers) is not int or not 1 <= self.brokers <= MOST_BROKERS:
@@ -60,8 +62,9 @@ class SimulatedKafka:
                 raise ValueError(f"there is no protection {name!r}; `tautolog simulate --without list` prints them")
         if self.fsync not in list(Fsync):
             raise ValueError(f"fsync={self.fsync!r}: choose one of {', '.join(Fsync)}")
-        if type(self.check_invariants) is not bool:
-            raise ValueError(f"check_invariants={self.check_invariants!r}: expected True or False")
+        for name in ("check_invariants", "small_limits"):
+            if type(value := getattr(self, name)) is not bool:
+                raise ValueError(f"{name}={value!r}: expected True or False")
         if complaint := BrokerConfig.check(as_text(self.config)):
             raise ValueError(complaint)
 

@@ -11,26 +11,30 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from itertools import count
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal
 
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.topic_partition import TopicPartition
-from tautolog.sim.choices import Choices
+from tautolog.testing.stateful.background import (
+    INPUT,
+    OUTPUT,
+    PARTITIONS,
+    PREFIX,
+    PROCESSORS,
+    READERS,
+    Background,
+    Style,
+)
 from tautolog.testing.stateful.clients import REQUEST_MS
 from tautolog.testing.stateful.consumers import Polled, RecordedConsumer
-from tautolog.testing.stateful.contents import content_of
+from tautolog.testing.stateful.model.violations import Violation
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
 from tautolog.testing.stateful.session import Session
+from tautolog.testing.stateful.swarm import FEATURES
+from tautolog.testing.stateful.swarm.feature import Equipment
 
-PREFIX: Final = "background-"
-INPUT, OUTPUT = PREFIX + "input", PREFIX + "output"
-PARTITIONS: Final = {INPUT: 2, OUTPUT: 1}
-READERS, PROCESSORS = PREFIX + "readers", PREFIX + "processors"
-FIRST_NUMBER: Final = 1_000_001
-"""So the records of the test's own calls keep the numbers 1, 2, 3."""
 CLIENT_FAULTS: Final = ("kill", "stop", "pause", "stall", "replace")
 _CHURN: Final = (*CLIENT_FAULTS, "pause", "stop")
 """`kill` and `replace` are rarer, because they leave a dead member, which blocks its group for a whole session."""
@@ -38,36 +42,12 @@ FETCH_BYTES: Final = 4096
 """Small, so that a few records are a backlog that needs several fetches."""
 TRANSACTION_MS: Final = 5000
 """Shorter than a long fault, so that transactions also time out."""
-_PLACES: Final = [(topic, index) for topic, partitions in PARTITIONS.items() for index in range(partitions)]
 FAULT_DURATIONS_MS: Final = (100, 100, 400, 1000, 3000, 8000)
 """The longest fault of an application outlasts its session and its transaction."""
 _ROUND_MS: Final = 2
 _HURRIED_MS: Final = 200
 _MOST_IN_FLIGHT: Final = 20
-_RECORDS_FOR_A_KEY: Final = 4
 _RECENT_CLAIMS: Final = 4
-
-
-class Style(NamedTuple):
-    """How the clients work. See `Cluster.start_workload`."""
-
-    group_protocol: str
-    library: str
-    transaction_version: int
-    every_ms: int
-    late_percent: int
-    churn_percent: int
-    choices: Choices
-
-
-class _Shared:
-    """What the applications of a workload have in common."""
-
-    def __init__(self, session: Session, style: Style) -> None:
-        self.session, self.style = session, style
-        self.next_number = count(FIRST_NUMBER).__next__
-        self.sent = dict.fromkeys(_PLACES, 0)
-        self.assignor = style.choices.stream(PREFIX).pick(("range", "cooperative-sticky"))
 
 
 class _Application:
@@ -78,12 +58,12 @@ class _Application:
     writes: tuple[int, ...] = (keys.PRODUCE,)
     """The API keys with which its main client changes something."""
 
-    def __init__(self, shared: _Shared, name: str, transactional_id: str) -> None:
+    def __init__(self, shared: Background, equipment: Equipment, name: str, transactional_id: str) -> None:
         self.name, self.transactional_id = name, transactional_id
         self.state: Literal["running", "paused", "down"] = "down"
         self.clients: list[RecordedProducer | RecordedConsumer] = []
         self.chance = shared.style.choices.stream(name)
-        self._shared, self._session = shared, shared.session
+        self._shared, self._session, self._equipment = shared, shared.session, equipment
         self._hold = CallResult("ok")
 
     def start(self) -> None:
@@ -110,43 +90,38 @@ class _Application:
         return not self.chance.below(times)
 
     def _send(self, producer: RecordedProducer, place: TopicPartition, padding: int = 0) -> None:
-        """Keys go out of use, because a later record with the same key would excuse the loss of an earlier one."""
-        self._shared.sent[place] += 1
-        key = f"key-{self._shared.sent[place] // _RECORDS_FOR_A_KEY + self.chance.below(2)}"
-        headers = [("sender", self.name), ("empty", ""), ("null", None), ("sender", "again")] * self._one_in(4)
-        value, tombstone = "" if self._one_in(16) else None, self._one_in(8)
-        number = self._shared.next_number()
-        producer.send(
-            place, content_of(number, key, padding=padding, value=value, headers=headers, tombstone=tombstone)
-        )
+        self._shared.send(producer, self.chance, place, padding)
 
     def _start_transactional(self) -> RecordedTransactions:
         style, timeout_ms = self._shared.style, TRANSACTION_MS * self._session.transport.time_scale
-        return self._session.start_transactional(
+        start = partial(
+            self._session.start_transactional,
             self.name,
             self.transactional_id,
             style.library,
             style.transaction_version,
-            transaction_timeout_ms=timeout_ms,
-            linger_ms=1,
         )
+        return self._equipment.producer(start, transaction_timeout_ms=timeout_ms, linger_ms=1)
 
     def _start_consumer(self, name: str, group: str, topics: list[str]) -> RecordedConsumer:
-        options = {
-            "max_partition_bytes": FETCH_BYTES,
-            "assignors": [self._shared.assignor],
-            "heartbeat_interval_ms": 1000,
-            "max_wait_ms": 1000,
-        }
-        return self._session.start_consumer(name, group, topics, self._shared.style.group_protocol, **options)
+        consumer = self._equipment.consumer(
+            partial(self._session.start_consumer, name, group, topics, self._shared.style.group_protocol),
+            self.transactional_id,
+            max_partition_bytes=FETCH_BYTES,
+            assignors=[self._shared.assignor],
+            heartbeat_interval_ms=1000,
+            max_wait_ms=1000,
+        )
+        consumer.node.membership.rely_on_leader({consumer.prefix + topic: PARTITIONS[topic] for topic in topics})
+        return consumer
 
 
 class _Writer(_Application):
     """Sends a few records, and sometimes a backlog in several batches that are in flight together."""
 
     def start(self) -> None:
-        self._producer = self._session.start_producer(
-            self.name,
+        self._producer = self._equipment.producer(
+            partial(self._session.start_producer, self.name),
             idempotent="idempotence" not in self._session.admin.lacks,
             compression=self.chance.pick(("uncompressed", "uncompressed", "gzip")),
             batch_size=FETCH_BYTES // 2,
@@ -155,7 +130,7 @@ class _Writer(_Application):
         self.clients = [self._producer]
 
     def work(self) -> None:
-        place = self.chance.pick(_PLACES)
+        place = self.chance.pick(self._shared.places)
         records, padding = (self.chance.between(6, 12), 900) if self._one_in(16) else (self.chance.between(1, 2), 0)
         for _ in range(min(records, _MOST_IN_FLIGHT - self._producer.in_flight)):
             self._send(self._producer, place, padding)
@@ -177,7 +152,7 @@ class _Transactor(_Application):
             return
         was_open = producer.transaction is not None
         if not was_open or self._one_in(3):
-            for place in self.chance.some(_PLACES, 500_000) or [self.chance.pick(_PLACES)] * 2:
+            for place in self.chance.some(self._shared.places, 500_000) or [self.chance.pick(self._shared.places)] * 2:
                 self._send(producer, place)
         if not self._one_in(4 if was_open else 2):
             producer.end(commit=not was_open or not self._one_in(2))
@@ -254,13 +229,15 @@ APPLICATIONS: Final[dict[str, type[_Application]]] = {
 
 
 class BackgroundWork:
-    """The applications that work on the topics `PARTITIONS`."""
+    """The applications and the features that work on the topics `PARTITIONS`."""
 
     def __init__(self, session: Session, style: Style) -> None:
         self.is_suspended = False
-        self._session, self._shared = session, _Shared(session, style)
+        self._session, self._shared = session, Background(session, style)
+        self.features = [FEATURES[name](self._shared) for name in style.features]
+        self._equipment = Equipment(self.features)
         self.applications = {
-            name: kind(self._shared, name, name)
+            name: kind(self._shared, self._equipment, name, name)
             for name, kind in APPLICATIONS.items()
             if kind.needs not in session.admin.lacks
         }
@@ -268,6 +245,8 @@ class BackgroundWork:
         """What ends the fault of each application that has one."""
         for application in self.applications.values():
             self._start(application)
+        for feature in self.features:
+            feature.start(self._equipment)
         self._chance = style.choices.stream(f"{PREFIX}rounds")
         self._plan_round()
 
@@ -309,6 +288,8 @@ class BackgroundWork:
         for application in () if self.is_suspended else self.applications.values():
             if application.chance.below(4):
                 self._session.clock.after(application.chance.below(_ROUND_MS), partial(self._turn, application))
+        for feature in () if self.is_suspended else self.features:
+            feature.work()
 
     def _turn(self, application: _Application) -> None:
         if application.state == "running" and not self.is_suspended:
@@ -340,7 +321,9 @@ class BackgroundWork:
             recovery = partial(self._resume, application)
         if fault == "replace":
             spare = f"{name}-spare" if application.name == name else name
-            self.applications[name] = type(application)(self._shared, spare, application.transactional_id)
+            self.applications[name] = type(application)(
+                self._shared, self._equipment, spare, application.transactional_id
+            )
             self._start(self.applications[name])
         self._recoveries[name] = recovery
         self._session.clock.after(for_ms, partial(self._recover, name, recovery))
@@ -375,9 +358,16 @@ class BackgroundWork:
         for name in self.applications:
             self._recover(name)
             self.applications[name].wind_down()
-        return all(client.is_idle for application in self.applications.values() for client in application.clients)
+        clients = [client for application in self.applications.values() for client in application.clients]
+        return all(client.is_idle for client in clients) and all(feature.is_idle for feature in self.features)
+
+    def pending(self) -> list[Violation]:
+        """What the healed and quiet cluster still owes the features."""
+        return [violation for feature in self.features if (violation := feature.pending()) is not None]
 
     def stop(self) -> None:
         """Make no more calls, and start no application again."""
         self.is_suspended = True
         self._recoveries.clear()
+        for feature in self.features:
+            feature.stop()

@@ -33,6 +33,8 @@ class Owner:
     """When the process of the member started."""
     assigned: int
     has_revoked: bool = False
+    instance_id: str | None = None
+    """A static member takes the partitions of its predecessor over in the same generation."""
 
 
 class Claim(NamedTuple):
@@ -117,7 +119,8 @@ class GroupsModel:
                     self._overtaken[earlier.started].append((earlier, claim))
             progress.owners.append(owner)
         other = progress.by_generation.setdefault(generation, owner)
-        if other.started != owner.started and owner.group not in self.renumbered:
+        is_successor = owner.instance_id is not None and owner.instance_id == other.instance_id
+        if other.started != owner.started and owner.group not in self.renumbered and not is_successor:
             text = f"{other.client} and {owner.client} both own {key_of(owner.place)} in generation {generation}"
             self._violated("two-owners", text, owner.place)
 

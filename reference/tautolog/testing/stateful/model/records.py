@@ -72,6 +72,8 @@ class Partition:
     """The offset ranges that a consumer has passed without getting a record, and the first moment of that."""
     listed_end: int = 0
     """The highest end offset that a leader has reported while there was no fault."""
+    deleted_below: int = 0
+    """The highest offset that a DeleteRecords has named."""
 
 
 @attrs.define
@@ -90,6 +92,8 @@ class Topic:
     """The periods, in moments, during which the test accepts that the topic loses records."""
     loses_in_order: bool = True
     """Whether each accepted loss must keep transactions whole, and committed offsets within the log."""
+    keeps_timestamps: bool = False
+    """Whether a consumer has got a producer's timestamp. Otherwise the brokers may set their own."""
 
     @property
     def compacted(self) -> bool:
@@ -107,7 +111,8 @@ class Topic:
     @property
     def removes_records(self) -> bool:
         """Whether retention, compaction or a deletion may have removed records."""
-        return self.retention_ms < inf or self.compacted or self.was_deleted
+        is_cut = any(partition.deleted_below for partition in self.partitions.values())
+        return self.retention_ms < inf or self.compacted or self.was_deleted or is_cut
 
 
 class RecordsModel:
@@ -145,7 +150,7 @@ class RecordsModel:
         self.check_gaps([name])
         partitions = self.topics[name].partitions
         for index, partition in partitions.items():
-            partitions[index] = Partition(partition.sent, partition.by_key)
+            partitions[index] = Partition(partition.sent, partition.by_key, deleted_below=partition.deleted_below)
             for sent in partition.sent.values():
                 sent.tracked = False
 
@@ -229,10 +234,10 @@ class RecordsModel:
             self._violated("reordered-record", sent, f"is at offset {offset}, before records that were written earlier")
         sent.offset, partition.end = offset, max(partition.end, offset + 1)
 
-    # consumers, which all have `read_committed`
+    # consumers
 
-    def polled(self, record: NumberedRecord, content: Content, position: int) -> None:
-        """A consumer at `position` gets a record."""
+    def polled(self, record: NumberedRecord, content: Content, position: int, *, committed_only: bool = True) -> None:
+        """A consumer at `position` gets a record. `committed_only` is the isolation level `read_committed`."""
         assert record.offset is not None
         place = record.topic, record.partition
         partition = self._partition(place)
@@ -246,7 +251,10 @@ class RecordsModel:
         if difference := sent.content.difference(content):
             self._violated("changed-record", sent, f"was read with {difference}")
             return
-        if sent.transaction is not None and not sent.transaction.may_commit:
+        self.topics[record.topic].keeps_timestamps |= content.timestamp_ms is not None
+        if not committed_only:
+            self._polled_uncommitted(sent, position, record.offset)
+        elif sent.transaction is not None and not sent.transaction.may_commit:
             if self.topics[record.topic].loses_in_order:  # otherwise the marker of its abort may be lost
                 text = f"was read, but its transaction is {sent.transaction.state}"
                 self._violated("forbidden-record", sent, text, sent.transaction.if_visible())
@@ -255,13 +263,26 @@ class RecordsModel:
         elif sent.transaction is not None:
             sent.transaction.seen(self._moment() if sent.tracked else inf)
         if sent.tracked:
-            sent.was_read = True
+            sent.was_read |= committed_only
             self._seen_at(sent, record.offset)
         if not self.topics[record.topic].reuses_offsets:
             self._violations.tested("skipped-record", "polled records")
             if record.offset < position:
                 self._violated("skipped-record", sent, f"was read again by a consumer at offset {position}")
         self.passed(place, position, record.offset)
+
+    def _polled_uncommitted(self, sent: Sent, position: int, offset: int) -> None:
+        """The outcome of a transaction makes no difference, except that compaction removes aborted records."""
+        topic, log = self.topics[sent.place[0]], self.log(sent.place)
+        if sent.status == "refused" and sent.tracked:
+            self._violated("forbidden-record", sent, "was read, but it was refused")
+        if not topic.compacted and not topic.reuses_offsets:
+            self._violations.tested("skipped-record", "uncommitted records", not sent.is_durable)
+            for skipped in (
+                log[at] for at in range(position, min(offset, self._partition(sent.place).end)) if at in log
+            ):
+                text = f"is at offset {skipped.offset}, but a consumer with read_uncommitted went from {position} to {offset}"
+                self._violated("skipped-record", skipped, text)
 
     def passed(self, place: TopicPartition, first: int, end: int) -> None:
         """A consumer has passed these offsets without getting a record."""
@@ -369,8 +390,12 @@ class RecordsModel:
         if stale := [sent for sent in versions if sent in found]:
             text = f"was the last one of its key, but the last read found record {stale[-1].number} instead"
             self._missing("lost-record", last, text)
-        elif not self._may_have_expired(last) and not any(map(self._is_old_tombstone, [last, *self._later(last)])):
+        elif not self.may_have_expired(last) and not any(map(self._is_old_tombstone, [last, *self._later(last)])):
             self._missing("lost-record", last, "was the last one of its key, but the last read did not find that key")
+
+    def log(self, place: TopicPartition) -> Mapping[int, Sent]:
+        """The records that clients have seen at an offset."""
+        return self._partition(place).log
 
     def durable(self, place: TopicPartition, first: int, end: int) -> list[Sent]:
         """The durable records in an offset range."""
@@ -379,16 +404,19 @@ class RecordsModel:
         return [log[at] for at in offsets if first <= at < end and at in log and log[at].is_durable]
 
     def may_be_removed(self, sent: Sent) -> bool:
-        """Whether retention or compaction may have removed it."""
-        return self._may_have_expired(sent) or self._may_be_compacted(sent)
+        """Whether retention, DeleteRecords or compaction may have removed it."""
+        return self.may_have_expired(sent) or self._may_be_compacted(sent)
 
     def _age_ms(self, sent: Sent) -> int:
         """The highest age that a broker may compute."""
         return self._now_ms() - sent.sent_ms + self.clock_error_ms
 
-    def _may_have_expired(self, sent: Sent) -> bool:
+    def may_have_expired(self, sent: Sent) -> bool:
+        """Whether retention or DeleteRecords may have moved the start of its partition past it."""
         topic = self.topics[sent.place[0]]
-        return topic.policies != {"compact"} and self._age_ms(sent) >= topic.retention_ms
+        offset = sent.least_offset if sent.offset is None else sent.offset
+        is_deleted = offset < self._partition(sent.place).deleted_below
+        return is_deleted or (topic.policies != {"compact"} and self._age_ms(sent) >= topic.retention_ms)
 
     def _is_old_tombstone(self, sent: Sent) -> bool:
         is_old = self._age_ms(sent) >= self.topics[sent.place[0]].delete_retention_ms

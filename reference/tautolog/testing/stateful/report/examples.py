@@ -79,7 +79,7 @@ class _Machine(KafkaMachine):
         self.background_workload = Workload(compacted=False if "compaction" in task.left_out else None)
 
     def _new_cluster(self) -> Cluster:
-        return Trial(self._task.target, self._seed, self._on_turn)
+        return Trial(self._target_of_example(), self._seed, self._on_turn)
 
     @invariant()
     def _end_at_a_failure_or_in_time(self) -> None:
@@ -109,10 +109,10 @@ def run_example(task: Task, end: float = inf, on_turn: Callable[[], None] | None
         if isinstance(error, AssertionError) and findings is not None:  # the set-up has failed, but the end has not
             raise UnusableKafkaError(str(error)) from None
         raise error
-    return _summed_up(task, trial, findings)
+    return _summed_up(task, ended[-1]._target_of_example(), trial, findings)  # noqa: SLF001  # same
 
 
-def _summed_up(task: Task, trial: Trial, findings: failures.Findings) -> Example:
+def _summed_up(task: Task, target: Target, trial: Trial, findings: failures.Findings) -> Example:
     session, kind = findings.session, findings.kind
     work = session.model.violations.work.copy()
     work["history-anomaly", "operations"] = findings.of_checkers.operations
@@ -128,7 +128,7 @@ def _summed_up(task: Task, trial: Trial, findings: failures.Findings) -> Example
         Counter({key: count for key, count in (+work).items() if key[0] not in broken}),
         _used(trial, findings),
         skipped,
-        None if kind is None else failure_of(findings, task.target),
+        None if kind is None else failure_of(findings, target),
         frozenset(broken - {kind}),
     )
 
@@ -160,4 +160,4 @@ def _used(trial: Trial, findings: failures.Findings) -> frozenset[str]:
         "topic changes": calls & {"configure_topic", "delete_topic"},
         "compaction": any(topic.compacted for topic in session.model.records.topics.values()),
     }
-    return frozenset(feature for feature, is_used in used.items() if is_used)
+    return frozenset([*(feature for feature, is_used in used.items() if is_used), *trial.features])

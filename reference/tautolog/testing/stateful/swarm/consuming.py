@@ -1,0 +1,76 @@
+"""The features of fetching."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, ClassVar
+
+from tautolog.core.runtime.node import Request
+from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.messages import api_keys as keys
+from tautolog.sim.clients.link import Failure
+from tautolog.testing.stateful.clients import REQUEST_MS
+from tautolog.testing.stateful.consumers import RecordedConsumer
+from tautolog.testing.stateful.swarm.feature import Equipment, Feature
+
+
+class ReadUncommitted(Feature):
+    """One more consumer has Kafka's default isolation level. It must get open and aborted records, too, and each must stay at its offset."""
+
+    name = "read uncommitted"
+
+    def start(self, equip: Equipment) -> None:
+        start = partial(RecordedConsumer, self._session.around, self._client_name)
+        self._consumer = equip.consumer(start, None, committed_only=False, max_wait_ms=REQUEST_MS // 2)
+        self._assigned = 0
+
+    def work(self) -> None:
+        if self._assigned < len(places := self._background.places):
+            self._assigned = len(places)
+            self._consumer.assign(places)
+        if self._consumer.has_records:
+            self._consumer.poll(500, self._count)
+
+    def _count(self, records: list[Any]) -> None:
+        self.uses += len(records)
+
+
+class FollowerFetching(Feature):
+    """Each consumer is in the rack of a broker, so that the leader may send it to a follower (KIP-392).
+
+    It also goes to any other broker now and then. A real consumer stays with its follower for minutes, in sync or not, and few
+    clusters under test have racks.
+    """
+
+    name = "follower fetching"
+    needs: ClassVar = {keys.FETCH: 11}
+
+    def _begin(self) -> None:
+        self._consumers: dict[str, RecordedConsumer] = {}
+
+    def consumer_started(self, consumer: RecordedConsumer) -> None:
+        self._consumers[consumer.name] = consumer
+        consumer.node.after_response.append(partial(self._responded, consumer))
+
+    def _responded(self, consumer: RecordedConsumer, request: Request, response: Any) -> None:
+        node = consumer.node
+        if isinstance(response, Failure):
+            return
+        if request.key == keys.METADATA and not node.fetcher.rack and response.brokers:
+            node.fetcher.rack = self._chance.pick(response.brokers).rack or ""
+        for entry in response.responses if request.key == keys.FETCH else ():
+            topic = self._prefix + self._topic_of(consumer, entry)
+            positions = [node.positions.get((topic, part.partition_index)) for part in entry.partitions if part.records]
+            self.uses += sum(position is not None and position.replica >= 0 for position in positions)
+
+    def work(self) -> None:
+        for consumer in self._consumers.values():
+            if consumer.is_alive and self._one_in(8):
+                consumer.host.act(partial(self._redirect, consumer.node))
+
+    def _redirect(self, node: Any, _now: Instant) -> None:
+        for place, position in node.positions.items():
+            if (leader := node.leader(place)) is not None:
+                position.replica = self._chance.pick(
+                    [-1, *(other for other, at in node.brokers.items() if at != leader)]
+                )
