@@ -45,15 +45,15 @@ QUIET_MS: Final = 10_000
 """A shorter wait is no problem to report, because an election explains it."""
 _PROBLEM: Final = OwnProblem(
     "removals-wait",
-    "cannot confirm that its configs are current, so retention and compaction wait there",
-    "It must reach the active controller and more than half of the voters. It continues by itself.",
+    "cannot confirm that its configs are current, so its retention and compaction are on hold",
+    "Check that it can reach the active controller and a majority of the voters. It then resumes automatically.",
 )
 PAUSED: Final = "log.removals.paused"
 _PAUSE: Final = OwnProblem(
     "removals-paused",
-    f"applies no retention and no compaction, because {PAUSED} is set",
-    "a recovery sets this, because it may have lost changes of configs; check the retention and the cleanup.policy of all "
-    f"topics and brokers, and then run: tautolog cluster config {PAUSED}=false",
+    f"has paused retention and compaction, because {PAUSED} is set",
+    "a cluster recovery sets this, because config changes may have been lost; check the retention and the "
+    f"cleanup.policy of all topics and brokers, and then run: tautolog cluster config {PAUSED}=false",
 )
 
 
@@ -165,7 +165,7 @@ class ConfirmedMetadata:
             self._again.cancel()
         self._again = self._runtime.after(0, self._attempt) if self._waiting else None
         if self._warned is not None:
-            self._runtime.report("info", f"the problem {self._warned.kind} has ended")
+            self._runtime.report("info", f"the problem {self._warned.kind} is resolved")
             self._warned = None
         for action in served:
             try:

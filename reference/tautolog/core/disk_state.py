@@ -65,10 +65,12 @@ class DiskProblem(NamedTuple):
 
 
 _ADVICE: Final = {
-    DiskProblemKind.FULL: "Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes. Retention frees nothing while health reports that removals wait or are paused, "
-    "and records that are set aside stay until you save or discard them. The broker returns by itself.",
-    DiskProblemKind.STALLED: "Check the disk and the kernel's log. The broker returns by itself when the disk works.",
-    DiskProblemKind.FAILING: "Check the mount, the permissions and the kernel's log, or replace the disk.",
+    DiskProblemKind.FULL: "Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes. "
+    "Retention frees nothing while health reports removals-wait or removals-paused, "
+    "and set-aside records stay until you save or discard them. The broker recovers automatically "
+    "when there is space.",
+    DiskProblemKind.STALLED: "Check the disk and the kernel log. The broker recovers automatically when the disk works again.",
+    DiskProblemKind.FAILING: "Check the mount, the permissions and the kernel log, or replace the disk.",
 }
 
 

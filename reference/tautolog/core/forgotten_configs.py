@@ -112,7 +112,10 @@ class ForgottenConfigs:
         with suppress(StorageError):  # then retention cannot read its age either
             if newest_ms(log.segments[0]) < self._runtime.now.wall_ms - log.config.retention_ms - _LONG_AGO_MS:
                 text = "has records that the default retention would have deleted before the upgrade"
-                self._runtime.report("warning", f"{log.folder} {text}, so the last start may have had a longer one")
+                self._runtime.report(
+                    "warning",
+                    f"{log.folder} {text}, so the previous run may have had a longer retention; keeping all records for now",
+                )
                 self._kept[_RETENTION[0]] = "-1"
                 self._keep(self._noted | {_RETENTION[0]: "-1"})
                 return True
@@ -128,7 +131,7 @@ class ForgottenConfigs:
             try:
                 notes.save(runtime.storage, FILE, json.dumps(noted))
             except StorageError as error:  # a broker with a full disk must start, so that its operator can make room
-                runtime.report("warning", f"the configs of this start are not noted for the next one: {error}")
+                runtime.report("warning", f"the current configs could not be saved for the next startup: {error}")
 
     def _problems(self) -> Iterator[OwnProblem]:
         layers = dict(self._config.all_layers())
@@ -136,8 +139,8 @@ class ForgottenConfigs:
         for names in _KEEPS:
             kept = next((f"{name}={self._kept[name]}" for name in names if name in self._kept), None)
             if kept is not None and at_run_time.isdisjoint(names):
-                text = f"was started without {kept}, and keeps this value, because it would delete more without it"
-                advice = f"start it with this value or with another one: --set {kept}"
+                text = f"was started without {kept}, but keeps this earlier value, because it would otherwise delete more records"
+                advice = f"restart it with an explicit value: --set {kept}"
                 if definitions.broker()[names[0]].mode != "static":
                     advice += f"; or run: tautolog cluster config {names[0]}=VALUE"
                 yield OwnProblem(KIND, text, advice)

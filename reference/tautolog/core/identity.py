@@ -113,7 +113,7 @@ class NodeIdentity:
     def problems(self) -> Iterator[OwnProblem]:
         """Say why this node is refused, or refuses its controller."""
         if self.first is not None:
-            text = f"is refused, because the process at {_shown(self.first)} had this node.id first"
+            text = f"is rejected, because the process at {_shown(self.first)} had this node.id first"
             advice = "Give this node its own node.id and an empty data directory. "
             yield OwnProblem(
                 "duplicate-node-id", text, advice + "To replace the other one, stop it and restart this one."
@@ -122,20 +122,20 @@ class NodeIdentity:
             text = f"keeps its metadata and does not follow the controller: {self._quorum.conflict}"
             yield OwnProblem("metadata-conflict", text, _conflict_advice(f"node {self._quorum.node_id}"))
         if self._quorum.committed.declined and (ahead := self._quorum.committed.ahead()) is not None:
-            text = f"does not become the controller, because it lacks committed metadata of the node at {_shown(ahead)}"
+            text = f"cannot become the controller, because it lacks committed metadata of the node at {_shown(ahead)}"
             yield OwnProblem("metadata-conflict", text, _conflict_advice("that node"))
 
 
 def other_founding(node_id: int, address: Address, theirs: str, own: str) -> OwnProblem:
     """The problem of a node that meets one of another founding."""
-    text = f"refuses node {node_id} at {_shown(address)}, which belongs to another founding ({theirs}, not {own})"
+    text = f"rejects node {node_id} at {_shown(address)}, which belongs to a separately bootstrapped cluster (founding {theirs}, not {own})"
     advice = "Some nodes have started without their disks, or with those of another cluster. "
     return OwnProblem("other-founding", text, advice + "Stop them, and start them with the right data directories.")
 
 
 def second_process(address: Address) -> OwnProblem:
     """The problem of a node whose id another process has, too."""
-    text = f"has the same node.id as the process at {_shown(address)}, which came later and is refused"
+    text = f"has the same node.id as the process at {_shown(address)}, which started later and is rejected"
     advice = (
         f"Stop the process at {_shown(address)}. As a new node, it needs its own node.id and an empty data directory."
     )
@@ -144,16 +144,16 @@ def second_process(address: Address) -> OwnProblem:
 
 def conflict_of(node_id: int, why: str) -> OwnProblem:
     """The problem of a node that hears of committed metadata that its controller lacks."""
-    text = f"lets nothing expire, because node {node_id} does not follow the controller: {why}"
+    text = f"has suspended all expiry, because node {node_id} does not follow the controller: {why}"
     return OwnProblem("metadata-conflict", text, _conflict_advice(f"node {node_id}"))
 
 
 def _conflict_advice(node: str) -> str:
     """This never asks for an empty directory: the node with the newest metadata often has the only copy of the newest records."""
     return (
-        "Voters have run with older copies of their directories. Start them with their newest ones. If that does not help, keep the "
-        f"metadata of {node} with `tautolog recover`, or give it up: stop {node}, move only the folder {METADATA_FOLDER} out of its "
-        "data directory, and start it. It keeps its records."
+        "Voters were started from older copies of their data directories. Restart them from the newest copies. "
+        f"If that does not help, keep the metadata of {node} with `tautolog recover`, or discard it: "
+        f"stop {node}, move only the folder {METADATA_FOLDER} out of its data directory, and start it. It keeps its records."
     )
 
 

@@ -138,9 +138,12 @@ class Lifecycle:
         if error is not self._refusal:  # the log says it once
             self._refusal = error
             if error is ErrorCode.DUPLICATE_BROKER_REGISTRATION:
-                self._runtime.report("warning", f"another process runs as broker {self._node_id}, or ended just now")
+                self._runtime.report(
+                    "warning",
+                    f"cannot register yet: another process is running as broker {self._node_id}, or has only just exited",
+                )
             elif error:
-                self._runtime.report("error", f"the controller does not register this broker: {error.name}")
+                self._runtime.report("error", f"the controller refuses to register this broker: {error.name}")
         if error:
             if error is ErrorCode.DUPLICATE_BROKER_REGISTRATION:
                 self.epoch = -1  # the other process has replaced any earlier registration

@@ -198,7 +198,7 @@ class Peers:
             if other.is_registered:
                 self._brokers[address] = other.node_id
             self._relayed[address] = [
-                OwnProblem(one.kind, f"hears that node {other.node_id} {one.text}", one.advice)
+                OwnProblem(one.kind, f"reports that node {other.node_id} {one.text}", one.advice)
                 for one in other.problems
                 if one.kind in SEVERITIES
             ]
@@ -246,4 +246,4 @@ class Peers:
                 runtime.report(SEVERITIES[problem.kind], f"this node {problem.text}. {problem.advice}")
         for kind in sorted(self._logged - {problem.kind for problem in problems}):
             self._logged.remove(kind)
-            runtime.report("info", f"the problem {kind} has ended")
+            runtime.report("info", f"the problem {kind} is resolved")

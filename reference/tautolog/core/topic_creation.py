@@ -90,7 +90,9 @@ class TopicCreation:
         if result.error_code and result.name in names.INTERNAL and self._reported.get(result.name) != result.error_code:
             self._reported[result.name] = result.error_code
             reason = result.error_message or ErrorCode(result.error_code).name
-            self._runtime.report("warning", f"{result.name} cannot be created, so it has no coordinator: {reason}")
+            self._runtime.report(
+                "warning", f"{result.name} cannot be created, so clients will find no coordinator: {reason}"
+            )
 
     def _topic(self, name: str) -> CreatableTopic:
         """Return the request for one topic, with the defaults of this broker. Internal topics have Kafka's configs, but the states of share groups are compacted."""

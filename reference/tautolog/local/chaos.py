@@ -31,7 +31,7 @@ A pause can be longer than the session of a broker, and `cut-off` can be longer 
 NAMES: Final = FaultNames(FAULTS, renamed={"cut": "cut-off"})
 SEVERAL: Final = 0.25
 """The probability that a fault gets a random number of brokers instead of one."""
-_FAILED: Final = re.compile(r"^broker (\d+): .*(the broker (?:stops|cannot run).*)$", re.MULTILINE)
+_FAILED: Final = re.compile(r"^broker (\d+): .*(the broker (?:is stopping|cannot run).*)$", re.MULTILINE)
 
 
 class Chaos:

@@ -16,7 +16,7 @@ def read_address(option: str, text: str) -> Address:
     """Read `HOST:PORT`. `option` is for the error message."""
     host, colon, port = text.rpartition(":")
     if not colon or not port.isdecimal() or int(port) > 65_535 or (":" in host and not host.startswith("[")):
-        raise Refused(f"{option} {text}: an address is HOST:PORT, for example 127.0.0.1:9092")
+        raise Refused(f"{option} {text}: expected HOST:PORT, for example 127.0.0.1:9092")
     # Such a host would be advertised as it is: `${HOST}`, `"kafka"`, or the first port of Docker's `9092:9092`.
     if re.search(r"[^\w.:%*-]|^\d{2,5}$", host := host.strip().strip("[]")):
         raise Refused(f"{option} {text}: {host} is not a host name or an IP address")
@@ -60,11 +60,13 @@ def read_voters(text: str) -> tuple[tuple[int, str, int], ...]:
     for entry in filter(None, text.split(",")):
         node_id, at, address = entry.strip().partition("@")
         if not at or not node_id.isdecimal():
-            raise Refused(f"controller.quorum.voters={text}: an entry is ID@HOST:PORT, for example 1@127.0.0.1:9093")
+            raise Refused(
+                f"controller.quorum.voters={text}: each entry must be ID@HOST:PORT, for example 1@127.0.0.1:9093"
+            )
         voters.append((int(node_id), *read_address("controller.quorum.voters", address)))
     twice = sorted({voter[0] for voter in voters if [other[0] for other in voters].count(voter[0]) > 1})
     if twice:
-        raise Refused(f"controller.quorum.voters={text}: id {twice[0]} is there twice")
+        raise Refused(f"controller.quorum.voters={text}: id {twice[0]} appears twice")
     return tuple(voters)
 
 

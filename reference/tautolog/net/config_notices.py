@@ -83,7 +83,7 @@ class Notices:
             if refused is not None:
                 self._warn(f"a stored config of {_place(kind, resource)} has no effect; delete it: {refused}")
             else:
-                found.append(name if definition else f"the unknown name {name[:100]}")
+                found.append(name if definition else f"{name[:100]} (unknown config)")
         if now:
             self._said[kind, resource] = now
         return found

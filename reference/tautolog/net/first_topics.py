@@ -37,8 +37,11 @@ async def create(
         if (existing := broker.image.topics.get(topic.name)) is not None:
             differs = any(existing.configs.get(config.name) != config.value for config in topic.configs)
             if differs or topic.num_partitions not in {-1, len(existing.partitions)}:
-                advice = f"it stays as it is; to change it, use tautolog topic alter {topic.name}"
-                say("warning", f"topic {topic.name} exists with other partitions or configs: {advice}")
+                advice = f"it was left unchanged; to change it, use tautolog topic alter {topic.name}"
+                say(
+                    "warning",
+                    f"topic {topic.name} already exists with a different partition count or configs: {advice}",
+                )
     while missing := [topic for topic in topics if topic.name not in broker.image.topics and topic.name not in refused]:
         waited_s = time.monotonic() - began
         if waited_s < SPREAD_S and sum(not other.fenced for other in broker.image.brokers.values()) < nodes:

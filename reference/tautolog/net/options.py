@@ -47,7 +47,9 @@ def combine(
     roles = set(settings.get("process.roles", "broker,controller").replace(" ", "").split(","))
     clients = "broker" in roles
     if listen and not clients:
-        raise Refused("--listen is the address for clients, and a node with process.roles=controller serves none")
+        raise Refused(
+            "--listen is the address for clients, but a node with process.roles=controller does not serve clients"
+        )
     (first, *more), node_listener, node_listen = read_listeners(settings, listen, advertise, clients=clients)
     own = {"node.id", "broker.id", "listeners", "advertised.listeners", "log.dirs", "log.dir"}
     voters = addresses.read_voters(settings.get("controller.quorum.voters", ""))
@@ -131,10 +133,12 @@ def _read_node_id(settings: dict[str, str], data: Path, warn: Callable[[str], No
     if "node.id" in settings:
         node_id = int(trim(settings["node.id"]))
         if broker_id not in {-1, node_id}:
-            raise Refused(f"node.id={node_id} and broker.id={broker_id} are two names of one id: remove one of them")
+            raise Refused(
+                f"node.id={node_id} and broker.id={broker_id} conflict, because they are two names for the same config: remove one of them"
+            )
         return node_id
     if broker_id < -1:
-        raise Refused(f"broker.id={broker_id}: an id is at least 0")
+        raise Refused(f"broker.id={broker_id}: the id must be at least 0")
     if broker_id not in {-1, 1} and not is_voter and _stored_id(data) == 1:
         # Older releases ignored broker.id and called such a node 1. Its partitions are assigned to this id.
         warn(f"broker.id={broker_id} has no effect: {data} belongs to node 1, and keeps this id")
@@ -161,7 +165,7 @@ def _read_bootstrap_servers(settings: dict[str, str]) -> tuple[Address, ...]:
     servers = tuple(addresses.read_address(BOOTSTRAP, entry) for entry in entries)
     for host, port in servers:
         if host in WILDCARDS or not port:
-            raise Refused(f"{BOOTSTRAP} has {addresses.join(host, port)}: write an address that other nodes can call")
+            raise Refused(f"{BOOTSTRAP} has {addresses.join(host, port)}: write an address that other nodes can reach")
     return servers
 
 

@@ -77,12 +77,12 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("tautolog")
 SLOW_CHECKSUM = (
-    "the C library of google-crc32c is missing, so checksums limit this broker to a few MB/s; install it again with pip"
+    "the C library of google-crc32c is missing, so checksums limit this broker to a few MB/s; reinstall it with pip"
 )
 LATE_S = 5.0
 WAITING = (
-    "waiting for the cluster: more than half of the controllers must run, and this node must reach them; "
-    "with thousands of partitions, the start also needs time to open their logs"
+    "waiting for the cluster: a majority of the controllers must be running and reachable "
+    "from this node; with thousands of partitions, opening their logs also takes time"
 )
 """The warning of a node of a cluster that is not ready after `LATE_S`."""
 SEARCH_CONNECTIONS = 256
@@ -289,7 +289,9 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             refused = await first_topics.create(broker, server.driver, options.topics, nodes, _say)
             for name, reason in refused.items():
                 if name in options.optional_topics:
-                    _say("warning", f"the broker starts without the topic {name}, which cannot be created: {reason}")
+                    _say(
+                        "warning", f"the broker is starting without the topic {name}, which cannot be created: {reason}"
+                    )
                 else:
                     refusals.append(f"topic {name} cannot be created: {reason}")
             if refusals:

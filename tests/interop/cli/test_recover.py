@@ -36,7 +36,7 @@ def test_only_an_accepted_recovery_of_a_stopped_node_changes_its_directory(tmp_p
     assert files(root) == before
     assert command("recover", root, "--lost", 1, "--accept-data-loss")[0] == 0
     assert command("fsck", root)[0] == 0
-    assert "a majority remains: start 2" in command("recover", root, "--lost", 1, "--accept-data-loss")[1]
+    assert "remains: start 2" in command("recover", root, "--lost", 1, "--accept-data-loss")[1]
 
 
 @pytest.mark.slow

@@ -83,7 +83,7 @@ def test_ports_that_do_not_exist_are_refused(tmp_path):
 
 def test_duplicate_voter_id_is_refused(tmp_path):
     text = node(tmp_path, controller_quorum_voters="1@127.0.0.1:1,1@127.0.0.1:2")
-    assert "id 1 is there twice" in text
+    assert "id 1 appears twice" in text
 
 
 def test_id_of_another_voter_is_refused(tmp_path):
@@ -118,7 +118,7 @@ def test_cluster_in_directories_of_other_nodes_is_refused(tmp_path):
 def test_cluster_in_a_directory_of_another_program_is_refused(tmp_path):
     (tmp_path / "3").mkdir()
     (tmp_path / "3" / "thesis.txt").write_text("ten years of work", "utf-8")
-    assert "was not written by Tautolog" in cluster(tmp_path)
+    assert "not a Tautolog data directory" in cluster(tmp_path)
 
 
 def test_smaller_number_of_brokers_is_refused(tmp_path):

@@ -48,7 +48,7 @@ def outlives(cluster, kind, begin, end):
         assert write() == [0, 0, 0]
         begin()
         assert write() == [1, 1, 1]
-        wait_for(lambda: re.search("broker 2 (does not work|sends no heartbeats)", cluster.log_text()))
+        wait_for(lambda: re.search("broker 2 (does not work|has stopped sending heartbeats)", cluster.log_text()))
         assert write() == [2, 2, 2]
         # The log line comes before each broker knows the new in-sync replicas.
         wait_for(lambda: {kind, "under-replicated"} <= kinds_of_problems(cluster))

@@ -227,7 +227,7 @@ def test_warnings_about_peers_have_a_limit(run, monkeypatch):
             ((listener, _),) = server.server._listeners.values()
             listener._warn_again_ms = 0
             await caller.outcome(caller.call(HeartbeatRequest(group_id="refused")))
-            assert server.said[-1][1].endswith("(3 earlier warnings were not logged)")
+            assert server.said[-1][1].endswith("3 earlier warnings)")
             caller.calls.close()
 
     run(scenario())
@@ -347,7 +347,7 @@ def test_closing_drops_all_outcomes(run):
 
 VERSIONS = b"".join(encode_response(API_VERSIONS, 0, 1, ApiVersionsResponse(api_keys=KNOWN)))
 BAD_ANSWERS = {
-    "no frame": (b"HTTP/1.1 400 Bad Request\r\n\r\n", "the answer cannot be read"),
+    "no frame": (b"HTTP/1.1 400 Bad Request\r\n\r\n", "cannot be parsed"),
     "refused": (
         b"".join(encode_response(API_VERSIONS, 0, 1, ApiVersionsResponse(error_code=42))),
         "refused with error 42",

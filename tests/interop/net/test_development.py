@@ -80,7 +80,7 @@ def test_topics_and_schemas_are_there_when_ready_and_after_a_restart(tmp_path):
             ask(line, "/subjects/b/versions", "POST", schema='"string"')
         failure.value.close()
         assert ask(line, "/subjects") == ["a"]
-    assert "topic orders exists with other partitions or configs" in line["log"]
+    assert "topic orders already exists" in line["log"]
 
     assert "topic more cannot be created: Unable to replicate" in refusal("--topic=more:1:3", *options)
     (data / "schema-registry" / "schemas.json").write_text("{")

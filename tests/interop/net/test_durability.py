@@ -315,7 +315,7 @@ def test_exception_stops_the_broker_with_an_error(tmp_path):
         with RawClient(broker.address) as client, pytest.raises((EOFError, ConnectionResetError)):
             client.ask(18, 3, ApiVersionsRequest("a", "1"))
         assert broker.ended() == 70
-        assert "because of a bug in it" in broker.log_text()
+        assert "because of a bug" in broker.log_text()
         assert "Traceback" in broker.log_text()
 
 

@@ -279,7 +279,7 @@ def test_exception_stops_the_node_and_sends_nothing_more():
             with pytest.raises((asyncio.IncompleteReadError, ConnectionResetError)):
                 await client.reader.readexactly(1)
             assert len(server.node.received) == 1
-            assert "because of a bug in it: ZeroDivisionError" in server.said[-1][1]
+            assert "a bug in Tautolog: ZeroDivisionError" in server.said[-1][1]
 
     run(scenario())
 

@@ -126,7 +126,7 @@ def test_log_lines_are_json_and_name_slow_requests(served):
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("--metrics 9404", "an address is HOST:PORT"),
+        ("--metrics 9404", "expected HOST:PORT"),
         ("--metrics USED", "address already in use"),
         ("--metrics 127.0.0.1:65535 --brokers 2", "lower port"),
         ("--set log.format=xml", "choose plain, json"),

@@ -300,8 +300,8 @@ def test_unsent_bytes_above_the_ceiling_delay_fetches_and_close_blocked_peers(ru
             assert (await client.receive(sent[0])).error_code == 1
             assert await server.served() == [*before, HEARTBEAT], "the fetch waits, and what is behind it"
             assert (await broker.receive(broker.send(FETCH, 4, FetchRequest(max_bytes=10)))).responses
-            assert not [line for line in server.said if "does not read its answers" in line[1]], "it may still read"
-            while not any("does not read its answers" in text for _, text in server.said):  # the kernel takes some more
+            assert not [line for line in server.said if "not reading" in line[1]], "it may still read"
+            while not any("not reading" in text for _, text in server.said):  # the kernel takes some more
                 server.later_ms += 3001
                 await asyncio.sleep(0.02)
             assert (await client.receive(sent[1])).responses

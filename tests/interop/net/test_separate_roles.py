@@ -83,7 +83,7 @@ def test_brokers_outside_the_quorum_serve_clients(tmp_path):
         ]
         stack.callback(duplicate.stop)
         duplicate.launch()
-        wait_for(lambda: "another process runs as broker 3" in duplicate.log_text())
+        wait_for(lambda: "running as broker 3" in duplicate.log_text())
 
 
 @pytest.mark.slow
@@ -98,7 +98,7 @@ def test_node_says_that_it_waits_for_the_other_controllers(tmp_path):
         log_dirs=tmp_path / "1" / "data",
     )
     node.launch()
-    wait_for(lambda: "waiting for the cluster: more than half of the controllers must run" in node.log_text())
+    wait_for(lambda: "waiting for the cluster: a majority" in node.log_text())
     assert node.stop() == 0
 
 

@@ -106,7 +106,7 @@ def test_directory_in_use_is_refused(tmp_path):
 
 def test_directory_of_another_program_is_refused_and_not_changed(tmp_path):
     (tmp_path / "thesis.tex").write_text("x")
-    assert "was not written by Tautolog" in refused(serve("--listen", "127.0.0.1:0", "--data", str(tmp_path)))
+    assert "not a Tautolog data directory" in refused(serve("--listen", "127.0.0.1:0", "--data", str(tmp_path)))
     assert [path.name for path in tmp_path.iterdir()] == ["thesis.tex"]
 
 

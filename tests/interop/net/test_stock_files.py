@@ -141,7 +141,7 @@ def test_node_that_reaches_nobody_writes_nothing_and_says_why(tmp_path):
     with ExitStack() as stack:
         stack.callback(node.stop)
         node.launch()
-        wait_for(lambda: f"127.0.0.1:{other} does not answer" in node.log_text())
+        wait_for(lambda: f"127.0.0.1:{other} is not responding" in node.log_text())
         (url,) = metrics_urls(node)
         assert [get(url + path)[0] for path in ("/health", "/ready", "/metrics", "/other")] == [200, 503, 503, 404]
         assert node.stop() == 0

@@ -130,7 +130,7 @@ def test_file_system_that_hangs_blocks_neither_the_loop_nor_all_threads(tmp_path
         for _ in range(2):
             with pytest.raises(TimeoutError):
                 asyncio.run(asyncio.wait_for(store.execute(Get("key")), 0.01))
-        with pytest.raises(StoreError, match="does not answer"):
+        with pytest.raises(StoreError, match="not responding"):
             run(store, Get("key"))
     finally:
         answers.set()
@@ -177,7 +177,7 @@ def test_server_without_a_conditional_put_is_noticed_and_still_used(point_at, se
 
 
 @pytest.mark.parametrize(
-    ("code", "text", "lasting"), [("AccessDenied", "access is refused", True), ("InternalError", "it answers", False)]
+    ("code", "text", "lasting"), [("AccessDenied", "access is denied", True), ("InternalError", "it answers", False)]
 )
 def test_deletion_that_fails_for_one_key_names_the_reason(point_at, code, text, lasting):
     key = "/".join([*S3.split("/")[3:], "a"])
@@ -243,7 +243,7 @@ def test_deletion_goes_on_after_a_missing_object(point_at, monkeypatch):
 @pytest.mark.parametrize(
     ("answer", "text", "lasting"),
     [
-        (error(403, "InvalidAccessKeyId"), "access is refused (403 InvalidAccessKeyId)", True),
+        (error(403, "InvalidAccessKeyId"), "access is denied (403 InvalidAccessKeyId)", True),
         (error(404, "NoSuchBucket"), "the bucket does not exist", True),
         (error(301, "PermanentRedirect"), "set AWS_REGION", True),
         (error(403, "RequestTimeTooSkewed"), "the clock", False),
@@ -366,7 +366,7 @@ def test_start_is_refused_without_the_permission_to_delete(point_at, tmp_path, e
 
     with ScriptedS3(answer) as server:
         point_at(server.port)
-        with pytest.raises(Refused, match=r"access is refused.*permissions"):
+        with pytest.raises(Refused, match=r"access is denied.*permissions"):
             checked_store(S3, 1, print, [tmp_path])  # as a node of a cluster, which starts if the store is only down
     assert [method for method, _ in server.requests] == ["GET", "PUT", "GET", "POST"]
 
@@ -404,7 +404,7 @@ def test_real_server_refuses_a_wrong_secret_and_a_wrong_bucket_even_for_a_cluste
     with pytest.raises(Refused, match="the bucket does not exist"):
         checked_store("s3://mistyped/prefix", 1, print)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
-    with pytest.raises(Refused, match="access is refused"):
+    with pytest.raises(Refused, match="access is denied"):
         checked_store(s3.url, 1, print)
 
 
@@ -439,7 +439,7 @@ def test_start_does_not_create_a_used_directory_again_below_its_mount_point(serv
     broker = serve(arguments=["--remote-storage", str(tmp_path / "store")])
     (tmp_path / "store").rename(tmp_path / "not mounted")
     assert (
-        f"may not be mounted; if it is mounted, run: mkdir -p {tmp_path}/store/.uploads; the broker starts"
+        f"may not be mounted; if it is mounted, run: mkdir -p {tmp_path}/store/.uploads; the broker is starting"
         in broker.restart().log_text()
     )
     assert not (tmp_path / "store").exists()
@@ -449,5 +449,5 @@ def test_start_does_not_create_a_used_directory_again_below_its_mount_point(serv
 def test_broker_with_data_starts_while_the_store_is_down(serve):
     broker = serve()
     broker.arguments = ["--remote-storage", S3]
-    assert "cannot be used: the connection is refused; the broker starts" in broker.restart().log_text()
+    assert "cannot be used: the connection is refused; the broker is starting" in broker.restart().log_text()
     assert broker.stop() == 0

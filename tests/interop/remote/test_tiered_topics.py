@@ -97,7 +97,7 @@ def test_outage_stops_nothing_but_uploads_and_is_reported(serve, request, tmp_pa
         assert metric(broker, "tautolog_remote_copy_lag_bytes") > 400 * SIZE
         assert_has(broker, range(300, 900))
     await_upload(broker, 900)
-    wait_for(lambda: "is no longer down" in broker.log_text())
+    wait_for(lambda: "available again" in broker.log_text())
     assert_has(broker, range(900))
     assert problems(broker) == set()
 

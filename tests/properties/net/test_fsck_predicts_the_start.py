@@ -150,7 +150,7 @@ def test_directory_after_kill_9_has_no_damage(killed):
         ("closed-*/*00.log", "delete", "lost", "offsets 0 to 5 are missing"),
         ("closed-*/*18.log", "cut", "lost", "offsets 20 to 23 were committed"),
         ("open-*/*12.log", "flip", "lost", "remove 475 bytes from offset 14 on (intact records in them: 8)"),
-        ("open-*/log-checkpoint", "flip", "recovery", "the whole log is scanned"),
+        ("open-*/log-checkpoint", "flip", "recovery", "scanning the whole log"),
         ("__cluster*/*.log", "flip", "recovery", "is invalid at offset 1"),  # the snapshot replaces that batch
         ("__cluster*/*.log", "cut", "lost", "no client can read them (intact records: 24)"),
         ("__cluster*/*.checkpoint", "flip", "fatal", "cannot be read"),

@@ -63,4 +63,4 @@ def test_seed_whose_only_replica_gets_a_new_disk_holds(monkeypatch):
     monkeypatch.setattr(SwarmEnding, "finish_ms", 10_000)
     result = run_seed(5100523, PROFILES["swarm"])
     assert not result.outcome, result.verdict.reason
-    assert b"leads without the log that it has lost" in result.history, "the seed no longer reaches this case"
+    assert b"although it has lost its log" in result.history, "the seed no longer reaches this case"

@@ -13,7 +13,7 @@ def test_only_the_unsynced_index_of_an_old_segment_may_be_torn():
     rebuilt = RebuiltIndexes(disk, lambda: [log])
     for offset in (0, 5):
         disk.append(f"t/{offset}.index", b"entries")
-    old, recent = (f"t/{offset}.log: index damaged, built again" for offset in (0, 5))
+    old, recent = (f"t/{offset}.log: index damaged, rebuilt" for offset in (0, 5))
     assert (rebuilt.explains(old), rebuilt.explains(recent)) == (True, False)
     disk.sync_all()
     assert not rebuilt.explains(old)

@@ -118,7 +118,7 @@ def test_broker_reports_the_clock_of_a_separate_controller():
         step(MONTH_MS, lab.controller)
         lab.run(5000)
         (problem,) = [problem for one in lab.brokers for problem in one.node.problems.now()]
-        assert problem.text.startswith("hears that node 100 has a time of day that is 259")
+        assert problem.text.startswith("reports that node 100 has a clock that is 259")
 
 
 def test_followers_of_an_idle_partition_delete_the_files_that_the_leader_has_deleted():

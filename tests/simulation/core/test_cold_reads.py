@@ -185,7 +185,7 @@ def test_stuck_file_holds_neither_other_reads_nor_the_stop():
         assert not broker.node.problems.now()
         lab.run(1000 * TIMEOUT_S)
         (problem,) = broker.node.problems.now()
-        assert (problem.kind, problem.text[:45]) == ("reads-stalled", "has 4 of its 32 read threads stuck in the dis")
+        assert (problem.kind, "4 of its 32 read threads" in problem.text) == ("reads-stalled", True)
         broker.stop()
         assert lab.until(lambda: not broker.is_alive, 1000)
         assert not lab.waits
@@ -264,7 +264,7 @@ def test_scrubber_takes_a_stuck_file_for_no_damage_and_finds_that_in_the_next_lo
         lab.ask(requests.alter_configs("1", {"log.scrub.bytes.per.second": 10**7}, kind=4), 1)
         assert lab.until(lambda: broker.scrubber.passes, 1000 * TIMEOUT_S + 10_000)
         assert (len(lab.log().integrity.damages), len(other.integrity.damages)) == (0, 1)
-        assert lab.said(lab.leader, f"has not answered a read in {TIMEOUT_S} s")
+        assert lab.said(lab.leader, f"a read in {TIMEOUT_S} s")
         assert not lab.waits
 
 

@@ -120,7 +120,7 @@ def test_majority_without_data_waits_for_the_silent_node(hosts):
     hosts.world.machine("c")
     hosts.run(6000)
     assert not hosts.stored
-    assert "c:9093 does not answer" in hosts.said["a"][0]
+    assert "c:9093 is not responding" in hosts.said["a"][0]
     hosts.add("c", 3, cluster_id="orders")
     assert hosts.form_one_cluster(3, [1, 2, 3])
     assert hosts.stored["a"].cluster_id == "orders"
@@ -152,9 +152,9 @@ def test_new_disk_joins_while_another_server_is_unreachable(hosts):
     ("second", "complaint"),
     [
         ({"node_id": 1}, "the same node.id"),
-        ({"node_id": 2, "servers": ["b", "a", "c"]}, "needs the same list on all"),
+        ({"node_id": 2, "servers": ["b", "a", "c"]}, "needs the same list"),
         ({"node_id": 2, "cluster_id": "other"}, "b:9093 has cluster.id other, not orders"),
-        ({"node_id": 2, "roles": "broker"}, "b:9093 does not answer"),
+        ({"node_id": 2, "roles": "broker"}, "b:9093 is not responding"),
     ],
 )
 def test_contradicting_configs_found_nothing(hosts, second, complaint):

@@ -52,7 +52,7 @@ def test_nodes_of_two_foundings_refuse_each_other(mounted, discovery):
         assert not any(b"orders" in content for content in files(other).values())
         for one in real, other:
             assert "other-founding" in kinds(one)
-            assert lab.said(one, "which belongs to another founding")
+            assert lab.said(one, "separately bootstrapped")
         restart_with({one: disks[one] for one in lab.brokers[mounted:]})
         assert lab.until(lab.is_healthy)
         assert (foundings(lab), len(lab.read_all())) == (first, 5)
@@ -169,7 +169,7 @@ def test_cluster_of_an_older_release_gets_an_id_in_a_rolling_restart(monkeypatch
             assert lab.until(lab.is_healthy)
         (found,) = foundings(lab)
         assert found.startswith("upgraded-")
-        assert not any(lab.said(one, "another founding") for one in lab.brokers)
+        assert not any(lab.said(one, "separately bootstrapped") for one in lab.brokers)
 
 
 @pytest.mark.parametrize(("snapshot_bytes", "kind"), [(20 << 20, "metadata-conflict"), (1, "other-founding")])
@@ -402,7 +402,7 @@ def test_node_says_that_committed_metadata_is_missing_from_its_files():
         assert not lab.said(only, "has lost")
         directories.remove(only.machine, LOGS)
         only.start()
-        assert lab.until(lambda: lab.said(only, "has lost the offsets 0 and above of its metadata log"), 5000)
+        assert lab.until(lambda: lab.said(only, "has lost its metadata log from offset 0"), 5000)
 
 
 def test_controller_warns_of_an_older_copy_with_an_only_replica():

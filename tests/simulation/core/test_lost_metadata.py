@@ -477,7 +477,7 @@ def test_recovery_shows_which_voter_has_lost_least():
     world.processes[2].disk.truncate(SEGMENT, world.batch_with(2, b"retention.ms").position)
     world.processes[3].disk.remove(SEGMENT)
     assert [world.recovery(node_id).lost_changes for node_id in (1, 2)] == [1, 2]
-    with pytest.raises(NotRecoverable, match="take another node"):
+    with pytest.raises(NotRecoverable, match="another node"):
         world.recovery(3)
 
 

@@ -143,7 +143,7 @@ def test_removals_wait_for_a_controller_and_say_so(removal):
     world.run(LIMIT_MS + QUIET_MS)
     assert world.kept() == 3
     assert "removals-wait" in world.problems()
-    assert world.said("retention and compaction wait")
+    assert world.said("retention and compaction are on hold")
     world.cut.clear()
     assert world.run(10_000, lambda: world.kept() < 3 and "removals-wait" not in world.problems())
 

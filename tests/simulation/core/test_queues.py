@@ -162,7 +162,7 @@ def test_stop_does_not_wait_for_a_producer_that_goes_on_and_says_so(compressing)
         at.lab.brokers[0].stop()
         at.most(int, lambda: at.lab.brokers[0].node is None)
         (warning,) = at.warnings
-        assert "longer: 1 connections of producers were not read to their end" in warning
+        assert "longer: 1 producer connection still had unread data" in warning
 
 
 def test_stop_says_how_many_records_it_has_not_stored(compressing, monkeypatch):
@@ -174,7 +174,7 @@ def test_stop_says_how_many_records_it_has_not_stored(compressing, monkeypatch):
         at.lab.brokers[0].stop()
         at.most(int, lambda: at.lab.brokers[0].node is None)
         assert log.end_offset == 0
-        assert [text for text in at.warnings if f"up to {5 * RECORDS} received records were not stored" in text]
+        assert [text for text in at.warnings if f"up to {5 * RECORDS} received records" in text]
 
 
 @pytest.mark.parametrize("configs", [{"compression.type": "gzip"}, {}], ids=["compression", "sync"])
@@ -196,7 +196,7 @@ def test_log_says_that_a_connection_has_ended_with_records_that_nobody_sends_aga
         socket.close()
         at.lab.world.run_for(STALLED_MS + 2 * SWEEP_MS)
         assert at.partition(0).log_end_offset == 1
-        assert ["records with acks=0 are not stored" in text for text in at.warnings] == [True] * (not acks)
+        assert ["records with acks=0 were not stored" in text for text in at.warnings] == [True] * (not acks)
 
 
 def test_stop_waits_for_the_rest_of_a_request_without_acks():
@@ -224,7 +224,7 @@ def test_stop_says_that_it_has_discarded_records_that_nobody_sends_again(acks):
         at.lab.brokers[0].stop()
         at.most(int, lambda: at.lab.brokers[0].node is None)
         assert log.end_offset == RECORDS
-        assert ["1 connections of producers were not read" in text for text in at.warnings] == [True] * (not acks)
+        assert ["1 producer connection " in text for text in at.warnings] == [True] * (not acks)
 
 
 def test_incomplete_requests_have_a_total_and_a_stalled_one_loses_its_place(monkeypatch):
@@ -239,7 +239,7 @@ def test_incomplete_requests_have_a_total_and_a_stalled_one_loses_its_place(monk
         assert (confirmed(small), [one for one in sockets if confirmed(one)]) == ([(1, 0, 0)], [])
         assert at.most(lambda: at.queues.receiving.total, lambda: all(map(confirmed, sockets))) < 5 * len(large)
         assert stalled.ended
-        assert [text for text in at.warnings if "does not send the rest" in text]
+        assert [text for text in at.warnings if "the rest of its request" in text]
 
 
 def test_large_parked_requests_have_a_total_and_small_ones_pass(monkeypatch):

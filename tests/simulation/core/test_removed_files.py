@@ -110,5 +110,5 @@ def test_copy_of_a_running_broker_says_what_it_lacks():
             write_file(only.disk.system, f"{ROOT}/{path}", content)
         start(lab, only)
         (problem,) = only.node.problems.now()
-        assert "made from a running broker; it lacks at least 4 records that it has had (4 of orders:0)" in problem.text
-        assert problem.advice.endswith("to go on without them, run: tautolog cluster give-up --broker 1")
+        assert "running broker; it is missing at least 4 records that it once had (4 of orders:0)" in problem.text
+        assert problem.advice.endswith("run: tautolog cluster give-up --broker 1")

@@ -266,7 +266,7 @@ def test_peers_without_progress_lose_their_connections_only_in_a_crowded_queue(m
         reading = at.slow(fetch("slow"), 10_000)
         not_reading(2)
         at.until(lambda: has_answer(reading))
-        assert sum("does not read its answers" in text for text in at.warnings) == 2
+        assert sum("not reading" in text for text in at.warnings) == 2
         assert at.queues.answers.total == 0
 
 

@@ -332,7 +332,7 @@ def test_subclass_can_use_the_cluster_in_its_own_initialize_and_leave_rules_out(
         (lambda cluster: cluster.start_producer("p", library="librdkafka"), "need a transactional_id"),
         (lambda cluster: cluster.start_workload(library="librdkafka", transaction_version=2), "the highest is 1"),
         (lambda _: SimulatedKafka(without=["NOTHING"]), "there is no protection 'NOTHING'"),
-        (lambda _: ExternalKafka("localhost"), "an address is HOST:PORT"),
+        (lambda _: ExternalKafka("localhost"), "expected HOST:PORT"),
         (lambda _: ExternalKafka("127.0.0.1:1", stop=print), "give both stop and start"),
     ],
 )

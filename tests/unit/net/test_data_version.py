@@ -26,7 +26,7 @@ def test_newer_directory_is_refused_and_not_changed(tmp_path, monkeypatch):
         newer.setattr(data_version, "CURRENT", 99)
         start(tmp_path)
     before = {path: path.read_bytes() for path in tmp_path.iterdir()}
-    with pytest.raises(Refused, match=r"has data version 99, .*: use a newer Tautolog$") as refusal:
+    with pytest.raises(Refused, match=r"has data version 99, .*: upgrade Tautolog$") as refusal:
         start(tmp_path)
     assert command("fsck", tmp_path) == (64, str(refusal.value))
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before

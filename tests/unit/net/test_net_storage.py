@@ -441,7 +441,7 @@ def test_locked_directory_is_refused(tmp_path):
 def test_directory_of_another_program_is_refused_and_not_changed(tmp_path, files):
     for name, text in files.items():
         (tmp_path / name).write_text(text)
-    with pytest.raises(Refused, match="was not written by Tautolog"):
+    with pytest.raises(Refused, match="not a Tautolog data directory"):
         claim(tmp_path)
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == files
 

@@ -69,7 +69,7 @@ def test_voter_with_a_new_disk_does_not_count_and_the_next_failure_is_visible():
     world.processes[other].kill()
     world.run(8000)
     assert problems(world, active) == problems(world, replaced) == {"no-controller": 1}
-    assert health.why_not_ready(world.processes[active].broker) == "the broker knows no active controller"
+    assert health.why_not_ready(world.processes[active].broker) == "the broker has found no active controller"
     world.processes[active].paused = True
     assert world.run(5000, lambda: health.why_not_ready(process.broker))
 
@@ -82,5 +82,8 @@ def test_broker_that_is_cut_off_is_not_ready_until_it_is_unfenced():
     reasons = {health.why_not_ready(broker): None}
     world.cut.clear()
     world.run(8000, lambda: reasons.setdefault(health.why_not_ready(broker)))
-    assert [reason for reason in reasons if reason] == ["the broker knows no active controller", "the broker is fenced"]
+    assert [reason for reason in reasons if reason] == [
+        "the broker has found no active controller",
+        "the broker is fenced",
+    ]
     assert health.why_not_ready(broker) is None

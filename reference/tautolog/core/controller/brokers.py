@@ -18,6 +18,7 @@ from typing import Final
 
 import attrs
 
+from tautolog.common.text import count
 from tautolog.core.controller.by_logs import AT_ONCE, ByLogs
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.disks import handed_over
@@ -145,7 +146,7 @@ class Brokers:
         if node_id == self._controller.quorum.node_id and self._sessions[node_id].heard:
             self._expect(node_id, epoch)
         else:
-            self.fence(node_id, epoch, "sends no heartbeats")
+            self.fence(node_id, epoch, "has stopped sending heartbeats")
 
     # requests of brokers
 
@@ -220,8 +221,8 @@ class Brokers:
         """This is no proof, so nothing waits: a crash right after a registration leaves the same directory."""
         alone = [f"{topic.name}-{index}" for topic, index, one in self._partitions() if one.replicas == [node_id]]
         if alone:
-            more = f" and {len(alone) - 1} more partitions" if alone[1:] else ""
-            text = f"the directory of broker {node_id} is from before its last start. If it is an older copy, {alone[0]}{more}"
+            more = f" and {count(len(alone) - 1, 'more partition')}" if alone[1:] else ""
+            text = f"the data directory of broker {node_id} predates its last startup. If it is an older copy, {alone[0]}{more}"
             self._runtime.report(
                 "warning", f"{text} may lack records that no other replica has, and reuse their offsets"
             )

@@ -111,7 +111,10 @@ class ByLogs:
                 reported.append(key)
             elif broker.active and broker.node_id != partition.leader:
                 text = f"broker {broker.node_id} has records up to offset {log.end_offset - 1} that the leader {partition.leader} lacks"
-                self._runtime.report("warning", f"{topic.name}-{log.partition_index}: {text}, so the logs are compared")
+                self._runtime.report(
+                    "warning",
+                    f"{topic.name}-{log.partition_index}: {text}, so the replicas' logs will be compared to elect a leader",
+                )
                 first.append(PartitionDoubtsRecord(*key, partition.doubts._replace(disputed=True)))
                 first += self._deposed(topic, log.partition_index, rules(topic))
             elif broker.node_id == partition.leader and has_loss(log):
@@ -231,7 +234,7 @@ class ByLogs:
         elif roles.recovering and not partition.recovering:
             self._runtime.reached.add(Situation.LAST_KNOWN_LEADER)
         if partition.doubts.has_lost(roles.leader):
-            text = f"broker {roles.leader} leads without the log that it has lost, so offsets may be used again"
+            text = f"broker {roles.leader} is now the leader although it has lost its log, so offsets may be reused"
             self._runtime.report("warning", f"{topic.name}-{index}: {text}")
         change = change_record(topic.topic_id, index, partition, roles)
         return [] if change is None else [change]
@@ -257,7 +260,7 @@ class ByLogs:
                 f"; broker {node} ends at offset {end} in epoch {epoch}" for node, (epoch, end) in ends.items()
             )
             doubt = ", and may lack committed records" if blind else ""
-            text = f"{topic.name}-{index}: broker {choice.roles.leader} leads{doubt}{logs}"
+            text = f"{topic.name}-{index}: broker {choice.roles.leader} is now the leader{doubt}{logs}"
             self._runtime.report("warning" if blind else "info", text)
         used_epoch = election.leader_epoch - 1  # the change of the leader begins the next one
         doubt_record = PartitionDoubtsRecord(topic.topic_id, index, doubts, used_epoch)

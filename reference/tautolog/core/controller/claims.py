@@ -90,7 +90,9 @@ class Claims:
             return Refusal(ErrorCode.INVALID_CONFIG, "The active controller has no remote storage.")
         if validate_only or record is None or record.state not in _REASONS:
             return None
-        self._runtime.report("warning", f"an operator lets this cluster adopt the remote storage {self._store.url}")
+        self._runtime.report(
+            "warning", f"this cluster is adopting the remote storage {self._store.url} at an operator's request"
+        )
         holder = self._runtime.chance.uuid()
         return self._controller.write([self._drawn(record.name, holder, record.number + 1, None, ClaimState.ADOPTING)])
 
@@ -173,7 +175,9 @@ class Claims:
         if outcome is Swapped.UNCHECKED and not self._has_warned:
             self._has_warned = True
             effect = "two copies of this cluster that start at the same moment may both use it for some seconds"
-            self._runtime.report("warning", f"the remote storage {self._store.url} has no conditional put: {effect}")
+            self._runtime.report(
+                "warning", f"the remote storage {self._store.url} does not support conditional writes: {effect}"
+            )
         if outcome in {Swapped.YES, Swapped.UNCHECKED}:
             self._stored = record
             self._view.origin.settle()

@@ -171,7 +171,7 @@ def ignored_min_insync(image: Image, config: BrokerConfig) -> str | None:
     if wanted <= used:
         return None
     advice = f"to change it, run: tautolog cluster config {MIN_INSYNC}={wanted}"
-    return f"{MIN_INSYNC}={wanted} of this start has no effect, because the cluster has stored {used}; {advice}"
+    return f"{MIN_INSYNC}={wanted} in this node's config has no effect, because the cluster has stored {used}; {advice}"
 
 
 def replaced(now: Mapping[str, str], given: Sequence[tuple[str, str | None]]) -> list[Change]:

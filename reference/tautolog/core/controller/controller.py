@@ -145,14 +145,14 @@ class Controller:
         for node_id in too_old(self.image, values):
             if node_id != self.quorum.node_id:  # the registration of this node may be from before its upgrade
                 text = f"This change needs a newer Tautolog on broker {node_id}: upgrade or unregister it."
-                self.runtime.report("warning", f"metadata not changed: {text}")
+                self.runtime.report("warning", f"the metadata was not changed: {text}")
                 return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
         try:
             self.quorum.append(values)
         except TooLarge:
             return creation.TOO_MANY_RECORDS
         except StorageError as error:
-            self.runtime.report("error", f"metadata not changed: {error}")
+            self.runtime.report("error", f"the metadata was not changed: {error}")
             if isinstance(error, StorageFull):  # only another controller can remove this node from the in-sync replicas
                 self.runtime.after(0, self.quorum.end_epoch)
             return _STORAGE_ERROR
@@ -257,7 +257,7 @@ class Controller:
         for topic in created:
             if not self._has_reported_cap and 0 < most < (wanted := creation.wanted_factor(self.config, topic)):
                 self._has_reported_cap = True
-                text = f"topic {topic.name} asks for {wanted} replicas and gets {most}, as will each later topic"
+                text = f"topic {topic.name} asks for {wanted} replicas and gets {most}, as will every later topic"
                 self.runtime.report("warning", f"{text}, because {creation.MAX_FACTOR} is {most}")
 
     def _note_displaced(self, placed: Iterable[MetadataRecord]) -> None:

@@ -163,7 +163,7 @@ class ClusterRecovery:
     def _check(self) -> None:
         voters, brokers = self.before, self._image.brokers
         if not voters and self.damaged_from is None:
-            raise NotRecoverable("its metadata log does not name the voters; take a node that has run in the cluster")
+            raise NotRecoverable("its metadata log does not name the voters; choose a node that has run in the cluster")
         if self._node_id in self._lost:
             raise NotRecoverable(f"it belongs to node {self._node_id}, so that node is not lost")
         for node_id in sorted({*self._lost} - {*voters.ids, *voters.vacant, *brokers}):
@@ -179,7 +179,7 @@ class ClusterRecovery:
         if not self._lost:
             raise NotRecoverable("its metadata is intact; if other voters have lost their disks, name them with --lost")
         if len(voting) >= voters.majority:
-            text = f"of the voters {_ids(voters.ids)}, a majority remains: start {_ids(voting)}, and nothing is lost"
+            text = f"a majority of the voters {_ids(voters.ids)} remains: start {_ids(voting)}, and nothing is lost"
             raise NotRecoverable(text)
 
     def _new_voters(self, directory_id: bytes) -> Voters:
@@ -196,7 +196,7 @@ class ClusterRecovery:
             own = Voter(self._node_id, directory_id, [VoterEndpoint(CONTROLLERS, "127.0.0.1", 0)])
         if own is None:
             raise NotRecoverable(
-                f"its metadata has node {self._node_id} neither as a voter nor as a broker; take another node"
+                f"its metadata has node {self._node_id} neither as a voter nor as a broker; choose another node"
             )
         return Voters(
             [own._replace(voter_directory_id=directory_id)],

@@ -153,7 +153,7 @@ class Spreading:
             if done:
                 records.append(note.without(done))
         for node_id, number in plan.too_large.items():
-            text = f"broker {node_id} has too little free space for {number} of the partitions that were placed while it was away"
+            text = f"broker {node_id} has too little free space for {number} of the partitions that were assigned while it was down"
             controller.runtime.report("warning", f"{text}: they stay where they are")
         if plan.targets:  # the moves change the counts, so a note that needs nothing now may need something later
             records = [displaced.move_record(topic.topic_id, index, moving=True) for topic, index in plan.copying]
@@ -162,7 +162,7 @@ class Spreading:
         refusals = self._partitions.reassign(plan.targets, resize=False, by_operator=False)
         started = [partition for partition, refusal in refusals.items() if refusal is None]
         for topic, index in started:
-            text = f"{topic.name}-{index} was placed while a broker was away, and gets the replicas"
+            text = f"{topic.name}-{index} was assigned while a broker was down, and is being reassigned to the replicas"
             controller.runtime.report("info", f"{text} {plan.targets[topic, index]}")
         return bool(started)
 

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from tautolog.common.steps import KIBIBYTE, finish
+from tautolog.common.text import count
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.coordinator.partitioned import partition_of
 from tautolog.core.coordinator.replay import Replay
@@ -280,9 +281,9 @@ class Journal:
         for reason in replay.reasons:
             self._runtime.report("error", f"{where}: {reason}")
         if more := replay.skipped - len(replay.reasons):
-            self._runtime.report("error", f"{where}: {more} more records are skipped")
+            self._runtime.report("error", f"{where}: skipped {count(more, 'more record')}")
         if replay.unknown:
-            self._runtime.report("warning", f"{where}: {replay.unknown} records of unknown types are skipped")
+            self._runtime.report("warning", f"{where}: skipped {count(replay.unknown, 'record')} of unknown type")
 
     def _complain(self, index: int, problem: str, reason: object) -> None:
         """Report a problem once while it lasts, because clients and timers try again many times."""
@@ -413,7 +414,7 @@ class Journal:
             return error
         if not partition.has_min_isr():
             self._complain(
-                partition.index, "accepts no writes", "it has fewer in-sync replicas than min.insync.replicas"
+                partition.index, "is rejecting writes", "it has fewer in-sync replicas than min.insync.replicas"
             )
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         batch, room = [], _room(partition)

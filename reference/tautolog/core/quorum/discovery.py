@@ -156,13 +156,13 @@ class Discovery(Runtime):
 
     def _described(self, address: Address, outcome: Outcome) -> None:
         if isinstance(outcome, Failure):
-            self._note(address, f"does not answer ({outcome.text or outcome.kind.value})")
+            self._note(address, f"is not responding ({outcome.text or outcome.kind.value})")
             return
         answer = cast("DescribeClusterResponse", outcome.message)
         if answer.error_code == _WAITING:
             self._note(address, _Server(answer))
         elif answer.error_code:
-            self._note(address, f"is no listener of a controller ({answer.error_message})")
+            self._note(address, f"is not a controller listener ({answer.error_message})")
         else:
             # Each member answers a fetch with its epoch, also without a leader. This fetch has no replica id, so it
             # counts for nothing.
@@ -177,7 +177,7 @@ class Discovery(Runtime):
         if topics and topics[0].partitions:
             self._note(address, _Server(described, topics[0].partitions[0].current_leader.leader_epoch))
         else:
-            self._note(address, "does not say its epoch")
+            self._note(address, "did not report its epoch")
 
     def _note(self, address: Address, result: _Server | str) -> None:
         """Save an answer, and decide after the last one of this round."""
@@ -230,11 +230,11 @@ class Discovery(Runtime):
     ) -> Found | str:
         """All servers have answered, and none has had an election."""
         if not any(server.answer.error_message == self._own_text for server in servers.values()):
-            return "they have not founded it yet, and this node is not one of them"
+            return "they have not bootstrapped it yet, and this node is not one of them"
         for address, server in servers.items():
             if server.addresses != set(servers):  # two different lists could elect two leaders
                 theirs = ",".join(map(_shown, sorted(server.addresses)))
-                return f"{_shown(address)} has the controllers {theirs}, but a new cluster needs the same list on all"
+                return f"{_shown(address)} has the controllers {theirs}, but a new cluster needs the same list on every controller"
         if started is not None:
             own = next(at for at, server in servers.items() if server.answer.error_message == self._own_text)
             if started.voters.get(self._node_id) != own:
@@ -242,9 +242,9 @@ class Discovery(Runtime):
             return Found(cluster_id, started.voters)
         voters = {server.answer.controller_id: address for address, server in servers.items()}
         if len(voters) < len(servers):
-            return "two of them have the same node.id, or one is there twice"
+            return "two of them have the same node.id, or one is listed twice"
         if self._node_id != min(voters):  # if two nodes chose a cluster id, they could choose different ones
-            return f"node {min(voters)} has not founded it yet; see its log"
+            return f"node {min(voters)} has not bootstrapped it yet; see its log"
         return Found(cluster_id, dict(sorted(voters.items())))
 
 

@@ -219,7 +219,7 @@ class Follower:
             reason = _name(answer.error_code)
             if answer.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID:
                 reason = f"its cluster.id is not {self._member.cluster_id}"
-            self._runtime.report("warning", f"voter {node_id} refuses fetches: {reason}")
+            self._runtime.report("warning", f"voter {node_id} rejects this node's fetch requests: {reason}")
             self._fetch_in(self._member.timing.request_timeout_ms, self._retry)
             return
         for endpoint in answer.node_endpoints:

@@ -68,8 +68,9 @@ class UnreadableMetadataError(StorageError):
     def with_advice(self, directory: str) -> str:
         """Return the text, and what helps in this data directory."""
         return (
-            f"{self}. If another voter is intact, move only the folder {METADATA_FOLDER} out of the data directory, and start this "
-            f"node again. Otherwise copy the data directory, and give up the damaged changes: {accepting_command(directory)}"
+            f"{self}. If another voter is intact, move only the folder {METADATA_FOLDER} out "
+            "of the data directory, and start this node again. Otherwise copy the data directory, "
+            f"and discard the damaged changes: {accepting_command(directory)}"
         )
 
 

@@ -83,13 +83,15 @@ WARN_AGAIN_MS = 30_000
 READ_AGAIN_MS = 200
 """The pause after the disk could not read committed values."""
 _OLDER_COPY = (
-    "The folder of that log is from before a change of retention, compaction or a similar config, so records could expire by an "
-    "outdated value. The directory may be a copy of a running broker, or that folder may be from an older backup. Use a newer "
-    "copy, or go on without these changes, which pauses all removals until you have checked the configs"
+    "The folder of that log is from before a change of retention, compaction or a similar config, "
+    "so records could expire by an outdated value. The directory may be a copy of a running broker, "
+    "or that folder may be from an older backup. Use a newer copy, or continue without these changes, "
+    "which pauses retention and compaction until you have checked the configs"
 )
 _WITHOUT_LEADER = (
-    "Start all voters, because one that is intact can lead. If there is still no controller, stop all nodes, and give up the "
-    "damaged changes on only one voter. Without its last option, this command shows which voter loses least"
+    "Start all voters, because an intact one can become the controller. "
+    "If there is still no controller, stop all nodes, and discard the damaged changes on "
+    "one voter only. Without --accept-data-loss, this command shows which voter would lose the least"
 )
 
 
@@ -150,7 +152,7 @@ class Quorum(Member):
             raise StorageError("its metadata log does not name the voters: set controller.quorum.voters")
         if self.log.has_loss:
             if self.is_voter and not self.contacts() and self.log.losses.voters <= 1:
-                advice = f"To go on, copy the data directory, and give up the damaged changes: {self._accepting}"
+                advice = f"To continue, copy the data directory, and discard the damaged changes: {self._accepting}"
                 if self.log.losses.is_older_copy:
                     advice = f"{_OLDER_COPY}: {self._accepting}"
                 raise StorageError(f"it {self._loss}, and there is no other voter. {advice}")
@@ -175,7 +177,7 @@ class Quorum(Member):
 
     @property
     def _loss(self) -> str:
-        return f"has lost the offsets {self.log.end_offset} and above of its metadata log"
+        return f"has lost its metadata log from offset {self.log.end_offset} on"
 
     @property
     def _accepting(self) -> str:
@@ -184,7 +186,7 @@ class Quorum(Member):
     def problems(self) -> Iterator[OwnProblem]:
         """Report a loss. While there is a leader, it ends by itself, and the advice must not give anything up."""
         if self.log.has_loss:
-            advice = "It copies the metadata from the controller. Check its disk."
+            advice = "It is replicating the metadata from the controller. Check its disk."
             if not (isinstance(self.role, Follower) and self.role.has_leader):
                 advice = f"{_WITHOUT_LEADER}: {self._accepting}"
             yield OwnProblem("metadata-lost", f"{self._loss}, so it cannot become the controller", advice)
@@ -290,9 +292,9 @@ class Quorum(Member):
             self.runtime.reached.add(Situation.REPEATED_ELECTION)
         if self._attempts > WARN_ATTEMPTS and self.runtime.now.monotonic_ms >= self._warn_ms:
             self._warn_ms = self.runtime.now.monotonic_ms + WARN_AGAIN_MS
-            text = "more than half of the controllers must run, reach each other, and sync their disks in time"
+            text = "a majority of the controllers must be running, reach each other, and sync their disks in time"
             if self.may_be_new:
-                text = "this node has no metadata, so it waits for an active controller; a new cluster needs all its voters"
+                text = "this node has no metadata, so it is waiting for an active controller; a new cluster needs all its voters"
             self.runtime.report("warning", f"{self._attempts - 1} elections have failed, in epoch {self.epoch}: {text}")
         if self.leader_id != NOBODY:
             self._lost = self.epoch, self.leader_id

@@ -204,18 +204,18 @@ class Backpressure:
             if name not in refused
             and (topic.backlog > limit or now_ms < topic.reported_until_ms or now_ms - topic.moved_ms >= LATE_MS)
         }
-        advice = "repair the store or its link, or end the open transactions of the topic"
+        advice = "repair the object store or the connection to it, or end the open transactions of the topic"
         if refused:
-            text = f"is short of disk, and refuses the records of {_names(refused)} until {_size(refused)} are uploaded"
+            text = f"is low on disk space, and rejects writes to {_names(refused)} until {_size(refused)} are uploaded"
             yield OwnProblem("remote-backlog-full", text, f"{advice}; or enlarge the disk", _partitions(refused))
         if self._not_copied and self._room() < _FOLLOWER_ROOM:
-            text = "is short of disk, and copies no records of tiered partitions until their leaders have uploaded more"
+            text = "is low on disk space, and has stopped replicating tiered partitions until their leaders have uploaded more"
             yield OwnProblem("remote-backlog-full", text, f"{advice}; or enlarge the disk", list(self._not_copied))
         if behind:
-            text = f"has {_size(behind)} of {_names(behind)} that wait for their upload"
+            text = f"has {_size(behind)} of {_names(behind)} waiting to be uploaded"
             if any(now_ms < topic.reported_until_ms for topic in behind.values()):
-                text += ", and throttles the producers"
-            yield OwnProblem("remote-backlog", text, f"write less, or {advice}", _partitions(behind))
+                text += ", and is throttling producers"
+            yield OwnProblem("remote-backlog", text, f"reduce the write rate, or {advice}", _partitions(behind))
 
 
 def _names(topics: dict[str, _DueTopic]) -> str:

@@ -35,13 +35,16 @@ _MOST_MISSES: Final = 5
 """The store may be ahead of the image. If it is so for this many records in a row, it has the claims of a copy."""
 _FIRST_PAUSE_MS: Final = 20
 _ADOPT: Final = "tautolog cluster adopt-store"
-_ONLY_ONE: Final = f"a copy needs its own copy of the store; if no other cluster uses this one, run: {_ADOPT}"
+_ONLY_ONE: Final = f"a copied cluster needs its own copy of the store; if no other cluster uses this one, run: {_ADOPT}"
 _READ_ONLY: Final[dict[int, tuple[str, str]]] = {
     ClaimState.FOREIGN: ("controller {} has found the claim of another cluster there", _ONLY_ONE),
     ClaimState.COPIED: ("controller {} runs on a copy of its data directory", _ONLY_ONE),
-    ClaimState.ADOPTING: ("controller {} has not yet replaced the claim there", "wait; it needs to write to the store"),
+    ClaimState.ADOPTING: (
+        "controller {} has not yet replaced the claim there",
+        "wait, and check that the controller can write to the store",
+    ),
     ClaimState.MISSING: (
-        "controller {} does not find the claim of this cluster there",
+        "controller {} cannot find the claim of this cluster there",
         f"give all nodes the same store; if they have it, and it has lost the claim or all objects, run: {_ADOPT}",
     ),
 }
@@ -217,11 +220,13 @@ class ClaimView:
             yield OwnProblem(claims.READ_ONLY, text, advice)
         elif record is not None and self._misses >= _MOST_MISSES:
             advice = f"{URL} must name the same store as on controller {record.node_id}; a directory must be shared"
-            text = f"does not see the claim of its cluster in {name}, so it uploads and deletes nothing"
+            text = f"does not see the claim of its cluster in {name}, so it has stopped uploading and deleting objects"
             yield OwnProblem("remote-storage-not-shared", text, advice)
         elif self._is_overdue() and self._store.outages.reason is None:
             advice = "the active controller must be able to write to the same store; its log says why it cannot"
-            yield OwnProblem("remote-storage-down", f"has seen no new claim in {name} for a minute", advice)
+            yield OwnProblem(
+                "remote-storage-down", f"has not seen the controller renew its claim in {name} for a minute", advice
+            )
 
     def _is_overdue(self) -> bool:
         return self._expects_news and self._runtime.now.monotonic_ms > self._news_ms + OVERDUE_MS

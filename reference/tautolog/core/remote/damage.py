@@ -121,8 +121,9 @@ class RemoteDamage:
         end = next((gap.stop for gap in self.gaps(partition) if end in gap), end)
         more = "" if end == case.segment.end_offset else f" and those of the next segments up to offset {end - 1}"
         return (
-            f"Restore the object{more}, for example from an earlier version in the bucket. If that is not possible, move the "
-            f"consumers to offset {end}, or to give up all records before it, also the readable ones, run: {deletion(partition, end)}"
+            f"Restore the object{more}, for example from an earlier version in the bucket. "
+            f"If that is not possible, move the consumers to offset {end}, "
+            f"or to delete all records before it, including the readable ones, run: {deletion(partition, end)}"
         )
 
 

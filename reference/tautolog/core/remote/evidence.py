@@ -239,7 +239,7 @@ class Evidence:
         if lacking := [key for key, (partition, segment) in self._lacking.items() if _has(partition, segment)]:
             text = f"keeps local segments of {named(lacking)}, because its store lacks their remote copies"
             end_offset = self._lacking[lacking[0]][1].end_offset
-            advice = f"restore the objects; or save the topic, and give up all records before offset {end_offset}: "
+            advice = f"restore the objects; or back up the topic, and delete all records before offset {end_offset}: "
             advice += f"tautolog backup {lacking[0][0]} FILE, then {deletion(lacking[0], end_offset)}"
             yield OwnProblem("remote-data-missing", text, advice, lacking)
 

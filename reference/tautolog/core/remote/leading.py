@@ -264,7 +264,7 @@ class Leading:
 
     def _give_up(self, upload: Upload, error: StorageError) -> None:
         """Nobody has asked to publish this upload, so its objects can go at once. A sweep would wait until the end has passed them."""
-        self._runtime.report("warning", f"{self._name} is uploaded later: {error}")
+        self._runtime.report("warning", f"{self._name}: the upload failed and will be retried: {error}")
         self._shared.copies.errors += 1
         self._copy_after_ms = self._runtime.now.monotonic_ms + LONGEST_BACKOFF_MS
         if upload.keys:

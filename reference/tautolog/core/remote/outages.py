@@ -162,7 +162,7 @@ class Outages:
             effect = "records that are not uploaded stay on the disk, and old records may be unreadable"
             self._runtime.report("error", f"{self._name} is down ({self.reason}); {effect}")
         elif before and not self.reason:
-            self._runtime.report("info", f"{self._name} is no longer down")
+            self._runtime.report("info", f"{self._name} is available again")
 
     def _watch(self) -> None:
         if (self._failing or self._open) and not self._watching:
@@ -185,7 +185,7 @@ class Outages:
             by_operation.setdefault(place.operation, []).append(place)
         for places in by_operation.values():
             text = f"cannot use {self._name}: {_reason(places, self._down[places[0]])}"
-            advice = "bring the store back, or permit the request; the broker then continues by itself"
+            advice = "bring the store back, or grant permission for the request; the broker then resumes automatically"
             partitions = [(one.topic, one.index_of_partition) for one in places if one.index_of_partition >= 0]
             yield OwnProblem("remote-storage-down", text, advice, partitions)
 

@@ -155,7 +155,9 @@ class Restarts:
         before = log.version, log.end_offset
         if self._does_without_index(partition):
             offset = remote.end_offset
-            self._runtime.report("error", f"{log.folder} forgets its producers: the last remote index cannot be read")
+            self._runtime.report(
+                "error", f"{log.folder} loses its producer state, because the last remote index cannot be read"
+            )
         elif last is not None:
             if last is not remote.segments[-1] and self._reads.has_lost_index(partition, last):
                 last, offset = remote.segments[-1], remote.end_offset

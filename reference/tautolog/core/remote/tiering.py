@@ -154,7 +154,12 @@ class Tiering:
     def _problems(self) -> Iterator[OwnProblem]:
         if self._tiered and not self.copies.store.url:
             advice = f"start it with the {URL} of the other brokers"
-            yield OwnProblem("remote-data-missing", "has tiered partitions, but no store", advice, list(self._tiered))
+            yield OwnProblem(
+                "remote-data-missing",
+                "has tiered partitions, but no object store is configured",
+                advice,
+                list(self._tiered),
+            )
         findings = {
             key: one.upkeep.findings
             for key, one in self._leading.items()
@@ -162,21 +167,17 @@ class Tiering:
         }
         if absent := [key for key, found in findings.items() if found.has_none]:
             text = f"finds none of the remote segments of {named(absent)} in its store, and does not upload them"
-            advice = f"correct {URL}; to give up these records of {named(absent[:1])} if the objects are lost, "
-            advice += "also those that are still on the disks, run: "
+            advice = f"correct {URL}; if the objects are lost, then to delete these records of {named(absent[:1])}, "
+            advice += "including those that are still on the disks, run: "
             yield OwnProblem(
                 "remote-data-missing", text, advice + self._giving_up(absent[0], findings[absent[0]]), absent
             )
         if damaged := [key for key, found in findings.items() if found.incomplete and not found.has_none]:
             end = findings[damaged[0]].gaps[0].stop
-            advice = (
-                f"restore the objects, whose folders its log names; or to give up all records of {named(damaged[:1])} "
-            )
-            advice += (
-                f"before offset {end}, also the readable ones, run: {self._giving_up(damaged[0], findings[damaged[0]])}"
-            )
+            advice = f"restore the objects, whose folders are named in the broker's log; or to delete all records of {named(damaged[:1])} "
+            advice += f"before offset {end}, including the readable ones, run: {self._giving_up(damaged[0], findings[damaged[0]])}"
             yield OwnProblem(
-                "remote-data-missing", f"misses objects of remote segments of {named(damaged)}", advice, damaged
+                "remote-data-missing", f"is missing objects of remote segments of {named(damaged)}", advice, damaged
             )
         if foreign := [key for key, one in self._leading.items() if one.upkeep.foreign_segments]:
             text = "finds segments of another cluster with the same ids in its store, and retention will delete them"
@@ -189,7 +190,9 @@ class Tiering:
             topic = self._metadata.image.by_id.get(topic_id)
             if topic is not None and 0 <= topic.partitions[index].remote.start_offset < gap.stop:
                 text = f"has lost the offsets {gap.start} to {gap.stop - 1} of {topic.name}:{index} in a recovery, and consumers skip them"
-                advice = "to end this message, restart the broker, or to give up the records before the gap, too, run: "
+                advice = (
+                    "to clear this problem, restart the broker, or to delete the records before the gap, too, run: "
+                )
                 advice += deletion((topic.name, index), gap.stop)
                 yield OwnProblem("remote-data-missing", text, advice, [(topic.name, index)])
 
@@ -312,7 +315,7 @@ class Tiering:
                             self._due[key] = None
                             break
                 except StorageError as error:
-                    self._runtime.report("warning", f"{log.folder}: tiered storage is tried again later: {error}")
+                    self._runtime.report("warning", f"{log.folder}: tiered storage failed and will be retried: {error}")
                 except Exception:
                     self._run_soon()  # for the other partitions
                     raise

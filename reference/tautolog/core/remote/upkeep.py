@@ -33,6 +33,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from tautolog.common.steps import Steps
+from tautolog.common.text import count
 from tautolog.core.metadata import data_version, image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
@@ -296,13 +297,15 @@ class Upkeep:
             self._has_warned = True
             self._runtime.report(
                 "warning",
-                f"{self._name}: {self._folder} has {foreign} published segments that this cluster does not know: "
-                "a cluster with a copy of the same data directories has written them",
+                f"{self._name}: {self._folder} has {count(foreign, 'published segment')} that this cluster "
+                "does not know: a cluster with a copy of the same data directories has written them",
             )
 
     def _found(self, findings: Findings, *, changes: bool) -> None:
         if findings.incomplete and findings != self.findings:
-            line = f"{self._name}: {findings.incomplete} remote segments are missing or incomplete in {self._folder}"
+            line = (
+                f"{self._name}: {count(findings.incomplete, 'remote segment')} missing or incomplete in {self._folder}"
+            )
             self._runtime.report("error", line + ("; nothing is uploaded" if findings.has_none else ""))
         self.findings = findings
         # The puts of the last leader arrive soon or never, so the pauses grow. But an operator waits for the end of a problem.

@@ -141,7 +141,7 @@ class RepairSource:
 
 def _result(outcome: Outcome) -> PartitionData | str:
     if isinstance(outcome, Failure):
-        return "does not answer"
+        return "is not responding"
     message = cast("FetchResponse", outcome.message)
     if message.error_code or not message.responses or not message.responses[0].partitions:
         return f"refuses the request with error {message.error_code}"
@@ -151,7 +151,7 @@ def _result(outcome: Outcome) -> PartitionData | str:
         return "has a damaged log, too"
     if data.error_code == ErrorCode.UNKNOWN_TOPIC_ID:
         return "has not opened its log"
-    return "runs an earlier release, which gives no copies" if data.error_code else data
+    return "runs an earlier release, which cannot send copies" if data.error_code else data
 
 
 def _copies(data: PartitionData, offset: int) -> list[Copy]:

@@ -22,12 +22,12 @@ from tautolog.protocol.records.errors import RecordsError
 
 AGAIN_MS: Final = 1000
 ADVICE: Final = (
-    f"Check the disk. If this stays while another voter is intact, stop this node, move only the folder {METADATA_FOLDER} out of its "
-    "data directory, and start it again."
+    "Check the disk. If this persists while another voter is intact, "
+    f"stop this node, move only the folder {METADATA_FOLDER} out of its data directory, and start it again."
 )
 SOLE_VOTER_ADVICE: Final = (
-    "Check the disk and its free space. Keep this node running, because it repairs the files from its memory, and no other voter has "
-    "the metadata. If this stays, back up the topics before you stop it."
+    "Check the disk and its free space. Keep this node running, because it repairs the files from its memory, "
+    "and no other voter has the metadata. If this persists, back up the topics before you stop it."
 )
 _PIECE: Final = 1 << 20
 

@@ -15,6 +15,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from tautolog.common.text import count
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.compaction.rounds import WAIT, Stopped
 from tautolog.core.log.corruption.integrity import Damage
@@ -109,7 +110,7 @@ class Repairs:
         damaged = [case for case in self._cases.values() if self._is_open(case) and case.log.integrity.unrepaired]
         for case in damaged:
             partition, (first, *more) = case.partition, case.log.integrity.unrepaired
-            others = f" (and {len(more)} more ranges)" if more else ""
+            others = f" (and {count(len(more), 'more range')})" if more else ""
             text = f"has a damaged log: {first}{others}; {case.obstacle}"
             yield OwnProblem("damaged-segment", text, _advice(case), ((partition.topic, partition.index),))
 
@@ -313,7 +314,7 @@ class Repairs:
         now_ms = self._runtime.now.monotonic_ms
         if case.log.integrity.unrepaired and case.pause_ms > PAUSE_MS[0] and now_ms >= case.remind_ms:
             case.remind_ms = now_ms + REMIND_MS
-            self._runtime.report("error", f"{case.log.folder} stays damaged, and {case.obstacle}. {_advice(case)}")
+            self._runtime.report("error", f"{case.log.folder} is still damaged, and {case.obstacle}. {_advice(case)}")
 
 
 def _names(case: _Case) -> list[str]:
@@ -327,10 +328,10 @@ def _names(case: _Case) -> list[str]:
 
 
 def _advice(case: _Case) -> str:
-    others = "Start or upgrade the other replicas, and the broker repairs itself. "
+    others = "Start or upgrade the other replicas, so that the broker can repair the log from them. "
     return (
-        f"Check the disk. {others if len(case.partition.replicas) > 1 else ''}"
-        f"If no good copy can return, give up these records with: tautolog cluster config {DISCARD}+={','.join(_names(case))}"
+        f"Check the disk. {others if len(case.partition.replicas) > 1 else ''}If no intact copy can be brought "
+        f"back, discard these records with: tautolog cluster config {DISCARD}+={','.join(_names(case))}"
     )
 
 

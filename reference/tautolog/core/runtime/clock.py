@@ -165,18 +165,22 @@ class Clock:
 
     def problems(self) -> Iterator[OwnProblem]:
         """Say why nothing expires."""
-        doubt, wait = self.doubt, f"Nothing to do if the clock is right: expiry continues after {SETTLE}."
+        doubt, wait = self.doubt, f"No action is needed if the clock is correct: expiry resumes after {SETTLE}."
         if doubt is Doubt.DIFFERS:
             far = {node: one.offset_ms for node, one in self._others.items() if not self._is_near(one.offset_ms)}
             node_id = min(far)
-            text = f"has a time of day that is {_distance(self._offset_ms - far[node_id])} that of node {node_id}"
-            advice = f"Set the clocks of the nodes right, for example with NTP. If node {node_id} is stopped, start it."
-            yield OwnProblem("clock-differs", f"{text}, so nothing expires there", advice)
+            text = f"has a clock that is {_distance(self._offset_ms - far[node_id])} that of node {node_id}"
+            advice = (
+                f"Synchronize the clocks of the nodes, for example with NTP. If node {node_id} is stopped, start it."
+            )
+            yield OwnProblem("clock-differs", f"{text}, so it has suspended all expiry", advice)
         elif doubt is Doubt.JUMPED:
-            text = f"has a time of day that has jumped {_distance(self._offset_ms - self._steady_offset_ms)} its course"
-            yield OwnProblem("clock-unconfirmed", f"{text}, so nothing expires there", wait)
+            text = (
+                f"has a clock that has jumped {_distance(self._offset_ms - self._steady_offset_ms)} the expected time"
+            )
+            yield OwnProblem("clock-unconfirmed", f"{text}, so it has suspended all expiry", wait)
         elif doubt is Doubt.NOT_COMPARED and self.running_ms > QUIET_START_MS:
-            text = "could not compare its time of day with another node, so nothing expires there"
+            text = "could not compare its clock with another node's, so it has suspended all expiry"
             yield OwnProblem("clock-unconfirmed", text, wait)
 
 

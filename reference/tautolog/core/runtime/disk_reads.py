@@ -73,7 +73,7 @@ def awaiting_disk(storage: Storage, attempt: Callable[[], T]) -> Steps[T]:
         if pause.read is None or not pause.read.ended:
             break
         if pause.read.timed_out:
-            raise StorageError(f"{pause.extent.path}: the disk does not answer")
+            raise StorageError(f"{pause.extent.path}: the disk is not responding")
     return attempt()
 
 

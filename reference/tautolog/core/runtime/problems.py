@@ -15,6 +15,7 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from tautolog.common.text import count
 from tautolog.protocol.topic_partition import TopicPartition
 
 CONFIG: Final = "tautolog.problems"
@@ -69,7 +70,7 @@ class OwnProblem(NamedTuple):
 def named(partitions: Sequence[TopicPartition]) -> str:
     """Return the words for these partitions in the text of a problem."""
     topic, index = partitions[0]
-    return f"{topic}:{index}" + (f" and {len(partitions) - 1} more partitions" if partitions[1:] else "")
+    return f"{topic}:{index}" + (f" and {count(len(partitions) - 1, 'more partition')}" if partitions[1:] else "")
 
 
 def deletion(partition: TopicPartition, before: int) -> str:

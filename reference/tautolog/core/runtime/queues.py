@@ -30,6 +30,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final, Generic, NamedTuple, TypeVar
 
+from tautolog.common.text import count
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.protocol.messages._base import Buffer
@@ -405,10 +406,10 @@ class Queues:
         """Yield a line for each queue that has limited clients since its last line. A queue gets at most one in `WARN_AGAIN_MS`."""
         for name, queue in self.by_name().items():
             told, told_ms = self._told.get(name, (0, now_ms - WARN_AGAIN_MS))
-            if (count := queue.limited - told) and now_ms - told_ms >= WARN_AGAIN_MS:
+            if (times := queue.limited - told) and now_ms - told_ms >= WARN_AGAIN_MS:
                 self._told[name] = queue.limited, now_ms
-                holds = f"it holds {queue.total >> 20} MiB for {len(queue.held)} connections"
-                yield f"the queue '{name}' was crowded, and has slowed clients down {count} times; now {holds}"
+                holds = f"it holds {queue.total >> 20} MiB for {count(len(queue.held), 'connection')}"
+                yield f"the queue '{name}' was congested, and has throttled clients {count(times, 'time')}; now {holds}"
 
 
 def count_records(body: ProduceRequest) -> int:

@@ -407,7 +407,9 @@ class TransactionCoordinator:
         if self.transactions.get(transaction.transactional_id) is transaction:
             self._runtime.reached.add(Situation.TRANSACTION_TIMEOUT)
             name, timeout_ms = transaction.transactional_id, transaction.timeout_ms
-            self._runtime.report("info", f"transaction {name} is aborted: it is open for more than {timeout_ms} ms")
+            self._runtime.report(
+                "info", f"aborting transaction {name}, because it has exceeded its timeout of {timeout_ms} ms"
+            )
             self._fence(transaction)
 
     def _fence(self, transaction: Transaction, last_epoch: int = NO_EPOCH) -> None:

@@ -12,6 +12,7 @@ from typing import Final, cast
 
 import attrs
 
+from tautolog.common.text import count
 from tautolog.core.channel import BrokerChannel
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.runtime.node import Answer, Outcome
@@ -123,7 +124,8 @@ class Markers:
                         partition = f"{topic.name}-{answer.partition_index}"
                         name = ending.transaction.transactional_id
                         self._runtime.report(
-                            "warning", f"{partition} refuses the end of transaction {name}: it has a later one"
+                            "warning",
+                            f"{partition} rejected the marker of transaction {name}, because it knows a later producer epoch",
                         )
         ending.answers -= 1
         if ending.answers == 0:
@@ -140,5 +142,8 @@ class Markers:
     def _warn(self, ending: _Ending) -> None:
         topic, index = next(iter(ending.left))
         name = ending.transaction.transactional_id
-        text = f"transaction {name[:200]!r} cannot end: {len(ending.left)} partitions have no marker yet, first {topic}-{index}"
+        text = (
+            f"transaction {name[:200]!r} cannot complete: its marker is still missing "
+            f"in {count(len(ending.left), 'partition')}, such as {topic}-{index}"
+        )
         self._runtime.report("warning", text)

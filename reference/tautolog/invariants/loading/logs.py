@@ -59,7 +59,7 @@ class LogsLoad(Check):
 
         def reported(_level: str, text: str) -> None:
             said[:] = [text]
-            folder, found, _ = text.partition(": a crash would lose the producers")
+            folder, found, _ = text.partition(": cannot write a producer snapshot")
             if found:
                 self._incomplete.add((broker.node_id, folder))
 

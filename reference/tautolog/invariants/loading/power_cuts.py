@@ -114,11 +114,13 @@ class PowerCutsAreSurvived(Check):
             if (
                 live.start_offset == live.end_offset
                 and not live.segments
-                and text.endswith(("built again", "scanned again"))
+                and text.endswith(("rebuilt", "scanned again"))
             ):
                 return
             # A warning may say that unsynced records are removed. But all files that a checkpoint refers to were synced before it.
-            if level == "error" or (level == "warning" and not text.endswith(("removed", "later segments"))):
+            if level == "error" or (
+                level == "warning" and not text.endswith(("removed", "later segment", "later segments"))
+            ):
                 raise CheckFailed(broker.node_id, f"{what} reports: {text}", Guarantee.DURABLE)
 
         loaded = recovered(broker, live, copy, what, report)

@@ -30,7 +30,7 @@ class RebuiltIndexes:
 
         Only the offset index may be torn. The time index must be durable before it, because the loss of its last entries looks like no damage.
         """
-        segment = text.removesuffix(f"{LOG}: index damaged, built again")
+        segment = text.removesuffix(f"{LOG}: index damaged, rebuilt")
         return segment + INDEX in self._written and segment + TIMEINDEX not in self._written
 
     def _observe(self, event: Event, path: str) -> None:

@@ -136,7 +136,7 @@ def check_not_empty(root: Path, system: System = REAL) -> None:
         raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
     if MARKER not in names and NEW_NODE not in names:
         advice = f"mount its disk, or for a new node or a new disk, create the file {root / NEW_NODE}"
-        raise Refused(f"the data directory {root} has no data of a node, and {REFUSE_EMPTY} is true: {advice}")
+        raise Refused(f"the data directory {root} contains no node's data, and {REFUSE_EMPTY} is true: {advice}")
 
 
 def _create(root: Path, system: System) -> None:
@@ -174,7 +174,7 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
             raise Refused(f"{root} holds the directories of several brokers: {advice}")
         shown = ", ".join(others[:3]) + (", …" if others[3:] else "")
         raise Refused(
-            f"{root} is not empty and was not written by Tautolog; nothing was changed in it (it has {shown})"
+            f"{root} is not empty and is not a Tautolog data directory; nothing was changed in it (it contains {shown})"
         )
     if written is None:
         return None
@@ -183,7 +183,7 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
         raise Refused(f"{root / MARKER} is damaged: {VERSION} is not a number")
     if int(version) > data_version.CURRENT:
         known = f"this program reads versions up to {data_version.CURRENT}"
-        raise Refused(f"{root} has data version {version}, but {known}: use a newer Tautolog")
+        raise Refused(f"{root} has data version {version}, but {known}: upgrade Tautolog")
     try:
         directory_id = base64.urlsafe_b64decode(written.get("directory.id", "A" * 22) + "==")
         identity = Identity(written["cluster.id"], int(written["node.id"]), directory_id, written.get(VOTERS, ""))
@@ -219,7 +219,10 @@ def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None]
     if kept and not _has_whole_manifest(root, system):
         kept = False
         if say:
-            say("error", f"the files {manifest.PREFIX}* are damaged or unreadable, so other replicas lead if they can")
+            say(
+                "error",
+                f"the files {manifest.PREFIX}* are damaged or unreadable, so other replicas take over the leadership where possible",
+            )
     try:
         _replace(root, LAST_RUN, up_since if kept else LOST, system)
     except OSError as error:

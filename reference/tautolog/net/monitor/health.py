@@ -37,7 +37,7 @@ def why_not_ready(broker: Broker) -> str | None:
     for problem in (*broker.identity.problems(), *broker.quorum.problems()):
         return f"the broker {problem.text}"
     if not _has_controller(broker):
-        return "the broker knows no active controller"
+        return "the broker has found no active controller"
     if "broker" not in broker.config.get_list("process.roles"):
         return None
     own = broker.image.brokers.get(broker.node_id)

@@ -46,7 +46,7 @@ def starting(environ: WSGIEnvironment, start_response: StartResponse) -> Iterabl
     if path not in _PATHS:
         return _not_found(start_response)
     return health(
-        start_response, None if path == "/health" else "the broker recovers its logs, or waits for its cluster"
+        start_response, None if path == "/health" else "the broker is recovering its logs, or waiting for its cluster"
     )
 
 
@@ -88,7 +88,7 @@ class Monitor:
                     ProcessCollector(registry=registry)
                 return list(make_wsgi_app(registry)(environ, start_response))
         except (TimeoutError, CancelledError):
-            return health(start_response, f"the broker has not answered for {ANSWER_S:.0f} s")
+            return health(start_response, f"the broker has not responded for {ANSWER_S:.0f} s")
 
     def _on_loop(self, read: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
         if self._loop.is_closed():
@@ -96,7 +96,7 @@ class Monitor:
         return asyncio.run_coroutine_threadsafe(read(), self._loop).result(ANSWER_S)
 
     async def _why_not_ready(self) -> str | None:
-        return "the broker stops" if self._server.stopping else broker_health.why_not_ready(self._broker)
+        return "the broker is shutting down" if self._server.stopping else broker_health.why_not_ready(self._broker)
 
     def _forget_clients(self) -> None:
         self._meter.forget_idle_clients()

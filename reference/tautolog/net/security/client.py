@@ -84,7 +84,7 @@ class ClientSecurity:
         try:
             return str(json.loads(text)["access_token"])
         except (ValueError, KeyError, TypeError):
-            raise SettingsError(f"{TOKEN_URL}={url}: the answer has no access_token") from None
+            raise SettingsError(f"{TOKEN_URL}={url}: the response has no access_token") from None
 
     def _oauth(self, name: str, option: str) -> str:
         return self._settings.get(f"sasl.oauthbearer.{name}") or self._jaas.get(option, "")

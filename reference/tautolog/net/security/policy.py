@@ -56,13 +56,13 @@ class Security:
         self._said: set[tuple[str, str]] = set()
         self.policies = {name: Policy(self, name, for_nodes=name == nodes) for name in filter(None, (*clients, nodes))}
         if bool(config.get_str("first.user.name")) != bool(config.get_str("first.user.password")):
-            raise SettingsError("first.user.name and first.user.password belong together: set both")
+            raise SettingsError("first.user.name and first.user.password must be set together")
         logins = any(self.policies[name].needs_login for name in clients)
         if logins and nodes and not self.policies[nodes].needs_login and not config.allows_anonymous(nodes):
             # Users also close the listeners for clients that have no login, so the advice names them, too.
             without = [name for name in (nodes, *clients) if not self.policies[name].needs_login]
             raise SettingsError(
-                f"clients must log in, but anybody could act as a node on the listener {nodes}: "
+                f"clients must authenticate, but anybody could impersonate a node on the listener {nodes}: "
                 f"give it SASL or ssl.client.auth=required, or set allow.anonymous.listeners={','.join(without)}"
             )
         for name, reason in self._unencrypted_replication() if replicates else ():
@@ -82,8 +82,8 @@ class Security:
             policy.start()
         for name, policy in self.policies.items():
             if not policy.needs_login and not policy.allows_anonymous():
-                text = f"the listener {name} has no login, so it closes each connection, because the cluster has users"
-                self.say("warning", f"{text}; to open it, add it to allow.anonymous.listeners")
+                text = f"the listener {name} closes every connection, because it has no authentication and the cluster has users"
+                self.say("warning", f"{text}; to allow anonymous clients, add it to allow.anonymous.listeners")
         self.refresh()
 
     def refresh(self) -> None:
@@ -110,7 +110,7 @@ class Security:
             if not meant:
                 yield name, f"the listeners have the prefixes {' '.join(prefixes)}"
             elif name in _OF_AUTHORIZER and not config.get_str("authorizer.class.name"):
-                yield name, "without authorizer.class.name, each client may do everything"
+                yield name, "without authorizer.class.name, every client is authorized to do everything"
             elif base.startswith("ssl.") and not any(policy.protocol.tls for policy in meant):
                 yield name, _lacks("TLS", meant)
             elif base.startswith(_OF_SASL) and not any(policy.protocol.sasl for policy in meant):
@@ -217,7 +217,7 @@ class Policy:
         used, loaded, errors = renewal.renewed(self._used, self._views(self._security.config), self._load)
         if loaded is not None:
             self._use(used, loaded)
-            self._security.say("info", f"listener {self.name}: has read its configs and certificates again")
+            self._security.say("info", f"listener {self.name}: reloaded its configs and certificates")
         for part, error in errors.items():
             if self._errors.get(part) != error:
                 self._security.say(
@@ -285,7 +285,7 @@ class Policy:
 
     def _read_key_set(self) -> Tokens:
         if self._started:  # a running broker must not wait for the network
-            raise SettingsError("OAUTHBEARER can be enabled only in the configs of the start")
+            raise SettingsError("OAUTHBEARER can be enabled only at startup, not dynamically")
         try:
             import cryptography  # noqa: F401, PLC0415  # optional; without it, PyJWT supports no public keys
 
@@ -341,8 +341,8 @@ def _refuse_mistyped_map(config: BrokerConfig, clients: Sequence[str], nodes: st
         for name in sorted(protocols.keys() - {*clients, nodes, CONTROLLERS, *SecurityProtocol.__members__}):
             if protocols[name].upper() != "PLAINTEXT":
                 raise SettingsError(
-                    f"listener.security.protocol.map protects {name}, which is no listener, and lacks the listener "
-                    "PLAINTEXT: correct the name, or add PLAINTEXT:PLAINTEXT"
+                    f"listener.security.protocol.map protects {name}, which is not a listener, "
+                    "and lacks the listener PLAINTEXT: correct the name, or add PLAINTEXT:PLAINTEXT"
                 )
 
 

@@ -46,7 +46,9 @@ class Tokens:
             ("issuer", self._issuer, settings.get("sasl.oauthbearer.allow.unverified.issuer", "")),
         ):
             if expected is None and unverified.lower() != "true":
-                raise SettingsError(f"OAUTHBEARER needs sasl.oauthbearer.expected.{claim}, to refuse tokens for others")
+                raise SettingsError(
+                    f"OAUTHBEARER needs sasl.oauthbearer.expected.{claim}, to reject tokens that were issued for other services"
+                )
         self._user_claim = settings.get("sasl.oauthbearer.sub.claim.name", "")
         self._scope_claim = settings.get("sasl.oauthbearer.scope.claim.name", "")
         self._skew_s = int(settings.get("sasl.oauthbearer.clock.skew.seconds", 0))
@@ -102,7 +104,7 @@ class Tokens:
         with contextlib.suppress(*_INVALID):
             keys = [key for listed in json.loads(text)["keys"] for key in _for_signatures(listed)]
         if not keys:
-            raise SettingsError(f"{URL}={self._url}: this is no key set with a public key for signatures")
+            raise SettingsError(f"{URL}={self._url}: this is not a key set (JWKS) with a public signing key")
         return keys
 
     def _refresh(self) -> None:

@@ -191,8 +191,8 @@ class _Channel(asyncio.BufferedProtocol):
             self._expect(pending, left_s)
             return
         self._close()
-        pending.end(Failure(FailureKind.TIMED_OUT, f"no answer within {pending.call.timeout_ms} ms"))
-        self.end(Failure(FailureKind.RESET, "the connection was closed because another call on it timed out"))
+        pending.end(Failure(FailureKind.TIMED_OUT, f"no response within {pending.call.timeout_ms} ms"))
+        self.end(Failure(FailureKind.RESET, "the connection was closed because another request on it timed out"))
 
     def _close(self) -> None:
         """Close the connection. Later calls to this destination open a new one."""
@@ -260,7 +260,7 @@ class _Channel(asyncio.BufferedProtocol):
                 if self._sent[0].call.progress is not None:
                     self._calls.progress(self._sent[0].call.progress)
         except ProtocolError as error:
-            self.end(Failure(FailureKind.RESET, f"the answer cannot be read: {error}"))
+            self.end(Failure(FailureKind.RESET, f"the response cannot be parsed: {error}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         """The other side or the network has ended the connection."""
@@ -281,10 +281,10 @@ class _Channel(asyncio.BufferedProtocol):
             text = f"{call.to[0]}:{call.to[1]} has not found its cluster yet"
             self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNREACHABLE, text))
         elif version is None:
-            text = f"{call.to[0]}:{call.to[1]} does not know API key {call.key} in versions {call.versions[0]}-{call.versions[1]}"
+            text = f"{call.to[0]}:{call.to[1]} does not support API key {call.key} in versions {call.versions[0]}-{call.versions[1]}"
             self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNSUPPORTED, text))
         elif self._sent and self._written - self._taken() > LINK_BYTES:
-            text = f"too many bytes wait for the connection to {call.to[0]}:{call.to[1]}"
+            text = f"too much data is queued on the connection to {call.to[0]}:{call.to[1]}"
             self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNREACHABLE, text))
         else:
             self._write(pending, version)

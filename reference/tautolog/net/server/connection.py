@@ -148,7 +148,7 @@ class Connection(asyncio.BufferedProtocol):
         self._state = State.CLOSED
         if self._acks == 0 and self._has_unserved_produce():
             self._listener.warn(
-                f"{self.name}: the connection has ended, and its last records with acks=0 are not stored"
+                f"{self.name}: the connection has ended, and its last records with acks=0 were not stored"
             )
         self._leave_queues()
         # These refer back to this connection, which would then stay until a full garbage collection.
@@ -257,12 +257,12 @@ class Connection(asyncio.BufferedProtocol):
             return queue.crowded and silent_ms > (LINGER_MS if queue.full and queue.waiting else STALLED_MS)
 
         if self.blocked_ms is not None and is_stalled(queues.answers):
-            return "does not read its answers"
+            return "the client is not reading its responses"
         has_part = self._buffer.end - self._buffer.begin >= self._limits.unserved_bytes
         if has_part and self._reading and is_stalled(queues.receiving):
-            return "does not send the rest of its request"
+            return "the client is not sending the rest of its request"
         if self._open_bytes and queues.requests.full and queues.requests.waiting and is_stalled(queues.requests):
-            return "has a large request without an answer"
+            return "a large request is still waiting for its response"
         return None
 
     @property

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
+from tautolog.common.text import count
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.core.runtime.queues import Queues
 from tautolog.core.security import audit
@@ -226,7 +227,7 @@ class Listener:
         now_ms = self.now().monotonic_ms
         if now_ms >= self._warn_again_ms:
             if self._warnings > most:
-                text += f" ({self._warnings - most} earlier warnings were not logged)"
+                text += f" (not logged: {count(self._warnings - most, 'earlier warning')})"
             self._warnings, self._warn_again_ms = 0, now_ms + interval_ms
         self._warnings += 1
         if self._warnings == most:
@@ -281,5 +282,5 @@ class Listener:
                 continue
             connection.sweep(now_ms, self._limits.connections_max_idle_ms)
             if (reason := connection.blocks_others(now_ms)) is not None:
-                self.warn(f"{connection.name}: {reason}, and its queue is crowded; the connection is closed")
+                self.warn(f"{connection.name}: {reason}, and its queue is congested; the connection is closed")
                 connection.abort()

@@ -19,6 +19,7 @@ from enum import StrEnum
 from functools import partial
 from typing import Any, Protocol
 
+from tautolog.common.text import count
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import (
@@ -273,7 +274,7 @@ class Driver:
             self._logged[place] = logged_ms, since + 1
             return
         self._logged[place] = now_ms, 0
-        more = f" ({since} earlier failures at this place were not logged)" if since else ""
+        more = f" (not logged: {count(since, 'earlier failure')} at this place)" if since else ""
         trace = "".join(traceback.format_exception(error))
         self.say("error", f"{what} failed because of a bug in Tautolog; the node continues{more}\n{trace}")
 
@@ -321,7 +322,7 @@ class Driver:
         try:
             self._node.stop(now)
         except StorageError as error:
-            self.say("warning", f"the storage is not left clean, the next start will recover: {error}")
+            self.say("warning", f"the logs were not closed cleanly, so the next startup will recover them: {error}")
 
     def _step(self, step: Callable[..., None], *arguments: Any) -> None:
         """Run one step of the node, and carry out its effects."""

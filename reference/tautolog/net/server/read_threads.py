@@ -111,9 +111,11 @@ class ReadThreads:
         """The threads that the disk has not answered in their time."""
         stuck = [read for read, began_s in self._began_s.items() if self._loop.time() - began_s >= TIMEOUT_S]
         if stuck:
-            text = f"has {len(stuck)} of its {MOST_THREADS} read threads stuck in the disk, first in {stuck[0].extent.path}"
+            text = f"has {len(stuck)} of its {MOST_THREADS} read threads blocked on the disk, the first on {stuck[0].extent.path}"
             yield OwnProblem(
-                "reads-stalled", text, "Check the disk and the kernel's log. Only the disk or a restart frees them."
+                "reads-stalled",
+                text,
+                "Check the disk and the kernel log. The threads stay blocked until the disk responds or the broker restarts.",
             )
 
     def _begin_next(self) -> None:
@@ -172,7 +174,7 @@ class ReadThreads:
         self._timer, now_s = None, self._loop.time()
         while self._deadlines_s and self._deadlines_s[extent := next(iter(self._deadlines_s))] <= now_s:
             if extent not in self._lines.connections:
-                self._warn(f"{extent.path}: the disk has not answered a read in {TIMEOUT_S} s")
+                self._warn(f"{extent.path}: the disk has not finished a read in {TIMEOUT_S} s")
             self._end(extent, timed_out=True)
         keeps = self._storage.age_reads(LOOK_MS)
         self._begin_next()

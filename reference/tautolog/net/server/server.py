@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple, cast
 
+from tautolog.common.text import count
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.core.runtime.ports import StorageError, SyncFailed
 from tautolog.net.server.calls import Calls, Secured
@@ -205,7 +206,9 @@ class Server:
         try:
             await self._driver.stop(STOP_S)
         except TimeoutError:
-            return DiskTooSlow(f"the disk took longer than {STOP_S:.0f} s; the next start will recover")
+            return DiskTooSlow(
+                f"the disk took longer than {STOP_S:.0f} s at shutdown; the next startup will recover the logs"
+            )
         await asyncio.gather(*(listener.close() for listener in listeners))
         cut_off = {number for listener in listeners for number in listener.cut_off}
         if unsaid := cut_off - {connection.peer.connection for connection in unfinished}:
@@ -239,8 +242,8 @@ class Server:
         deadline = max(deadline, asyncio.get_running_loop().time() + REPLICATION_S)
         while missing() and not self._is_late(deadline):  # noqa: ASYNC110  # the core calls nobody back
             await asyncio.sleep(BACKLOG_POLL_S)
-        if count := missing():
-            text = f"the stop could not wait longer: followers have not confirmed {count} records"
+        if unconfirmed := missing():
+            text = f"shutdown could not wait any longer: followers have not confirmed {count(unconfirmed, 'record')}"
             self._say("warning", f"{text}; those with acks=0 or acks=1 are lost if the next leader lacks them")
 
     def _is_late(self, deadline: float) -> bool:
@@ -262,9 +265,9 @@ class Server:
 
 
 def _not_stored(records: int, connections: int) -> str:
-    losses = [f"up to {records} received records were not stored"] * bool(records)
-    losses += [f"{connections} connections of producers were not read to their end"] * bool(connections)
-    return f"the stop could not wait longer: {', and '.join(losses)}; producers with acks=0 do not send these records again"
+    losses = [f"up to {count(records, 'received record')} could not be stored"] * bool(records)
+    losses += [f"{count(connections, 'producer connection')} still had unread data"] * bool(connections)
+    return f"shutdown could not wait any longer: {', and '.join(losses)}; producers with acks=0 will not resend these records"
 
 
 def explain(error: BaseException) -> tuple[str, str]:
@@ -274,7 +277,10 @@ def explain(error: BaseException) -> tuple[str, str]:
     if isinstance(error, StorageError):
         return "error", f"the broker cannot run: {error}"
     if isinstance(error, SyncFailed):
-        what = f"a sync failed, so nothing more can be acknowledged: {error}; the broker stops"
-        return "error", f"{what}; reboot before it starts again, the kernel may show data that is on no disk"
+        what = f"a sync failed, so nothing more can be acknowledged: {error}; the broker is stopping"
+        return (
+            "error",
+            f"{what}; reboot the machine before you restart it, because the page cache may hold data that never reached the disk",
+        )
     trace = "".join(traceback.format_exception(error))
-    return "error", f"the broker stops because of a bug in it: {type(error).__name__}: {error}\n{trace}"
+    return "error", f"the broker is stopping because of a bug in Tautolog: {type(error).__name__}: {error}\n{trace}"

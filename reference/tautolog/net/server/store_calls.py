@@ -100,7 +100,7 @@ class StoreCalls:
             queue.running[number] = running._replace(timer=timer)
         else:
             running.give_up()
-            self._end(queue, number, StoreFailure(f"no answer in {now_s - running.transfer.began_s:.0f} s"))
+            self._end(queue, number, StoreFailure(f"no response within {now_s - running.transfer.began_s:.0f} s"))
 
     def _end(self, queue: _Queue, number: int, outcome: StoreOutcome) -> None:
         running = queue.running.pop(number, None)

@@ -63,10 +63,10 @@ _CREDENTIALS: Final = {
 }
 _CAUSES: Final = {
     "connection refused": "the connection is refused",
-    "dns error": "the name of its host is unknown",
+    "dns error": "its host name cannot be resolved",
     "certificate": "its certificate is not trusted",
-    "timedout": "it does not answer",
-    "timed out": "it does not answer",
+    "timedout": "it is not responding",
+    "timed out": "it is not responding",
 }
 _OF_TOKENS: Final = ("/latest/api/token", "/latest/meta-data/", "/computeMetadata/", "/metadata/identity/")
 """The paths at which a machine of a cloud gets its credentials, if the environment has none."""
@@ -103,7 +103,7 @@ class CloudStore:
                 with suppress(BaseError):  # an older library lacks this checksum
                     self._unsigned = _open(url, _UNSIGNED)
         except (BaseError, ValueError, OSError):
-            text = f"a variable of its cloud is missing or invalid; check {_CREDENTIALS[self._scheme]} and the others"
+            text = f"an environment variable for this cloud is missing or invalid; check {_CREDENTIALS[self._scheme]} and related variables"
             raise StoreError(variables.explain_refusal(self._scheme, os.environ) or text, lasting=True) from None
 
     async def execute(self, request: StoreRequest) -> StoreOutcome:
@@ -238,12 +238,12 @@ def explain(text: str, scheme: str) -> StoreError:
         return StoreError(f"the clock of this machine is wrong ({answer})")
     if status in {"401", "403"} or code in {"InvalidToken", "ExpiredToken", "AccessDenied"}:
         return StoreError(
-            f"access is refused ({answer}); check {_CREDENTIALS[scheme]}, and the permissions", lasting=True
+            f"access is denied ({answer}); check {_CREDENTIALS[scheme]}, and the permissions", lasting=True
         )
     if answer:
         return StoreError(f"it answers {answer}")
     causes = (cause for word, cause in _CAUSES.items() if word in text.lower())
-    return StoreError(next(causes, "the request has failed without a valid answer"))
+    return StoreError(next(causes, "the request failed without a valid response"))
 
 
 def _is_missing_object(error: FileNotFoundError) -> bool:

@@ -76,7 +76,7 @@ class DirectoryStore:
     async def execute(self, request: StoreRequest) -> StoreOutcome:
         """Carry out a request in a thread. It is no thread of a pool, because Python would wait for those at its exit."""
         if not self._threads.acquire(blocking=False):
-            raise StoreError("the file system does not answer")
+            raise StoreError("the file system is not responding")
         future: Future[StoreOutcome] = Future()
         future.set_running_or_notify_cancel()
         _thread.start_new_thread(self._run, (request, future))  # `Thread.start` blocks the loop until the thread runs

@@ -64,7 +64,7 @@ def checked_store(url: str, node_id: int, warn: Callable[[str], None] | None, da
             if warn is None or (error.lasting and not any(_may_have_used(one, url) for one in data)):
                 raise
             warn(
-                f"the remote storage {url} cannot be used: {error}; the broker starts, and tries again when it needs it"
+                f"the remote storage {url} cannot be used: {error}; the broker is starting anyway, and will retry when it needs the store"
             )
     except StoreError as error:
         raise Refused(f"{URL}: {url} cannot be used: {error}") from None
@@ -101,7 +101,7 @@ async def _try_requests(store: Store, key: str) -> None:
             for request in (ListObjects(CHECKS), Put(key, b"check"), Get(key, 0, 1), Delete([key])):
                 await store.execute(request)
     except TimeoutError:
-        raise StoreError(f"no answer in {CHECK_S} s") from None
+        raise StoreError(f"no response within {CHECK_S} s") from None
 
 
 class StoreBackend:

@@ -187,15 +187,15 @@ def test_key_can_be_encrypted_and_in_the_config(issuer):
 @pytest.mark.parametrize(
     ("name", "value", "reason"),
     [
-        ("allow.anonymous.listeners", "", "anybody could act as a node"),
-        ("first.user.password", "", "belong together"),
+        ("allow.anonymous.listeners", "", "impersonate a node"),
+        ("first.user.password", "", "set together"),
         ("listener.security.protocol.map", "SSL:TLS", "TLS is unknown"),
         ("listener.security.protocol.map", "CONTROLLER:SASL_SSL", "sasl.mechanism.controller.protocol is GSSAPI"),
         ("principal.builder.class", "com.example.Builder", "cannot run Java classes"),
         ("sasl.enabled.mechanisms", "GSSAPI", "choose from PLAIN"),
         ("sasl.jaas.config", 'M required user_a="hidden', "cannot be read"),
         ("sasl.oauthbearer.expected.audience", "", "needs sasl.oauthbearer.expected.audience"),
-        (URL, f"file:{__file__}", "no key set"),
+        (URL, f"file:{__file__}", "not a key set"),
         ("ssl.cipher.suites", "X", "not supported"),
         ("ssl.enabled.protocols", "TLSv1.1", "choose TLSv1.2"),
         ("ssl.keystore.key", "hidden", "only PEM"),

@@ -95,7 +95,7 @@ class OwnedLog:
 
     def report(self, _level, text):
         self.draws.detail(f"the log says: {text}")
-        self.forgetful |= "producers" in text  # after damage it may forget them, but not in silence
+        self.forgetful |= "producer" in text  # after damage it may forget them, but not in silence
 
     # comparisons
 

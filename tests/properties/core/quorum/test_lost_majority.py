@@ -146,7 +146,7 @@ def test_disks_that_were_given_up_stop_for_ever(already_run):
 
 @pytest.mark.parametrize(
     ("lost", "complaint"),
-    [([1], "a majority remains: start 2, 3"), ([1, 3], "so that node is not lost"), ([1, 7], "has no node 7")],
+    [([1], "remains: start 2, 3"), ([1, 3], "so that node is not lost"), ([1, 7], "has no node 7")],
 )
 def test_needless_or_wrong_recovery_is_refused(lost, complaint):
     with pytest.raises(NotRecoverable, match=complaint):

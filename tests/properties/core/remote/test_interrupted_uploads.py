@@ -53,7 +53,7 @@ class Broker(TieredBroker):
 
     def report(self, level, text):
         """The disk is intact, so no upload has a reason to give up."""
-        assert "uploaded later" not in text, f"the broker logs the {level}: {text}"
+        assert "upload failed" not in text, f"the broker logs the {level}: {text}"
 
     def lose_the_claim(self):
         """The held requests end while the store is read-only, and no further ones follow."""

@@ -61,7 +61,7 @@ class Broker(TieredBroker):
         self.tiering.tell_disk(full=False)
         self._reported("keeps local segments")
         self.skip(LONGEST_PAUSE)
-        self._reported("misses objects")
+        self._reported("missing objects")
         for problem in self.problems.now():
             if problem.kind == "remote-data-missing":
                 assert ": tautolog backup " in problem.advice, "the advice deletes records that the local log still has"
@@ -128,7 +128,7 @@ class Broker(TieredBroker):
         self.fill()
         self.stabilize()
         self.wait(lambda: ["a lost index stops the uploads"] * (self.remote.segments[-1] == segment))
-        self._reported("misses objects")
+        self._reported("missing objects")
         self._bring_back(lost, segment)
 
     def lose_claim(self):

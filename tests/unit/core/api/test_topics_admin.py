@@ -299,7 +299,7 @@ def test_full_disk_gives_storage_error(world):
     assert said(world, Topic("b", 1, 1), Topic("a/b", 1, 1))[0][1:2] == (56,)
     assert grow(world, ("a", 3, None))[0][1] == 56
     assert delete(world, "a")[0][2] == 56
-    assert any("metadata not changed" in line for line in world.reports)
+    assert any("metadata was not changed" in line for line in world.reports)
     world.disk.full = False
     world.restart()
     assert {name: len(topic.partitions) for name, topic in world.controller.topics.items()} == {"a": 2}

@@ -106,7 +106,7 @@ def test_log_names_the_configs_without_an_effect():
     assert [line.partition(": ")[2] for line in lines] == [
         "listener.name.a.fetch.max.bytes, num.io.threads",
         "preallocate (topic orders)",
-        "the unknown name no.such (broker 1)",
+        "no.such (unknown config) (broker 1)",
     ]
 
 

@@ -574,7 +574,7 @@ def test_logs_are_compared_when_the_last_broker_is_upgraded(monkeypatch):
         world.in_sync(1, 2, 3)
         assert bool(world.state.doubts.elections) == (not old)
     assert [world.values(node) for node in (1, 2, 3)] == [numbers(3)] * 3
-    assert not [line for line in world.reports if "metadata not changed" in line]
+    assert not [line for line in world.reports if "metadata was not changed" in line]
 
 
 def change_files(world, node_id, change):

@@ -81,7 +81,7 @@ class TestDamage:
             expected = next((n for n in range(40) if 1000 + n * 7 % 40 >= timestamp), None)
             found = finish(tried.log.reader.searching(timestamp))
             assert (found and found.offset) == expected
-        assert all("built again" in text for _, text in tried.reports)
+        assert all("rebuilt" in text for _, text in tried.reports)
         tried.close()
         tried.reopen()
         assert everything(tried.log) == seen
@@ -117,7 +117,7 @@ class TestDamage:
             [(offset, offset)] for offset in range(19, 9, -1)
         ]
         assert entries(tried) == known
-        assert [text.split(": ")[1] for _, text in tried.reports] == ["index damaged, built again"]
+        assert [text.split(": ")[1] for _, text in tried.reports] == ["index damaged, rebuilt"]
 
     def test_wrong_entry_does_not_stop_a_read(self):
         tried = filled()

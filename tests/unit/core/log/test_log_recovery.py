@@ -118,7 +118,7 @@ class TestInvalidEnd:
         [(level, line)] = tried.reports
         assert level == "warning"
         assert line.startswith(f"{tried.path(0)}: truncated at position {size}, offset 10: ")
-        assert line.endswith(f"; {len(junk)} bytes removed")
+        assert f"; {len(junk)} byte" in line
         assert tried.disk.size(tried.path(0)) == size
         assert tried.append(b"next", epoch=1).base_offset == 10
 
@@ -231,7 +231,7 @@ class TestMissingFiles:
         known = state(tried.log)
         tried.disk.remove(tried.path(0, ".index"))
         assert state(tried.reopen()) == known
-        assert "built again" in tried.reports[0][1]
+        assert "rebuilt" in tried.reports[0][1]
 
     def test_index_entries_after_the_checkpoint_are_removed(self):
         tried = grown(checkpoint=6)
@@ -358,7 +358,7 @@ class TestCheckpoints:
         assert tried.reports == []
         tried.append(b"v")
         tried.checkpoint()
-        assert "has no new checkpoint" in tried.reports[0][1]
+        assert "cannot write a checkpoint" in tried.reports[0][1]
 
     @pytest.mark.parametrize("operation", ["append", "replace"])
     @pytest.mark.parametrize("after", range(5))

@@ -155,7 +155,7 @@ class TestCrash:
             tried.reopen()
             assert tried.log.start_offset in ({start} if seed == 0 else {0, start})
             assert (everything(tried.log), tried.log.end_offset) == (seen[tried.log.start_offset :], 10)
-            assert all("producers" in text for _, text in tried.reports), "only their snapshot can be missing"
+            assert all("producer" in text for _, text in tried.reports), "only their snapshot can be missing"
 
 
 class Alternating:

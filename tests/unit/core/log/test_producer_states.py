@@ -256,7 +256,7 @@ def test_missing_snapshot_is_built_from_the_log(damage):
     damage(tried.disk, tried.path(12, ".snapshot"))
     assert tried.reopen().producers.encode() == known
     assert [text.split(" is ")[1] for _, text in tried.reports] == [
-        "missing or damaged: producers are read from the log"
+        "missing or damaged: rebuilding the producer state from the log"
     ]
     tried.close()
     tried.reports.clear()

@@ -78,7 +78,7 @@ def test_bug_in_the_cleaner_sets_one_partition_aside(monkeypatch, contained):
     broker.wait(5000)
     assert type(contained.pop()) is ZeroDivisionError
     assert broker.replicas.failures == {("names", 0): {"compaction"}}
-    assert "names-0 gets no compaction" in broker.reports()[0]
+    assert "names-0: compaction is suspended" in broker.reports()[0]
     assert records_left(broker) == [11, 2]
     assert broker.produce("names", batch(key=b"more")).base_offset == 11
 

@@ -174,7 +174,7 @@ def test_missing_object_is_a_problem_until_its_records_are_deleted():
     del world.store.data[keys.index_key(world.folder, world.partition.remote.segments[-1])]
     world.write(3)
     world.uploaded(15)
-    assert world.problems() == [f"misses objects of remote segments of {TOPIC}:0"]
+    assert world.problems() == [f"is missing objects of remote segments of {TOPIC}:0"]
     world.delete_records(12)
     assert world.run(1000, lambda: not world.problems())
 

@@ -164,7 +164,7 @@ def test_unclean_leader_leads_although_the_last_index_is_lost():
     world.processes[follower].start()
     world.run(15_000)
     assert world.append([(None, b"x")]).base_offset == remote_end
-    assert any("forgets its producers" in line for line in world.reports)
+    assert any("producer state" in line for line in world.reports)
     assert world.delete_records(remote_end) == (0, remote_end)
 
 

@@ -77,7 +77,7 @@ def test_without_a_good_copy_it_reports_removes_nothing_and_keeps_trying():
     assert (world.fetch(2), world.fetch(4)) == (REFUSED, (0, [4, 5, 6, 7]))
     (problem,) = world.problems(world.first)
     assert "offsets 2 to 3: wrong checksum; there is no good copy" in problem
-    assert f"broker {world.second} has a damaged log, too, broker {world.third} does not answer" in problem
+    assert f"broker {world.second} has a damaged log, too, broker {world.third} is not responding" in problem
     assert len(world.said(f"node {world.first}: a log is damaged")) == 1
     assert world.stored(world.first) == damaged
 

@@ -42,6 +42,6 @@ def test_wrong_entry_of_an_index_is_built_again(suffix, byte):
 
     world.restart(1, meanwhile=damage)
     assert world.run(2000, lambda: world.processes[1].broker.scrubber.passes > 1)
-    assert len(world.said("index damaged, built again")) == 1
+    assert len(world.said("index damaged, rebuilt")) == 1
     assert [disk.read(path, 0, 1000)] == before
     assert not world.problems(1)

@@ -134,7 +134,7 @@ def test_transaction_is_aborted_after_its_timeout(world):
     world.broker.wake(world.now())
     world.settle()
     assert stable_offset(world) == 2
-    assert any("is aborted: it is open for more than 500 ms" in text for text in world.reports)
+    assert any("timeout of 500 ms" in text for text in world.reports)
     assert end(world, 0, 0)[0] == ErrorCode.PRODUCER_FENCED
 
 

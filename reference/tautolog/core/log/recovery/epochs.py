@@ -17,7 +17,9 @@ def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, e
     epochs, stored = EpochCache(), []
     if EPOCHS_FILE in folder.names:
         if not epochs.load(folder.read(EPOCHS_FILE)):
-            folder.report("warning", f"{folder.path}/{EPOCHS_FILE} is damaged: epochs are read from the log")
+            folder.report(
+                "warning", f"{folder.path}/{EPOCHS_FILE} is damaged: rebuilding the leader epochs from the log"
+            )
         elif max(epochs.latest, 0) >= folder.checkpoint.last_epoch:  # or the file is older than the checkpoint
             stored = epochs.entries
             if not stored or stored[0][1] <= start_offset:

@@ -139,7 +139,7 @@ def _read_checkpoint(folder: LogFolder) -> bool:
         if checkpoint := Checkpoint.decode(folder.read(CHECKPOINT_FILE)):
             folder.checkpoint = checkpoint
             return True
-        folder.report("warning", f"{folder.path}/{CHECKPOINT_FILE} is damaged: the whole log is scanned")
+        folder.report("warning", f"{folder.path}/{CHECKPOINT_FILE} is damaged: scanning the whole log")
     return False
 
 

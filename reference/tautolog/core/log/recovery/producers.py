@@ -33,10 +33,12 @@ def read_producers(folder: LogFolder, facts: LogFacts) -> Steps[ProducerStates |
     name = f"{offset:020d}{SNAPSHOT}"
     if name not in folder.names and offset == folder.checkpoint.segment <= facts.start_offset:
         # A deletion writes the snapshot and the checkpoint before one sync, so a power cut can keep the checkpoint alone.
-        folder.report("info", f"{folder.path}: the producers of the records below offset {offset} are forgotten")
+        folder.report("info", f"{folder.path}: the producer state below offset {offset} is lost")
         producers.changed = True
     elif name not in folder.names or not (yield from producers.loading(folder.read(name))):
-        folder.report("warning", f"{folder.path}/{name} is missing or damaged: producers are read from the log")
+        folder.report(
+            "warning", f"{folder.path}/{name} is missing or damaged: rebuilding the producer state from the log"
+        )
         return None
     return producers
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from tautolog.common.steps import Steps
+from tautolog.common.text import count
 from tautolog.core.errors import require
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.recovery import verdicts
@@ -42,8 +43,8 @@ def truncate_tail(folder: LogFolder, facts: LogFacts, segments: list[Segment], t
 
     where = f"{last.log_path}: truncated at position {last.size}, offset {tail.offset}"
     size = tail.file.size - tail.position if tail.file else 0
-    more = f", and {len(later)} later segments" if later else ""
-    folder.report("warning", f"{where}: {tail.why}; {size} bytes removed{more}")
+    more = f", and {count(len(later), 'later segment')}" if later else ""
+    folder.report("warning", f"{where}: {tail.why}; {count(size, 'byte')} removed{more}")
     for _ in later:
         segments.pop().remove(into)
     if tail.file:
@@ -110,5 +111,7 @@ def _copy_invalid_bytes(folder: LogFolder, tail: InvalidTail, later: list[Segmen
     except StorageError as error:
         with suppress(StorageError):  # the broker needs that room
             storage.truncate(target, size_before)
-        folder.report("warning", f"{folder.path}: the invalid bytes at offset {tail.offset} are not kept: {error}")
+        folder.report(
+            "warning", f"{folder.path}: the invalid bytes at offset {tail.offset} could not be saved: {error}"
+        )
     storage.sync_all()

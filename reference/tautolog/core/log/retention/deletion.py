@@ -66,7 +66,9 @@ class SegmentDeletions:
                 yield 2 * FILE + removal_cost(segment.size)
         except StorageError as error:
             self._due.clear()
-            local.report("warning", f"{local.folder}: {error}; old files are deleted when the log is opened next")
+            local.report(
+                "warning", f"{local.folder}: {error}; old files will be deleted the next time the log is opened"
+            )
 
     def check_gone(self, offset: int) -> None:
         """Raise `StillThere` if the log cannot go back to `offset` yet, because a recovery could take a deleted segment for a new one."""

@@ -351,7 +351,7 @@ class Segment:
             damage = f"{self.log_path} is damaged at position {new.size}: {error}"
             if self._loaded:  # the old entries still find the batches after the damage
                 raise StorageError(damage) from None
-        self.report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
+        self.report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, rebuilt")
         self._files_in_doubt, self._has_files = True, False
         for suffix in (INDEX, TIMEINDEX):
             self.storage.remove(self.path(suffix))

@@ -171,7 +171,9 @@ class FullTruncation:
             try:
                 self._take_step(discard)
             except StorageError as error:
-                local.report("error", f"{local.folder} takes no records until its old segments are removed: {error}")
+                local.report(
+                    "error", f"{local.folder} cannot accept records until its old segments are removed: {error}"
+                )
             else:
                 if self.in_progress:
                     local.when_durable(partial(self._synced, discard))

@@ -298,7 +298,7 @@ class FormerReplicas:
             self._delete(folder)
         else:
             log.unsynced_in = leader.epoch
-            text = f"{folder} stays until broker {leader.node_id} is upgraded, which cannot say that its copy is synced"
+            text = f"{folder} is kept until broker {leader.node_id} is upgraded, because its release cannot confirm that its copy is synced"
             self._runtime.report("info", text)
 
     def check_invariants(self) -> None:

@@ -17,6 +17,7 @@ from typing import Final, cast
 
 import attrs
 
+from tautolog.common.text import count
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.controller.by_logs import needed_end
 from tautolog.core.errors import require
@@ -263,22 +264,27 @@ class LogReports:
     def _lost_replicas(self, lost: list[Partition]) -> OwnProblem:
         """Describe the losses for an operator, with a `give-up` command that gives up no more than the text says."""
         keys = [(partition.topic, partition.index) for partition in lost]
-        text = f"does not lead {named(keys)}, because it has lost files or found damage in them, or runs with a new disk, an older copy, "
+        text = (
+            f"cannot become the leader of {named(keys)}, because it has lost files or "
+            "found damage in them, or is running with a new disk, an older copy, "
+        )
         text += "or a copy that was made from a running broker; "
-        lacking = {key: count for key, partition in zip(keys, lost, strict=True) if (count := self._lacks(partition))}
-        counts = [f"{count} of {topic}:{index}" for (topic, index), count in islice(lacking.items(), NAMED)]
+        lacking = {key: gone for key, partition in zip(keys, lost, strict=True) if (gone := self._lacks(partition))}
+        counts = [f"{gone} of {topic}:{index}" for (topic, index), gone in islice(lacking.items(), NAMED)]
         if lacking:
-            text += f"it lacks at least {sum(lacking.values())} records that it has had ({', '.join(counts)}"
+            text += (
+                f"it is missing at least {count(sum(lacking.values()), 'record')} that it once had ({', '.join(counts)}"
+            )
             text += ", and more)" if len(lacking) > NAMED else ")"
         if len(lacking) < len(lost):
-            text += f"{', and ' if lacking else ''}nothing shows how many records "
+            text += f"{', and ' if lacking else ''}it is unknown how many records "
             text += f"{named([key for key in keys if key not in lacking])} had"
         # `--broker` would also give up the partitions that only wait for another broker.
         chosen = " ".join(f"{topic}:{index}" for topic, index in keys[:MOST_IN_COMMAND])
         chosen = f"--broker {self._node_id}" if len(lost) == len(self._leaderless) else chosen
         advice = "if a disk or a newer copy has these records, start the broker with it"
         advice += ", or start another replica; " if any(len(partition.replicas) > 1 for partition in lost) else "; "
-        advice += f"to go on without them, run: tautolog cluster give-up {chosen}"
+        advice += f"to continue without them, run: tautolog cluster give-up {chosen}"
         return OwnProblem("replica-lost", text, advice, keys)
 
     def _lacks(self, partition: Partition) -> int:
@@ -303,8 +309,11 @@ class LogReports:
                 }
                 others = ", ".join(map(str, sorted(away - {loss.node_id})))
                 text = f"leads {named([*found])} without the log that broker {loss.node_id} has lost: acknowledged records "
-                text += f"{('are missing' if others else 'are gone') if certain else 'may be gone'}, in the first one from offset {loss.continued_at} on"
-                advice = f"if broker {loss.node_id} still has its old disk, start it with that; "
+                text += (
+                    f"{('are missing' if others else 'are gone') if certain else 'may be gone'}, "
+                    f"from offset {loss.continued_at} on{' in the first of these partitions' * (len(found) > 1)}"
+                )
+                advice = f"if broker {loss.node_id} still has its old disk, restart it with that disk; "
                 if others:
                     advice += f"start these brokers if they are down, because they may have the records: {others}; "
                 yield OwnProblem(

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from tautolog.common.steps import ENTRY, FILE, RECORD, Steps, bytes_cost
+from tautolog.common.text import count
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.aside import SetAsideRecords
 from tautolog.core.log.log import Log
@@ -37,8 +38,8 @@ from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.topic_partition import TopicPartition
 
 ADVICE: Final = (
-    "--discard in place of --save would give them up; "
-    "to save them as backup files, run: tautolog cluster set-aside --save DIRECTORY"
+    "save them as backup files, or delete them with --discard instead "
+    "of --save: tautolog cluster set-aside --save DIRECTORY"
 )
 GONE_ADVICE: Final = (
     "if a copy has the folder {0.folder}, stop the broker and put it back; to save what is left and accept the loss, run: "
@@ -118,7 +119,7 @@ class SetAsideStore:
             try:
                 aside.tidy(self._runtime.storage, folder)
             except StorageError as error:
-                self._runtime.report("warning", f"{folder} keeps an unfinished copy until the next start: {error}")
+                self._runtime.report("warning", f"{folder} keeps an unfinished copy until the next startup: {error}")
             self.found(folder)
             yield 4 * FILE
 
@@ -193,9 +194,7 @@ class SetAsideStore:
                 advice = GONE_ADVICE.format(entry) if entry.is_gone else ADVICE
                 yield OwnProblem(kind, _text(entry), advice, [(entry.topic, entry.partition)])
             if rest := found[NAMED:]:
-                text = (
-                    f"has set aside {len(rest)} more ranges of offsets; to list them, run: tautolog cluster set-aside"
-                )
+                text = f"has set aside {count(len(rest), 'more offset range')}; to list them, run: tautolog cluster set-aside"
                 yield OwnProblem(kind, text, ADVICE, [(entry.topic, entry.partition) for entry in rest])
 
     # entries that are not the last copy
@@ -223,7 +222,10 @@ class SetAsideStore:
 
         def durable() -> None:
             if unchanged():
-                self._runtime.report("info", f"{entry.topic}-{entry.partition} has got {entry.offsets} again")
+                self._runtime.report(
+                    "info",
+                    f"{entry.topic}-{entry.partition} has {entry.offsets} again, so the set-aside copy is being deleted",
+                )
                 del self.entries[entry.folder]
                 self._folders.delete(entry.folder)
 

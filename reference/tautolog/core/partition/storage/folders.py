@@ -18,6 +18,7 @@ from collections.abc import Callable, Container, Mapping
 from typing import Final
 
 from tautolog.common.steps import FILE, removal_cost
+from tautolog.common.text import count
 from tautolog.core.errors import require
 from tautolog.core.log.corruption import aside
 from tautolog.core.metadata.image import Image
@@ -89,15 +90,15 @@ class Folders:
                 if target is None or target in names:
                     target = _free_name(name + STRAY, names)
                     names[target] = None
-                    report("warning", f"{name} belongs to no topic; it now is {target}")
+                    report("warning", f"{name} belongs to no topic; it was renamed to {target}")
                 storage.rename(name, target)
                 renamed = True
             else:
                 unknown.append(name)
         for name in unknown[:_MOST_NAMED]:
-            report("warning", f"{name} belongs to no topic; nothing reads it, and it may be deleted")
+            report("warning", f"{name} belongs to no topic; nothing reads it, so you may delete it")
         if len(unknown) > _MOST_NAMED:
-            report("warning", f"{len(unknown) - _MOST_NAMED} more folders belong to no topic")
+            report("warning", f"found {count(len(unknown) - _MOST_NAMED, 'more folder')} without a topic")
         if renamed:
             storage.sync_all()  # before anything is written under the new names
         return others
@@ -157,7 +158,9 @@ class Folders:
                     yield removal_cost(storage.size(f"{folder}/{name}"))
                     storage.remove(f"{folder}/{name}")
             except StorageError as error:
-                self._runtime.report("warning", f"{folder} is deleted, but files remain until the next start: {error}")
+                self._runtime.report(
+                    "warning", f"{folder} is deleted, but files remain until the next startup: {error}"
+                )
             del self._to_remove[folder]
 
 

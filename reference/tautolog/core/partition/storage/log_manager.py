@@ -150,7 +150,9 @@ class LogManager:
     def problems(self) -> Iterator[OwnProblem]:
         """The logs that cannot be opened, for the health check."""
         if closed := [key for key, failed in self.failures.items() if OPENING in failed]:
-            advice = "its output has the reason, such as a wrong owner of the files; it tries again by itself"
+            advice = (
+                "see the broker's log for the reason, such as wrong file ownership; the broker retries automatically"
+            )
             yield OwnProblem("log-not-open", f"cannot open the log of {named(closed)}", advice, closed)
 
     def log_config(self, topic: Topic) -> LogConfig:

@@ -231,7 +231,7 @@ class Maintenance:
                 if self._partitions.get(key) is not partition or partition.log is not log:
                     return False  # deleted or opened again in the meantime
         except StorageError as error:
-            self._runtime.report("warning", f"{log.folder}: {task} is tried again later: {error}")
+            self._runtime.report("warning", f"{log.folder}: {task} failed and will be retried: {error}")
         except Exception as error:  # noqa: BLE001  # a failure stays in its partition
             self._failed(task, partition, error)
         else:
@@ -258,7 +258,5 @@ class Maintenance:
 
     def _skip(self, task: str, partition: Partition, why: str) -> None:
         self._failures.setdefault((partition.topic, partition.index), set()).add(task)
-        line = (
-            f"{partition.topic}-{partition.index} gets no {task} until its configs change or the broker restarts: {why}"
-        )
+        line = f"{partition.topic}-{partition.index}: {task} is suspended until its configs change or the broker restarts: {why}"
         self._runtime.report("error", line)

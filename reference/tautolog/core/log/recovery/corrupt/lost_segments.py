@@ -75,7 +75,7 @@ def skip_corrupt_batches(folder: LogFolder, segment: Segment) -> Steps[bool]:
 
     A scan from the start of the segment would then truncate committed records, so the segment skips to the recovery point.
     """
-    folder.report("warning", f"{segment.log_path}: index missing or damaged, built again")
+    folder.report("warning", f"{segment.log_path}: index missing or damaged, rebuilt")
     checkpoint, end_offset, epoch = folder.checkpoint, segment.base_offset, 0
     with suppress(RecordsError):
         for position, batch, chunk in scan(folder.storage, segment.log_path, 0, checkpoint.position, verify=True):

@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import Final
 
 from tautolog.common.steps import Steps
+from tautolog.common.text import count
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.recovery.folder import LogFolder, containing
 from tautolog.core.log.recovery.restored import listing
@@ -65,8 +66,8 @@ def set_overlapping_aside(folder: LogFolder, segments: list[Segment], index: int
 def _set_aside(folder: LogFolder, bases: list[int], suffix: str, reason: aside.Reason = _FOREIGN) -> None:
     if not bases:
         return
-    files = folder.file(bases[0], suffix) + (f" and {len(bases) - 1} more files" if bases[1:] else "")
-    folder.report("warning", f"{files}: no part of the log, perhaps from an older copy of the directory")
+    files = folder.file(bases[0], suffix) + (f" and {count(len(bases) - 1, 'more file')}" if bases[1:] else "")
+    folder.report("warning", f"{files}: not part of the log, perhaps from an older copy of the directory")
     into = folder.new_aside_folder(bases[0], aside.UNKNOWN_END, reason)
     for base in bases:
         folder.storage.mark_dirty(folder.file(base, suffix))
