@@ -11,8 +11,9 @@ from urllib.request import urlopen
 
 import pytest
 
+from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
 from tautolog.testing.application.check import Circling, Different, Unfinished
-from tautolog.testing.application.equality.experiment import Experiment
+from tautolog.testing.application.equality.rules import EqualityCheck
 
 pytestmark = pytest.mark.slow
 
@@ -72,7 +73,7 @@ def test_web_service_needs_an_outbox(kafka, tmp_path, monkeypatch, mode):
     if mode == "web":
         check()
     else:
-        attempt = Experiment._try  # the record never comes, and a short timeout would also limit the start
-        monkeypatch.setattr(Experiment, "_try", lambda self, task, _patience_s: attempt(self, task, 0))
+        attempt = EqualityCheck.compare  # the record never comes, and a short timeout would also limit the start
+        monkeypatch.setattr(EqualityCheck, "compare", lambda self, task, **_: attempt(self, task, is_patient=False))
         with pytest.raises(Different, match=r"(?s)is not accepted.*missing in events"):
             check()

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
 from support.command import command
 from support.served import wait_for
 from support.servers import redis_server

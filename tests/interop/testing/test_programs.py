@@ -14,6 +14,7 @@ import psutil
 import pytest
 from confluent_kafka import Producer
 
+from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
 from support.inner_pytest import AS_A_USER
 from support.served import is_alive, wait_for
 from tautolog.local.programs.process_tree import ProcessTree

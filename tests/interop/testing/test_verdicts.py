@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
 from tautolog.local.ports import free_port
 from tautolog.testing.application.check import Different, Lost, Unfinished
-from tautolog.testing.application.equality.experiment import Experiment
+from tautolog.testing.application.equality.rules import EqualityCheck
 
 pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=2)]
 
@@ -177,7 +178,7 @@ def test_first_run_waits_for_a_relay_that_polls_seldom(kafka, tmp_path, monkeypa
         raise Unfinished(f"{len(kafka.records('sold'))} sold")
 
     rows = []
-    monkeypatch.setattr(Experiment, "_is_repeatable", end_after_the_first_run)
+    monkeypatch.setattr(EqualityCheck, "_is_repeatable", end_after_the_first_run)
     (tmp_path / "outbox").mkdir()
     kafka.topic("orders", exact=True)
     program = kafka.run({"relay": [*SALES, "relay"], "sales": [*SALES, "copy"]}, cwd=tmp_path, env={"POLL": 5})

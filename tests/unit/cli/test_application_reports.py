@@ -7,7 +7,7 @@ import pytest
 
 from support.command import command
 from tautolog.cli.testing.application import command as application
-from tautolog.cli.testing.application.passwords import Passwords
+from tautolog.testing.application.passwords import Passwords
 
 GREEN = '<testsuites><testsuite tests="1" errors="0" failures="0"/></testsuites>'
 

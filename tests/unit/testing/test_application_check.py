@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections import Counter
-from contextlib import closing, nullcontext
+from contextlib import closing
 
 import pytest
 
-from tautolog.client.backlog import Backlog, Standing
+from support.application_histories import SETTLE, TIMEOUT, standing, stored
+from tautolog.client.backlog import Backlog
 from tautolog.history.consumption import Event
-from tautolog.testing.application.check import Check, Circling, Duplicated, Lost, Reordered, Unexpected, Unfinished
+from tautolog.testing.application.check import Circling, Duplicated, Lost, Reordered, Unexpected, Unfinished
 from tautolog.testing.application.comparison import Several
+from tautolog.testing.application.history import Earlier, PartBegan, Position, Settings
+from tautolog.testing.application.ids.reading import Reading, check_of
+from tautolog.testing.application.ids.rules import IdCheck
 from tautolog.testing.application.progress import Progress
 from tautolog.testing.fixtures.last_read import as_record
-
-TIMEOUT, SETTLE = 30, 2
 
 
 def topic(*keys, values="abcdef"):
@@ -26,24 +29,41 @@ def topic(*keys, values="abcdef"):
 SAME_KEY, OTHER_KEYS, NO_KEYS = topic(b"k", b"k", b"k"), topic(b"k", b"l", b"m"), topic(None, None, None)
 GOT = Event(0, "run 1", "delivered", "", "orders", 0, 0, 3)
 ENDED = Event(0, "run 1", "ended", "ends")
+EARLIER = Earlier(0, in_results=list("1234567"))
 
 
 def commit(offset, group="billing"):
     return Event(0, "run 1", "committed", group, "orders", 0, end=offset)
 
 
-def verdict(records, results, events=(), allow=(), how=None, backlog=lambda _: []):
-    """The verdict if nothing changes, and its second."""
-    check = Check("orders", how, allow, TIMEOUT, SETTLE)
-    check.add(events)
+def follow(records, results, entries=(), allow=(), how=None, backlog=lambda _: [], copies=(), **settings):
+    """Read once a second until there is a verdict. Return its failure and its second. `results` may be a function of the second."""
+    allowed = [allow] if isinstance(allow, str) else allow
+    check = IdCheck(Settings(topics=["orders"], timeout_s=TIMEOUT, allow=allowed, **settings))
+    reading = Reading(check, how)
+    for entry in entries:
+        check.add(entry)
     for second in range(3 * TIMEOUT):
-        check.stands(second, backlog(second))
-        try:
-            if check.look(second, results, records):
-                return "passes", second
-        except AssertionError as error:
-            return type(error), second
-    return None
+        check.add(Position(second, backlog(second)))
+        reading.topic_has(second, records(second) if callable(records) else records)
+        reading.results_are(second, results(second) if callable(results) else results)
+        reading.count_copies(second, lambda _: copies)
+        if (failure := check.failure()) or check.is_done:
+            assert repr(stored(check.history)) == repr(failure)
+            return failure, second
+    raise TimeoutError
+
+
+def verdict(*arguments, **options):
+    failure, second = follow(*arguments, **options)
+    return type(failure) if failure else "passes", second
+
+
+def fails(kind, words, *arguments, **options):
+    failure, _ = follow(*arguments, **options)
+    assert type(failure) is kind, failure
+    assert re.search(words, str(failure), re.DOTALL), failure
+    return str(failure)
 
 
 @pytest.mark.parametrize(
@@ -79,11 +99,6 @@ def test_verdict(records, results, events, allow, expected):
     assert verdict(records, list(results), events, allow) == expected
 
 
-def standing(name="orders", end=3, reached="done", committed=-1):
-    level = ["dead", "read", "fetched", "done"].index(reached)
-    return Standing(name, 0, end, level > 0, level > 1, level > 2, committed)
-
-
 @pytest.mark.parametrize(
     ("results", "events", "backlog", "expected"),
     [
@@ -105,22 +120,20 @@ def test_loss_needs_evidence(results, events, backlog, expected):
     ("results", "evidence"), [("ac", "a later record of its key"), ("ab", "only the time.*waited 30 s")]
 )
 def test_loss_names_its_evidence(results, evidence):
-    check = Check("orders", None, (), TIMEOUT, SETTLE)
-    check.add([GOT, commit(3), ENDED])
-    with pytest.raises(Lost, match=f"Evidence: {evidence}"):
-        all(not check.look(second, list(results), SAME_KEY) for second in range(2 * TIMEOUT))
+    fails(Lost, f"Evidence: {evidence}", SAME_KEY, list(results), [GOT, commit(3), ENDED])
 
 
 @pytest.mark.parametrize(
-    ("retry_s", "unordered", "failure", "words"),
-    [(20, {"b"}, None, ""), (20, set(), Reordered, "allow reordering"), (600, {"b"}, Lost, "only the time")],
+    ("retry_s", "errors", "expected"),
+    [(20, "kafka", ("passes", 21)), (20, "dependencies", (Reordered, 22)), (600, "kafka", (Lost, TIMEOUT + 1))],
 )
-def test_record_that_met_an_error_gets_the_whole_timeout_for_its_retry(retry_s, unordered, failure, words):
-    check = Check("orders", None, (), TIMEOUT, SETTLE)
-    check.retried, check.unordered = {"b"}, unordered
-    check.add([GOT, commit(3)])
-    with pytest.raises(failure, match=words) if failure else nullcontext():
-        assert any(check.look(second, list("acb"[: 2 + (second > retry_s)]), SAME_KEY) for second in range(60))
+def test_record_that_met_an_error_gets_the_whole_timeout_for_its_retry(retry_s, errors, expected):
+    entries = [PartBegan(0, errors), GOT, commit(3)]
+    assert verdict(SAME_KEY, lambda second: list("acb"[: 2 + (second > retry_s)]), entries) == expected
+
+
+def test_record_that_has_vanished_from_its_topic_needs_no_result():
+    assert verdict(lambda second: SAME_KEY[: 2 + (second < 5)], list("ab"), [commit(2)]) == ("passes", 5)
 
 
 @pytest.mark.parametrize(
@@ -134,39 +147,27 @@ def test_record_that_met_an_error_gets_the_whole_timeout_for_its_retry(retry_s, 
 )
 def test_results_that_match_no_record_before_any_fault_are_no_violation(how, results, fault_s, failure, words):
     records = topic(None, None, values=[f'{{"size": 7, "user": "u{n}", "order": {n}}}' for n in (7, 8)])
-    check = Check("orders", how, (), TIMEOUT, SETTLE)
-    check.hint = "Compare."
-    check.add([Event(fault_s, "run 1", "fault", "is killed")])
-    check.look(0, results, records)
-    with pytest.raises(failure, match=words):
-        check.look(SETTLE, results, records)
+    fault = Event(fault_s, "run 1", "fault", "is killed")
+    fails(failure, words, records, results, [fault], how=how, generates_load=True)
 
 
 @pytest.mark.parametrize("group", ["billing", "billing-7f3a"])
 def test_new_group_after_a_restart_is_named(group):
-    check = Check("orders", None, (), TIMEOUT, SETTLE)
-    check.add(event._replace(actor="billing #1") for event in (GOT, commit(3), ENDED))
-    check.add(event._replace(actor="billing #2") for event in (GOT, commit(1, group)))
-    check.look(0, list("abca"), SAME_KEY)
-    with pytest.raises(Duplicated) as caught:
-        check.look(1, list("abca"), SAME_KEY)
-    assert ("another group.id" in str(caught.value)) == (group != "billing")
+    events = [event._replace(actor="billing #1") for event in (GOT, commit(3), ENDED)]
+    events += [event._replace(actor="billing #2") for event in (GOT, commit(1, group))]
+    assert ("another group.id" in fails(Duplicated, "twice", SAME_KEY, list("abca"), events)) == (group != "billing")
 
 
 def test_duplicate_of_a_consumer_without_a_group_is_not_blamed_on_a_commit():
-    check = Check("orders", None, (), TIMEOUT, SETTLE)
-    check.add([GOT, GOT._replace(actor="run 2")])
-    check.stands(0, [standing()])
-    check.look(0, list("abca"), SAME_KEY)
-    with pytest.raises(Duplicated, match="has no consumer group"):
-        check.look(1, list("abca"), SAME_KEY)
+    events = [GOT, GOT._replace(actor="run 2")]
+    fails(Duplicated, "has no consumer group", SAME_KEY, list("abca"), events, backlog=lambda _: [standing()])
 
 
-@pytest.mark.parametrize(("start_s", "end"), [(50, ("overdue", 55)), (600, ("stuck", 64))])
+@pytest.mark.parametrize(("start_s", "end"), [(50, ("overdue", 55)), (600, ("stuck", 65))])
 def test_timeout_begins_when_the_start_is_over(start_s, end):
-    progress = Progress(["orders"], 5, 60)
+    progress = Progress(Settings(topics=["orders"], timeout_s=5, start_timeout_s=60))
     for second in range(100):
-        progress.note(second, [standing(reached="dead" if second < start_s else "done")])
+        progress.add(Position(second, [standing(reached="dead" if second < start_s else "done")]))
         if progress.is_overdue(second) or progress.is_stuck(second):
             break
     assert ("overdue" if progress.is_overdue(second) else "stuck", second) == end
@@ -182,30 +183,19 @@ def test_program_that_is_back_just_in_time_gets_the_whole_timeout():
 @pytest.mark.parametrize(("results", "expected"), [("ac", Circling), ("a", Unfinished)])
 def test_commits_of_copies_do_not_hold_the_check(results, expected):
     """Without a later result, the whole application may be waiting for a server."""
-    check = Check("orders", None, "reordering", TIMEOUT, SETTLE)
-    check.read = lambda _: SAME_KEY + 9 * [SAME_KEY[1]]
 
-    def look(second):
-        check.add([commit(3 + second)])
-        check.stands(second, [standing(end=4 + second, reached="fetched")])
-        check.look(second, list(results), SAME_KEY)
+    def backlog(second):
+        return [standing(end=4 + second, reached="fetched", committed=3 + second)]
 
-    for second in range(TIMEOUT):
-        look(second)
-    with pytest.raises(expected, match=r"(?s)'b' circles.*orders has it 10 times"):
-        look(TIMEOUT)
+    copies, words = SAME_KEY + 9 * [SAME_KEY[1]], "'b' circles.*orders has it 10 times"
+    fails(expected, words, SAME_KEY, list(results), [commit(3)], "reordering", backlog=backlog, copies=copies)
 
 
 @pytest.mark.parametrize(
     ("events", "expected"), [([], Unfinished), ([ENDED._replace(seconds=9)], Unfinished), ([ENDED], Lost)]
 )
 def test_results_of_earlier_runs_are_named_and_excuse_a_loss_before_any_fault(events, expected):
-    check = Check("orders", None, (), TIMEOUT, SETTLE)
-    check.earlier_results = 7
-    check.add([GOT, commit(3), *events])
-    check.look(0, ["c"], SAME_KEY)
-    with pytest.raises(expected, match="7 results of earlier runs"):
-        check.look(SETTLE, ["c"], SAME_KEY)
+    fails(expected, "7 results of earlier runs", SAME_KEY, ["c"], [EARLIER, GOT, commit(3), *events])
 
 
 @pytest.mark.parametrize("letter", ['{"id":2}', '{"error": "x", "record": {"id": 2}}', '{"was": "eyJpZCI6IDJ9"}'])
@@ -246,17 +236,13 @@ def test_backlog_of_a_share_group_ends_with_the_last_acknowledgement():
 
 
 def test_record_that_a_producer_has_sent_again_is_named_as_such():
-    check, records = Check("orders", None, (), TIMEOUT, SETTLE), topic(None, None, values="aa")
-    check.look(0, ["a", "a"], records)
-    with pytest.raises(Duplicated, match=r"(?s)offset 0 of partition 0 and offset 1 .*a producer has sent it again"):
-        check.look(1, ["a", "a"], records)
+    words = "offset 0 of partition 0 and offset 1 .*a producer has sent it again"
+    fails(Duplicated, words, topic(None, None, values="aa"), ["a", "a"])
 
 
 def test_line_that_is_half_written_is_no_duplicate():
-    check, records = Check("orders", None, (), TIMEOUT, SETTLE), topic(None, None, values=["1", "12"])
-    check.add([commit(2)])
-    assert not check.look(0, "1\n1", records)
-    assert check.look(1, "1\n12\n", records)
+    records = topic(None, None, values=["1", "12"])
+    assert verdict(records, lambda second: "1\n12\n" if second else "1\n1", [commit(2)]) == ("passes", 1)
 
 
 def test_ids_come_from_a_field_or_a_function():
@@ -289,38 +275,27 @@ def test_row_that_is_no_tuple_is_an_id():
 
 def test_results_in_two_partitions_are_not_said_to_be_processed_in_the_wrong_order():
     first, second, third = SAME_KEY
-    check, results = Check("orders", None, (), TIMEOUT, SETTLE), [second, third, first._replace(partition=1)]
-    check.look(0, results, SAME_KEY)
-    with pytest.raises(Reordered, match=r"'a' has its result in another partition than 'c'"):
-        check.look(1, results, SAME_KEY)
+    results = [second, third, first._replace(partition=1)]
+    fails(Reordered, "'a' has its result in another partition than 'c'", SAME_KEY, results)
 
 
 def test_reordering_names_unsorted_results_as_a_cause():
-    check = Check("orders", None, (), TIMEOUT, SETTLE)
-    check.look(0, list("acb"), SAME_KEY)
-    with pytest.raises(Reordered, match="lists the results in the order of processing"):
-        check.look(1, list("acb"), SAME_KEY)
+    fails(Reordered, "lists the results in the order of processing", SAME_KEY, list("acb"))
 
 
 def test_error_of_the_results_is_raised_when_waiting_does_not_help():
-    check = Check("orders", None, (), TIMEOUT, SETTLE)
-    check.failed_to_read(0, OSError("locked"))
+    reading = Reading(check_of("orders", (), TIMEOUT, SETTLE), None)
+    reading.check.add(Position(0, []))
+    reading.failed(0, OSError("locked"))
     with pytest.raises(NameError):
-        check.failed_to_read(1, NameError())
+        reading.failed(1, NameError())
     with pytest.raises(OSError, match="locked"):
-        check.failed_to_read(TIMEOUT, OSError("locked"))
+        reading.failed(TIMEOUT, OSError("locked"))
 
 
 def test_program_that_hangs_after_a_fault_is_told_the_fault_and_its_refused_commits():
-    check = Check("orders", None, (), TIMEOUT, SETTLE)
-    check.earlier_results = 7
     refused = Event(2, "run 1", "refused", "UNKNOWN_MEMBER_ID", "orders", 0, end=2)
     faults = [Event(0, "run 1", "fault", "is paused"), Event(1, "run 1", "fault", "is cut off")]
-    check.add([GOT._replace(end=2), faults[0], commit(1), faults[1], refused, refused])
-    check.look(0, ["a", "b"], SAME_KEY)
-    with pytest.raises(Unfinished) as failure:
-        check.look(2 * TIMEOUT, ["a", "b"], SAME_KEY)
-    assert "Since the last commit:\n  run 1 is cut off\n  Kafka refuses a commit of run 1: UNKNOWN_MEMBER_ID\nA" in str(
-        failure.value
-    )
-    assert "earlier runs" not in str(failure.value)
+    entries = [EARLIER, GOT._replace(end=2), faults[0], commit(1), faults[1], refused, refused]
+    words = "Since the last commit:\n  run 1 is cut off\n  Kafka refuses a commit of run 1: UNKNOWN_MEMBER_ID\nA"
+    assert "earlier runs" not in fails(Unfinished, words, SAME_KEY, ["a", "b"], entries)

@@ -7,12 +7,15 @@ import inspect
 
 import pytest
 
-from tautolog.client.backlog import Standing
+from support.application_histories import standing
 from tautolog.local.programs.faults import Fault
 from tautolog.testing.application import real
 from tautolog.testing.application.arguments import Arguments
-from tautolog.testing.application.check import Check, Unfinished
-from tautolog.testing.application.load import Filler, Load
+from tautolog.testing.application.check import Unfinished
+from tautolog.testing.application.history import Position
+from tautolog.testing.application.ids.feeder import Filler
+from tautolog.testing.application.ids.reading import Reading, check_of
+from tautolog.testing.application.load import Load
 from tautolog.testing.application.places import reader
 
 
@@ -87,15 +90,15 @@ def fed(results):
         log.extend(rows)
         return len(log) - len(rows)
 
-    load, check = Load(produce, "orders", 1, "{n}", None, {}), Check("orders", None, "duplicates", 30, 2)
-    sent, filler = load.send(6, check), Filler(load, 30)
+    load, check = Load(produce, "orders", 1, "{n}", None, {}), check_of("orders", "duplicates", 30, 2)
+    reading, filler = Reading(check, None), Filler(load.round)
+    reading.sent(0, load.send(6, None, ()))
     for second in range(100):
-        check.stands(
-            second, [Standing("orders", 0, len(log), is_read=True, is_fetched=True, is_done=False, committed=-1)]
-        )
-        if check.look(second, range(1, results(second, len(log)) + 1), sent + filler.records):
+        check.add(Position(second, [standing(end=len(log), reached="fetched")]))
+        reading.results_are(second, range(1, results(second, len(log)) + 1))
+        if check.is_done:
             return len(log)
-        filler.feed(second, check)
+        reading.sent(second, load.send(filler.due(second, check.facts), None, ()), are_fillers=True)
     return None
 
 

@@ -18,8 +18,9 @@ from tautolog.testing.application import real
 from tautolog.testing.application.check import Different, Unfinished
 from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.equality.difference import between, variation
-from tautolog.testing.application.equality.experiment import Experiment, Runner
+from tautolog.testing.application.equality.experiment import Experiment
 from tautolog.testing.application.equality.lines import Field, View, lines_of
+from tautolog.testing.application.equality.rules import EqualityCheck, Runner
 from tautolog.testing.application.equality.task import Baseline, Outcome
 from tautolog.testing.application.load import Load
 from tautolog.testing.application.real import Deadline
@@ -143,8 +144,8 @@ class Imitated:
         return outcome
 
     def check(self, *arguments, kind="kill", batch=0, allow=()):
-        runner = Runner(Baseline(state(), batch=batch), self.run, self.run, self.deadline)
-        experiment = Experiment(runner, self.source, view(*arguments), None, 30, allow)
+        runner = Runner(Baseline(state(), batch=batch), self.run, self.run)
+        experiment = Experiment(EqualityCheck(runner, self.source, view(*arguments), 30, allow), None, self.deadline)
         experiment.begin(["out"])
         experiment.run(0, [kind], MOMENTS)
         return experiment

@@ -10,12 +10,16 @@ import pytest
 from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import CommandState, ProgramState
-from tautolog.testing.application import driver, real, survival
+from tautolog.testing.application import real
 from tautolog.testing.application.check import Lost, Unfinished
+from tautolog.testing.application.driver import Driver
+from tautolog.testing.application.history import Settings
+from tautolog.testing.application.ids import feeder
+from tautolog.testing.application.ids.reading import Reading
+from tautolog.testing.application.ids.rules import IdCheck
+from tautolog.testing.application.ids.survival import Survival
+from tautolog.testing.application.ids.watcher import Watcher
 from tautolog.testing.application.load import Load
-from tautolog.testing.application.progress import Progress
-from tautolog.testing.application.real import Deadline, Watcher
-from tautolog.testing.application.survival import Survival
 
 COMMITS = ["before_commit", "after_commit"]
 
@@ -63,20 +67,21 @@ class Member:
 
 
 def begin(monkeypatch, member, partitions=None, allow=()):
-    for module in (driver, real, survival):
-        monkeypatch.setattr(module, "time", member)
-    driving = driver.Driver(member.ask, member.control, Progress(["orders"], 30, 60), [], Deadline())
+    monkeypatch.setattr(real, "time", member)
+    check = IdCheck(Settings(topics=["orders"], timeout_s=30, start_timeout_s=60, allow=allow))
+    driving = Driver(member.ask, member.control, check, [], real.Deadline())
     driving.begin(partitions or {})
-    watcher = Watcher(member.ask, "orders", lambda: member.done, None, allow, 30, driving)
-    return driving, Survival(driving, watcher, Load(member.ask, "orders", 1, "{n}", None, {}))
+    watcher = Watcher(driving, Reading(check, None), lambda: member.done)
+    load = Load(member.ask, "orders", 1, "{n}", None, {})
+    return driving, Survival(driving, watcher, feeder.Feeder(driving, watcher, load, list))
 
 
 @pytest.fixture
 def survive(monkeypatch):
     def run(commit_s, unused=0):
         member = Member(commit_s, unused)
-        monkeypatch.setattr(survival, "BUSY_RATE", 1)  # no load keeps this member busy
-        monkeypatch.setattr(survival, "MOST_AT_ONCE", 1)
+        monkeypatch.setattr(feeder, "BUSY_RATE", 1)  # no load keeps this member busy
+        monkeypatch.setattr(feeder, "MOST_AT_ONCE", 1)
         driving, seeds = begin(monkeypatch, member)
         for seed in range(2):
             seeds.run(seed, ["kill"], ["after_fetch", *COMMITS])
@@ -118,8 +123,8 @@ def test_stop_meets_a_longer_batch_than_any_before(monkeypatch):
 
 def test_fast_program_gets_single_records_while_its_timer_runs(monkeypatch):
     """A load that only follows the results leaves its buffer empty after each flush, and a commit may always come just then."""
-    monkeypatch.setattr(survival, "BUSY_RATE", 1)
-    monkeypatch.setattr(survival, "MOST_AT_ONCE", 1)
+    monkeypatch.setattr(feeder, "BUSY_RATE", 1)
+    monkeypatch.setattr(feeder, "MOST_AT_ONCE", 1)
     assert steps_of(monkeypatch, ["kill"], "after_commit", commit_s=5).count(1) >= 5
 
 
@@ -142,8 +147,8 @@ def test_fault_is_armed_just_after_a_poll_and_not_just_before_the_next(monkeypat
         return len(polls), polls[position:]
 
     driving.ask = ask
-    driving.events.append(Event(0, "billing #1", "committed", "billing"))
-    seeds._until_idle()
+    driving.record(Event(0, "billing #1", "committed", "billing"))
+    seeds._feeder.until_idle()
     assert member.now - driving.last_event_at < 0.03
 
 
@@ -193,7 +198,7 @@ class Loser(Member):
 @pytest.mark.parametrize(("late_s", "kills"), [(600, 1), (20, 3)])
 def test_no_further_fault_delays_the_verdict_on_a_record_that_kafka_will_not_deliver_again(monkeypatch, late_s, kills):
     member = Loser(late_s)
-    seeds = begin(monkeypatch, member, allow="reordering")[1]
+    seeds = begin(monkeypatch, member, allow=["reordering"])[1]
     with pytest.raises(Lost, match="only the time") if late_s > 30 else nullcontext():
         seeds.run(0, ["kill"], ["after_fetch"])
     assert member.steps.count("kill") == kills

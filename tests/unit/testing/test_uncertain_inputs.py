@@ -11,8 +11,9 @@ from tautolog.local.programs.state import CommandState, ProgramState
 from tautolog.testing.application.check import Different, Unfinished
 from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.equality.effects import Effects
-from tautolog.testing.application.equality.experiment import Experiment, Runner
+from tautolog.testing.application.equality.experiment import Experiment
 from tautolog.testing.application.equality.lines import View, lines_of
+from tautolog.testing.application.equality.rules import EqualityCheck, Runner
 from tautolog.testing.application.equality.task import Baseline, Outcome
 from tautolog.testing.application.real import Deadline
 from tautolog.testing.fixtures.last_read import as_record
@@ -60,8 +61,8 @@ class Shop:
         return outcome
 
     def check(self, *allow):
-        runner = Runner(Baseline(STATE), self.run, self.run, Deadline())
-        experiment = Experiment(runner, inputs.requests(), VIEW, 13, 30, allow)
+        runner = Runner(Baseline(STATE), self.run, self.run)
+        experiment = Experiment(EqualityCheck(runner, inputs.requests(), VIEW, 30, allow), 13, Deadline())
         experiment.begin(self._shapes)
         experiment.run(0, ["kill"], MOMENTS)
         return experiment.coverage.warnings(STATE)

@@ -75,9 +75,11 @@ def check(
     """Check recorded histories against the guarantees of Kafka or another data type.
 
     A history contains client requests and their responses. Formats: JSON Lines, Jepsen's EDN, elle-cli, Porcupine.
+    The history that a failed `tautolog test` has saved gets the verdict of that test again.
 
     Exit codes: 0 all hold, 1 one is violated, 2 one is unknown.
     """
+    from tautolog.testing.application.history_file import is_history
     from tautolog_checkers.files import Options
 
     if model is not None and ":" in model and str(Path.cwd()) not in sys.path:
@@ -97,7 +99,17 @@ def check(
     if page is not None and len(files) != 1:
         raise Usage(f"--html works with one file, not with {len(files)}")
     refused: list[Usage] = []
-    results = [check_one(files[0], options, page)] if len(files) == 1 else _check_all(files, options, refused)
+    of_tests = list(filter(is_history, files))
+    others = [file for file in files if file not in of_tests]
+    if len(files) == 1:
+        results = [(_check_test if of_tests else check_one)(files[0], options, page)]
+    else:
+        results = _check_all(others, options, refused) if others else []
+        for file in of_tests:
+            try:
+                results.append(_check_test(file, options, None))
+            except Usage as error:
+                refused.append(error)
     if not results:
         raise _all_of(refused)
     worst = max(result.verdict.outcome for result in results)
@@ -105,6 +117,8 @@ def check(
         if as_json:
             document = {"verdict": str(worst), "files": [result.as_json() for result in results]}
             printing.json_line(document)
+        elif len(results) == 1 and Path(results[0].file) in of_tests:
+            printing.lines(f"{worst}: {results[0].verdict.reason}")
         elif len(results) == 1:
             print_verdict(results[0], certificate=certificate, verbose=verbose)
         else:
@@ -152,6 +166,12 @@ def check_one(file: Path, options: Options, page: Path | None) -> Checked:
         except OSError as error:
             raise _usage(error, page) from error
     return checked
+
+
+def _check_test(file: Path, options: Options, page: Path | None) -> Checked:
+    from tautolog.cli.testing.application import histories
+
+    return histories.check(file, options, page)
 
 
 def _usage(error: OSError | ValueError, file: Path) -> Usage:
@@ -293,14 +313,18 @@ def _print_skipped(result: Checked) -> None:
         )
 
 
+def _first_line(verdict: Verdict) -> str:
+    from tautolog_checkers.report.text import abridged
+
+    return abridged(verdict.reason.partition("\n")[0])
+
+
 def _print_table(results: list[Checked], *, certificate: bool, verbose: bool) -> None:
     """Print many verdicts: a table on a terminal, else one line for each."""
     from collections import Counter
 
     from rich.box import SIMPLE_HEAD
     from rich.table import Column, Table
-
-    from tautolog_checkers.report.text import abridged
 
     console = printing.console()
     if console.is_terminal:
@@ -311,7 +335,7 @@ def _print_table(results: list[Checked], *, certificate: bool, verbose: bool) ->
         for result in results:
             verdict = result.verdict
             outcome = printing.styled((str(verdict.outcome), ("green", "yellow", "red")[verdict.outcome]))
-            reason = "" if verdict.holds else abridged(verdict.reason)
+            reason = "" if verdict.holds else _first_line(verdict)
             checked_by = verdict.model + _rules(verdict, verbose=verbose)
             row = (result.file, outcome, checked_by, str(verdict.operations))
             table.add_row(*row, f"{verdict.check_seconds:.3f}", reason)
@@ -319,7 +343,7 @@ def _print_table(results: list[Checked], *, certificate: bool, verbose: bool) ->
     else:
         for result in results:
             verdict = result.verdict
-            why = "" if verdict.holds else f": {abridged(verdict.reason)}"
+            why = "" if verdict.holds else f": {_first_line(verdict)}"
             checked_by = _rules(verdict, verbose=verbose)
             printing.line(
                 f"{result.file}: {verdict.outcome} ({verdict.model}, {verdict.operations} operations{checked_by}){why}"

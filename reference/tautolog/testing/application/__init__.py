@@ -1,9 +1,14 @@
 """Checks what an application has done with the records of a topic, and runs a program under faults.
 
-* `progress` says what ready, done and lost mean. `comparison` compares the results with the records, `check` decides when that is a
-  verdict, and `story` explains it. `real` and `simulated` feed a check in the two worlds.
-* `program` is what `kafka.run()` returns. `checks` builds the check that its `arguments` ask for: `survival` is the check by ids, and
-  `equality` the comparison with a run without faults.
-* Both use one `driver`, which waits for the service and strikes it, one `schedule` of faults, and one `coverage` with the warnings.
-* `load` and `placeholders` make the records, and `shell` runs the user's lines. `setup` starts a service for the command, and has `--init`.
+A test has three parts:
+
+* The *runner* has the clock, the processes and the sockets, and records a `history`. `real` follows the consumers, and `driver` also
+  waits for the service and strikes it. `simulated` records in the simulator. `history_file` stores a history.
+* The *verdict* is a function of that history alone, and so is the decision to wait longer. `progress` says what ready, done and lost
+  mean. The rules are in `ids` for the check by ids, and in `equality` for the comparison with a run without faults. `story` tells a
+  timeline, and `verdicts` gives the verdict on a stored history.
+* The *schedule* chooses the faults: `schedule` plans a seed, and `coverage` has the warnings about what no fault has reached.
+
+`program` is what `kafka.run()` returns, and `checks` builds the check that its `arguments` ask for. `load` and `placeholders` make the
+records, and `shell` runs the user's lines. `setup` starts a service for the command, and has `--init`.
 """

@@ -11,12 +11,11 @@ import attrs
 from tautolog.local.programs.faults import Fault, choose
 from tautolog.local.programs.names import DEPENDENCY_ERRORS, KINDS, NAMES, OUTAGE_S
 from tautolog.testing.application import check
-from tautolog.testing.application.check import chosen, require_seconds
+from tautolog.testing.application.check import LATE_START, chosen, require_seconds
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.places import Places, Results
 
 VALUE: Final = "{n}"
-LATE_START: Final = "late-start"
 ALLOWED: Final = (*check.ALLOWED, LATE_START)
 START_TIMEOUT_S: Final = 60.0
 """The default of the time for a start, unless the timeout is longer."""

@@ -11,27 +11,32 @@ from urllib.parse import urlsplit
 from tautolog.client.errors import InvalidInput
 from tautolog.history.consumption import actor_prefix
 from tautolog.local.programs.state import ProgramState
-from tautolog.testing.application.arguments import LATE_START, Arguments
-from tautolog.testing.application.check import NotProcessed, Unfinished
+from tautolog.testing.application.arguments import Arguments
+from tautolog.testing.application.check import Interrupted, NotProcessed
 from tautolog.testing.application.comparison import Several, ids_of
 from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.driver import BegunTooEarly, Driver
 from tautolog.testing.application.equality import inputs
-from tautolog.testing.application.equality.experiment import Experiment, Runner
+from tautolog.testing.application.equality.experiment import Experiment
 from tautolog.testing.application.equality.lines import View
 from tautolog.testing.application.equality.probe import Probe
+from tautolog.testing.application.equality.rules import EqualityCheck, Runner
+from tautolog.testing.application.equality.run import Runs
 from tautolog.testing.application.equality.task import QUIET_S, Baseline, Outcome, Task
 from tautolog.testing.application.equality.trial import Setup, Trial
 from tautolog.testing.application.forecast import Forecast, Speed
-from tautolog.testing.application.load import Filler, Load, produce
+from tautolog.testing.application.history import SETTLE_S, Settings, Started
+from tautolog.testing.application.ids.feeder import Feeder
+from tautolog.testing.application.ids.reading import Reading
+from tautolog.testing.application.ids.rules import IdCheck
+from tautolog.testing.application.ids.survival import Survival
+from tautolog.testing.application.ids.watcher import Watcher
+from tautolog.testing.application.load import Load, produce
 from tautolog.testing.application.places import Places, reader
-from tautolog.testing.application.progress import Progress
-from tautolog.testing.application.real import Deadline, Watcher
+from tautolog.testing.application.real import Check, Deadline
 from tautolog.testing.application.shell import CommandFailed, Shell
-from tautolog.testing.application.survival import Survival
 from tautolog.testing.fixtures.last_read import Reader, Record, as_record
 
-OTHER_SHAPE: Final = "If the program filters, splits, joins or sums its records on purpose, use --compare."
 OWN_KEY: Final = "key-{n}"
 
 
@@ -102,16 +107,28 @@ class Setting(NamedTuple):
         """Tell the user how long the test will take."""
         self.deadline.say(self.forecast.words(state, speed))
 
-    def driver(self, topics: Sequence[str]) -> Driver:
-        """Return the driver for an input in these topics.
+    def settings(self, topics: Sequence[str], view: View | None = None) -> Settings:
+        """Return the settings of the history, for an input in these topics."""
+        arguments = self.arguments
+        has_dependencies = bool(ProgramState.from_json(self.control("state")).requests)
+        return Settings(
+            topics=topics,
+            timeout_s=arguments.timeout_s,
+            start_timeout_s=arguments.start_s,
+            settle_s=min(SETTLE_S, arguments.timeout_s),
+            allow=arguments.allow,
+            places=[*arguments.places, *arguments.results_topics],
+            view=view,
+            generates_load=not (arguments.load or arguments.load_command),
+            knows_dead_letters=bool(arguments.dead_letters),
+            tolerates_doubts=arguments.faults is None and not has_dependencies,
+        )
 
-        The driver follows all programs, because another program may be a later stage of this program.
-        """
+    def driver(self, check: Check) -> Driver:
+        """Return the driver. It follows all programs, because another program may be a later stage of this program."""
         programs = (program for program in self.kafka.programs if program.is_open)
         actors = [actor_prefix(name) for program in programs for name in program._commands]  # noqa: SLF001  # users need not see it
-        progress = Progress(topics, self.arguments.timeout_s, self.arguments.start_s)
-        allows_late_start = LATE_START in self.arguments.allow
-        return Driver(self.ask, self.control, progress, actors, self.deadline, allows_late_start=allows_late_start)
+        return Driver(self.ask, self.control, check, actors, self.deadline)
 
     def partitions(self, topic: str) -> int:
         """Return how many partitions a topic has. It is created if it does not exist."""
@@ -174,37 +191,41 @@ class Setting(NamedTuple):
             program.start_again()
 
 
-def by_ids(setting: Setting) -> tuple[Driver, Survival]:
-    """Return the check by ids, when the program reads its topic."""
+def by_ids(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:
+    """Return the driver, and the function that returns the check by ids when the program reads its topic."""
     __tracebackhide__ = True
     arguments, kafka = setting.arguments, setting.kafka
-    topic = kafka.real_name(arguments.topics[0])
-    places = setting.places()
+    topic, places = kafka.real_name(arguments.topics[0]), setting.places()
 
     def results() -> Several:
         return Several([read() for read in places.values()], setting.dead_letters())
 
-    load, driver = setting.generated(topic), setting.driver([topic])
-    allow = [name for name in arguments.allow if name != LATE_START]
-    watcher = Watcher(setting.ask, topic, results, arguments.how, allow, arguments.timeout_s, driver)
-    watcher.filler, watcher.check.hint = Filler(load, arguments.timeout_s), OTHER_SHAPE
-    driver.begin({topic: setting.partitions(topic)}, None if arguments.reset is None else setting.restart)
-    survival = Survival(driver, watcher, load, list(places))
-    survival.other_places = None if arguments.dead_letters else setting.other_places
-    survival.has_chosen_faults = arguments.faults is not None
-    survival.announce = setting.announce
-    survival.begin(lambda: kafka.records(topic))
-    return driver, survival
+    load, check = setting.generated(topic), IdCheck(setting.settings([topic]))
+    driver = setting.driver(check)
+    watcher = Watcher(driver, Reading(check, arguments.how), results)
+
+    def begin() -> Survival:
+        __tracebackhide__ = True
+        driver.record(Started(driver.now()))
+        driver.begin({topic: setting.partitions(topic)}, None if arguments.reset is None else setting.restart)
+        survival = Survival(driver, watcher, Feeder(driver, watcher, load, setting.other_places), setting.announce)
+        survival.begin(kafka.records(topic))
+        return survival
+
+    return driver, begin
 
 
-def by_equality(setting: Setting) -> tuple[Driver, Experiment]:
-    """Return the check without ids, after its first runs without faults."""
+def by_equality(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:
+    """Return the driver, and the function that returns the check without ids after its first runs without faults."""
     __tracebackhide__ = True
     arguments = setting.arguments
     source, partitions = _source(setting)
-    places, driver = setting.places(), setting.driver(source.topics)
+    places = setting.places()
+    view = View.parse(list(places), arguments.ignore, arguments.last_value, as_set=False)
+    runs = Runs(setting.settings(source.topics, view))
     setup = Setup(
-        driver=driver,
+        driver=setting.driver(runs),
+        runs=runs,
         restart=partial(setting.restart, _cleaner(setting, partitions)),
         partitions=partitions,
         source=source,
@@ -215,21 +236,30 @@ def by_equality(setting: Setting) -> tuple[Driver, Experiment]:
         read=setting.read,
         dead_letters=setting.dead_letters if arguments.dead_letters else None,
         other_places=list if arguments.dead_letters else setting.other_places,
-        view=View.parse(list(places), arguments.ignore, arguments.last_value, as_set=False),
+        view=view,
     )
-    experiment = _experiment(setup, arguments, setting.announce)
-    if not experiment.can_fail and not (arguments.load or arguments.load_command) and arguments.key is None:
+
+    def begin() -> Experiment:
+        __tracebackhide__ = True
+        first = _experiment(setup, arguments, setting.announce)
+        if first.check.can_fail or arguments.load or arguments.load_command or arguments.key is not None:
+            return first
         # The default keys repeat, so the test's own load may be the reason why later results overwrite a loss.
-        source = inputs.generated({topic: setting.generated(topic, OWN_KEY) for topic in source.topics})
+        own_keys = inputs.generated({topic: setting.generated(topic, OWN_KEY) for topic in source.topics})
+        of_first = setup.driver.check
         with suppress(NotProcessed):
-            if (second := _experiment(setup._replace(source=source), arguments, lambda *_: None)).can_fail:
-                return driver, second
-    return driver, experiment
+            if (second := _experiment(setup._replace(source=own_keys), arguments, lambda *_: None)).check.can_fail:
+                return second
+        setup.driver.check = of_first
+        return first
+
+    return setup.driver, begin
 
 
 def _experiment(setup: Setup, arguments: Arguments, announce: Callable[[ProgramState, Speed], None]) -> Experiment:
+    """Each experiment has a history of its own."""
     __tracebackhide__ = True
-    baseline = Baseline()
+    baseline, setup = Baseline(), setup._replace(runs=Runs(setup.driver.settings))
 
     def probe(task: Task) -> Outcome:
         __tracebackhide__ = True
@@ -239,12 +269,12 @@ def _experiment(setup: Setup, arguments: Arguments, announce: Callable[[ProgramS
         )
         return outcome
 
-    runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run(), setup.driver.deadline)
-    experiment = Experiment(runner, setup.source, setup.view, arguments.records, arguments.timeout_s, arguments.allow)
+    runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run())
+    check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow)
+    experiment = Experiment(check, arguments.records, setup.driver.deadline)
     try:
         experiment.begin(setup.places)
     except BegunTooEarly:  # it comes at most once for each command
-        setup.driver.progress.commits = True
         return _experiment(setup, arguments, announce)
     return experiment
 
@@ -280,7 +310,7 @@ def _cleaner(setting: Setting, of_input: Mapping[str, int]) -> Callable[[], None
 
     def clean() -> None:
         if not setting.ask("clean"):
-            raise Unfinished("a group of the run before still has members, so Kafka cannot be emptied")
+            raise Interrupted("a group of the run before still has members, so Kafka cannot be emptied")
         for topic, config in configs.items():
             setting.ask("create_topic", topic, partitions[topic], config)
         produce(setting.ask, records)

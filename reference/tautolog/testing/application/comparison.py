@@ -11,12 +11,31 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from tautolog.testing.fixtures.last_read import Record
 
 Id = Callable[[Record], object] | str | None
 """A function that returns the id of a record, or the name of a field in its JSON value. None means the whole value."""
+
+
+class Input(Protocol):
+    """A record in a topic, or its entry in a history."""
+
+    @property
+    def topic(self) -> str: ...
+
+    @property
+    def partition(self) -> int: ...
+
+    @property
+    def offset(self) -> int: ...
+
+    @property
+    def key(self) -> bytes | None: ...
+
+    @property
+    def value(self) -> bytes | None: ...
 
 
 def as_text(value: object) -> str:
@@ -61,7 +80,7 @@ def _field(value: bytes, name: str) -> str | None:
     return None if found is None else as_text(found)
 
 
-def id_fields(records: Sequence[Record], ids: Iterable[str]) -> list[str]:
+def id_fields(records: Sequence[Input], ids: Iterable[str]) -> list[str]:
     """Return the JSON fields that tell these records apart, and that have all these ids."""
     try:
         documents = [json.loads(record.value or b"") for record in records]
@@ -114,7 +133,9 @@ class Comparison:
     A record that is `given_up` has a dead letter. It may have a result too, because an error does not say whether the work was done.
     """
 
-    def __init__(self, records: Mapping[str, list[Record]], *places: list[str], given_up: Iterable[str] = ()) -> None:
+    def __init__(
+        self, records: Mapping[str, Sequence[Input]], *places: list[str], given_up: Iterable[str] = ()
+    ) -> None:
         self.records = records
         self.counts = Counter(one for place in places for one in place)
         self.counts.update({one: 1 for one in given_up if one not in self.counts})
@@ -132,7 +153,7 @@ class Comparison:
         if len(places) > 1:  # one place may be slower than another, so a later result proves nothing
             self._of_key = {}
 
-    def _add(self, name: str, record: Record) -> None:
+    def _add(self, name: str, record: Input) -> None:
         self._of_partition[record.partition] = max(record.offset, self._of_partition.get(record.partition, -1))
         if record.key is not None:
             offset, other = self._of_key.get((record.partition, record.key), (-1, ""))
@@ -146,10 +167,10 @@ class Comparison:
         """How many ids have a result."""
         return len(self.records) - len(self.missing)
 
-    def later_of_key(self, record: Record) -> bool:
+    def later_of_key(self, record: Input) -> bool:
         """Whether a later record with the same key has a result."""
         return self._of_key.get((record.partition, record.key), (-1, ""))[0] > record.offset
 
-    def later_of_partition(self, record: Record) -> bool:
+    def later_of_partition(self, record: Input) -> bool:
         """Whether a later record of the same partition has a result."""
         return self._of_partition.get(record.partition, -1) > record.offset

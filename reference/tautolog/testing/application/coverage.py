@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import NAMES
 from tautolog.local.programs.state import ProgramState
-from tautolog.testing.application.check import Unfinished
+from tautolog.testing.application.check import Interrupted
 from tautolog.testing.application.schedule import MOST_REQUESTS
 
 
@@ -50,10 +50,10 @@ class Coverage:
             self.warn(f"records without a result were taken for dead letters, because the topic {topic} has them")
 
     def require_faults(self, since: int, kinds: Sequence[str], moments: Sequence[str]) -> None:
-        """Raise `Unfinished` if no fault has struck since the seed began."""
+        """Raise `Interrupted` if no fault has struck since the seed began."""
         __tracebackhide__ = True
         if len(self.faults) == since:
-            raise Unfinished(
+            raise Interrupted(
                 f"no fault has struck, because the program had none of the moments {', '.join(moments)} "
                 f"at which {NAMES.listed(kinds)} can strike"
             )

@@ -1,20 +1,19 @@
-"""Drives a service in real time, for the check by ids and for the comparison: it waits for its start, follows it, and strikes it.
+"""The runner of `assert_survives`: it waits for the start of a service, follows it, and strikes it, and records all that in a history.
 
-A check only says which input comes while a fault waits, and judges the results. `progress` has the meanings of ready, done and lost.
+Both checks use it. They only say which input comes while a fault waits, and read the results.
 """
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
-from tautolog.client.backlog import Place, Standing
+from tautolog.client.backlog import Place
 from tautolog.local.programs.faults import Fault, variable_of
-from tautolog.local.programs.state import ProgramState, Skip
-from tautolog.testing.application.check import Unfinished
-from tautolog.testing.application.progress import Progress
-from tautolog.testing.application.real import POLL_S, QUICK_POLL_S, Deadline, Monitor
+from tautolog.local.programs.state import ProgramState
+from tautolog.testing.application.check import Interrupted
+from tautolog.testing.application.history import Excused, FaultArmed, FaultBegan, FaultEnded, Skipped
+from tautolog.testing.application.real import POLL_S, QUICK_POLL_S, Check, Deadline, Monitor
 
 FAILURES: Final = 5
 """The number of ends in a row, none of them caused by a fault, after which the test stops waiting for a program."""
@@ -23,9 +22,6 @@ FAILURES_AT_START: Final = 20
 need the tables or the port of another."""
 MOMENT_S: Final = 7.0
 """How long the test waits for a moment, unless the timeout is longer. Most clients commit every 5 s."""
-UNFETCHED_S: Final = 3.0
-"""If a service is done with its input, and has for this time fetched none of the records that it has written to a
-topic, it will never fetch them."""
 
 Feed = Iterator[None]
 """Each step sends some input, or waits a little. It ends when more input is of no use."""
@@ -36,24 +32,23 @@ class BegunTooEarly(Exception):  # noqa: N818  # named after what happened
 
 
 def require_working(state: ProgramState, most: int = FAILURES) -> None:
-    """Raise `Unfinished` if a command ends again and again."""
+    """Raise `Interrupted` if a command ends again and again."""
     __tracebackhide__ = True
     for name, command in state.commands.items():
         if command.failures >= most and not state.striking:
             who = name if len(state.commands) > 1 else "the program"
-            raise Unfinished(f"{who} has ended {most} times in a row without a fault: its output may say why")
+            raise Interrupted(f"{who} has ended {most} times in a row without a fault: its output may say why")
 
 
 class Driver(Monitor):
-    """Drives one program. Its methods raise `Unfinished` if the program does not get on.
+    """Drives one program. Its methods raise `Interrupted` if the program does not get on.
 
     Args:
         ask: calls a method of the supervisor's `Cluster`.
         control: sends a command for this program to the supervisor.
-        progress: has the topics of the input, and the timeouts.
+        check: gets the entries of the history.
         actors: how the names of the runs of the service begin.
         deadline: ends a run that moves for ever.
-        allows_late_start: whether the faults wait for a commit in each partition.
 
     """
 
@@ -61,24 +56,18 @@ class Driver(Monitor):
         self,
         ask: Callable[..., Any],
         control: Callable[..., Any],
-        progress: Progress,
+        check: Check,
         actors: list[str],
         deadline: Deadline,
-        *,
-        allows_late_start: bool = False,
     ) -> None:
-        super().__init__(ask, progress, actors, deadline)
+        super().__init__(ask, check, actors, deadline)
         self.control = control
-        self.allows_late_start = allows_late_start
-        self.moment_s = max(MOMENT_S, progress.timeout_s)
+        self.moment_s = max(MOMENT_S, self.settings.timeout_s)
         self.state = ProgramState()
         self.topics_after_error: set[str] = set()
         """The topics that the service has written only after an error, since a check last emptied this set."""
-        self.began = self._armed_at = time.monotonic()
-        self._commits: list[int] = []
+        self.began = self._armed_at = self.now()
         self._reads = 0
-        self._is_calm = True
-        """Whether no fault has been armed in this run."""
         self._has_begun = self._is_beginning = False
         self._seen_up: set[str] = set()
         """The commands whose start can be seen. A wait for the others would be in vain."""
@@ -88,11 +77,6 @@ class Driver(Monitor):
         self._used: set[str] = set()
         """The dependencies that have got a request."""
         self._written: set[str] = set()
-        self._fetched: set[str] = set()
-        """The topics that the service fetches without any fault."""
-        self._unfetched_since: dict[str, float] = {}
-        self._abandoned: set[str] = set()
-        """The topics that the service has stopped fetching."""
 
     # ready
 
@@ -102,26 +86,24 @@ class Driver(Monitor):
         if restart is not None:
             restart()
             self.forget_events()
-        self.began, self._is_calm, self._is_beginning = time.monotonic(), True, True
+        self.began, self._is_beginning = self.now(), True
         self.control("hurry")
         self.expect_change()
-        self.progress.begin(self.began)
         self.topics_after_error.clear()
-        self._unfetched_since.clear()
         wanted = {(topic, number) for topic, count in partitions.items() for number in range(count)}
         while True:
             self.look()
             unread = wanted - {standing[:2] for standing in self.progress.backlog if standing.is_read}
-            is_late = time.monotonic() > self.began + self.progress.start_timeout_s
+            is_late = self.now() > self.began + self.settings.start_timeout_s
             if unread and is_late:
-                raise Unfinished(self._why_unread(unread, partitions))
+                raise Interrupted(self._why_unread(unread, partitions))
             if not unread and (is_late or (not self._is_starting and self._awaited <= self._consumers)):
                 break
             self.pause()
         self._has_begun, self._is_beginning, self._fetched_at_begin = True, False, self._consumers
         if len(self.state.commands) > 1:
             self.ask("programs.forget_failures")
-        self.progress.moved(time.monotonic())
+        self.record(Excused(self.now(), "the service has started"))
 
     @property
     def _consumers(self) -> set[str]:
@@ -132,7 +114,7 @@ class Driver(Monitor):
 
         Once a fault has been armed, it may be the reason for a late start, so the input counts.
         """
-        if not self._is_calm:
+        if not self.progress.is_calm:
             return
         at_end = {name for name in self._consumers if self.state.commands[name].starts_at_end}
         late = at_end - self._awaited - self._fetched_at_begin
@@ -143,14 +125,14 @@ class Driver(Monitor):
 
     def _until_whole_topics(self) -> None:
         """A consumer may fetch from one partition before it has asked for the end of the next."""
-        limit = time.monotonic() + MOMENT_S
-        while time.monotonic() < limit:
+        limit = self.now() + MOMENT_S
+        while self.now() < limit:
             read = {standing.topic for standing in self.progress.backlog if standing.is_read}
             if all(standing.is_read for standing in self.progress.backlog if standing.topic in read):
                 break
             self.pause()
             self.look()
-        self.progress.moved(time.monotonic())
+        self.record(Excused(self.now(), "a consumer has begun late"))
 
     @property
     def _is_starting(self) -> bool:
@@ -174,26 +156,26 @@ class Driver(Monitor):
             advice = "It has joined a group. Does it subscribe to a topic with exactly this name?"
         else:
             advice = "Does it use the address in KAFKA_BOOTSTRAP_SERVERS, without TLS? If it is only slow, raise --start-timeout."
-        return f"the program has fetched {what} {topic} in {self.progress.start_timeout_s:g} s. {advice}"
+        return f"the program has fetched {what} {topic} in {self.settings.start_timeout_s:g} s. {advice}"
 
     def until_committed(self, feed: Feed) -> None:
         """Wait until each partition that has records has a commit, so that no later run begins at its end."""
         __tracebackhide__ = True
-        limit = time.monotonic() + 2 * self.moment_s
+        limit = self.now() + 2 * self.moment_s
         while True:
             self.look()
             places = {place for command in self.state.commands.values() for place in command.uncommitted}
             lacking = [standing for standing in self.progress.backlog if standing.end and standing[:2] in places]
             if not lacking:
                 return
-            if time.monotonic() > limit and "before_commit" not in self.state.seen:
-                raise Unfinished(
+            if self.now() > limit and "before_commit" not in self.state.seen:
+                raise Interrupted(
                     f"--allow late-start waits for the first commit, but the program has sent none in {2 * self.moment_s:g} s. If it "
                     "never commits, it forgets its position at every restart: leave out that option to see what this causes. If it "
                     "only commits rarely, raise --timeout."
                 )
-            if time.monotonic() > limit:
-                raise Unfinished(
+            if self.now() > limit:
+                raise Interrupted(
                     f"with --allow late-start, the faults begin when each partition has a commit. But partition "
                     f"{lacking[0].partition} of {lacking[0].topic} has got none in {2 * self.moment_s:g} s: raise --timeout."
                 )
@@ -210,52 +192,21 @@ class Driver(Monitor):
         self._used |= {name for name, count in state.requests.items() if count}
         self._written.update(state.usual_topics, state.topics_after_error)
         self.topics_after_error.update(state.topics_after_error)
+        for skip in state.skips[len(self.progress.skips) :]:
+            self.record(Skipped(self.now(), skip))
         require_working(state, FAILURES_AT_START if self._is_beginning and len(state.commands) > 1 else FAILURES)
         return state
 
     def look(self) -> None:
-        """Ask how far the service is. Only its commits in the input are progress, because a copy may circle for ever."""
+        """Record how far the service is, and its new events."""
         __tracebackhide__ = True
-        backlog, progress = self.backlog(), self.progress
+        backlog = self.backlog()
         self.refresh()
         self.collect_events()
-        now = time.monotonic()
-        self._learn_topics(now, backlog)
         if self._reads != (reads := sum(standing.is_read for standing in backlog)):
             self._reads = reads
             self.expect_change()
-        progress.note(now, list(filter(self._is_work, backlog)), is_starting=self._is_starting)
-        ends = progress.ends
-        commits = [min(standing.committed, ends[standing[:2]]) for standing in backlog if standing[:2] in ends]
-        if commits != self._commits:
-            self._commits = commits
-            progress.moved(now)
-
-    def _learn_topics(self, now: float, backlog: list[Standing]) -> None:
-        """Find the topics that the service writes, and has stopped fetching although it has nothing else to do.
-
-        A topic from which it has once got records may be that of a slow stage, or of delayed retries. So it needs a longer wait, in a
-        run without faults.
-        """
-        if self._is_calm:
-            self._fetched |= {standing.topic for standing in backlog if standing.is_read}
-        behind = {standing.topic for standing in backlog if standing.is_read and not standing.is_fetched}
-        committed = {standing.topic for standing in backlog if standing.committed >= 0}
-        waiting = (behind & self._written) - committed if behind.isdisjoint(self.progress.topics) else set()
-        self._unfetched_since = {topic: self._unfetched_since.get(topic, now) for topic in waiting}
-        for topic in waiting - self._abandoned:
-            times = [event.seconds for event in self.events if event.kind == "delivered" and event.topic == topic]
-            waited_s = now - max([self._unfetched_since[topic], *times])
-            if waited_s >= UNFETCHED_S and (not times or (self._is_calm and waited_s >= self.progress.timeout_s / 2)):
-                self._abandoned.add(topic)
-
-    def _is_work(self, standing: Standing) -> bool:
-        """A service subscribes to its changelog only to get the matching partitions, and reads it at most after a start."""
-        topic = standing.topic
-        if topic in self.progress.topics:
-            return True
-        is_changelog = topic in self._abandoned or (topic in self._written and topic not in self._fetched)
-        return not is_changelog and (standing.is_read or standing.end > 0)
+        self.record_position(backlog, is_starting=self._is_starting, written=sorted(self._written))
 
     # faults
 
@@ -265,25 +216,25 @@ class Driver(Monitor):
 
     def avoid_next_poll(self, idle_since: float) -> None:
         """Let an imminent background request pass, because it would take the fault that is meant for the next input."""
-        if self.last_event_at <= idle_since or self.events[-1].kind != "requested":
+        if self.last_event_at <= idle_since or self.progress.events[-1].kind != "requested":
             return
-        limit, before = time.monotonic() + 2 * POLL_S, len(self.events)
-        while time.monotonic() < limit:
-            known = len(self.events)
-            time.sleep(QUICK_POLL_S)
+        limit, before = self.now() + 2 * POLL_S, len(self.progress.events)
+        while self.now() < limit:
+            known = len(self.progress.events)
+            self.sleep(QUICK_POLL_S)
             self.collect_events()
-            if before < known == len(self.events):
+            if before < known == len(self.progress.events):
                 return
 
     def _arm(self, faults: list[str]) -> None:
         self.refresh()  # for the counts that end now
-        topics = list(self.progress.topics)
-        self.control("arm", topics[0] if len(topics) == 1 else "", faults, self.progress.timeout_s)
+        topics = list(self.settings.topics)
+        self.control("arm", topics[0] if len(topics) == 1 else "", faults, self.settings.timeout_s)
 
     @property
     def waited_s(self) -> float:
         """For how long the present fault has waited for its moment."""
-        return time.monotonic() - self._armed_at
+        return self.now() - self._armed_at
 
     def strike(self, fault: Fault, feed: Feed) -> bool:
         """Feed the service until a fault has struck and is over. Return False if the feed ends before the moment comes.
@@ -292,19 +243,30 @@ class Driver(Monitor):
         """
         __tracebackhide__ = True
         self._arm([str(fault)])
-        self._is_calm, self._armed_at = False, time.monotonic()
+        self._armed_at = self.now()
+        self.record(FaultArmed(self._armed_at, fault))
         self.expect_change()
         while self.refresh().armed or self.state.striking:
             if self.state.striking:
-                self.pause()
-                self._armed_at = time.monotonic()
-                self.progress.moved(self._armed_at)
+                self._outlast()
+                if self.state.armed:
+                    self.record(FaultEnded(self.now(), fault, has_struck=False))
             elif next(feed, StopIteration) is StopIteration:
-                self.control("disarm")
-        self._unfetched_since.clear()
+                self.control("stop_waiting")
+        self.collect_events()
+        self.record(FaultEnded(self.now(), fault, has_struck=bool(self.state.struck)))
         self.expect_change()
         self.look()
         return bool(self.state.struck)
+
+    def _outlast(self) -> None:
+        __tracebackhide__ = True
+        self.collect_events()
+        self.record(FaultBegan(self.now()))
+        while self.state.striking:
+            self.pause()
+            self.refresh()
+        self._armed_at = self.now()
 
     # what makes a verdict unknown
 
@@ -312,7 +274,7 @@ class Driver(Monitor):
         """Raise if the service has gone past the proxy of a dependency."""
         __tracebackhide__ = True
         if unused := sorted(self.refresh().requests.keys() - self._used):
-            raise Unfinished(
+            raise Interrupted(
                 f"the program has sent nothing to the proxy of {unused[0]}. It must take that address from its arguments "
                 f"or its environment, such as {variable_of(unused[0])}_ADDRESS. If it reads the address from a file, give the "
                 "proxy a fixed port (NAME=LOCAL_PORT:HOST:PORT), and write 127.0.0.1:LOCAL_PORT in that file."
@@ -321,31 +283,8 @@ class Driver(Monitor):
     def require_own_results(self, results_topics: Collection[str]) -> None:
         """Raise if the test takes what it has sent for results."""
         __tracebackhide__ = True
-        for topic in self.progress.topics:
+        for topic in self.settings.topics:
             if topic in results_topics and topic not in self._written:
-                raise Unfinished(
+                raise Interrupted(
                     f"the test cannot fail: its results in {topic} are its own input, and the program has written nothing there"
                 )
-
-
-def late_start(skip: Skip, *, is_allowed: bool) -> str:
-    """Say that a run has skipped records because it had no commit, and what to do."""
-    if not skip.has_group:
-        return (
-            f"{skip.run} has no consumer group, and started at the end of partition {skip.partition} of {skip.topic}, at offset "
-            f"{skip.end}. Such a consumer loses records at every crash and every deployment, not only at its first start. Give it "
-            "a group.id, and commit each record after its work. If the loss is intended, use --allow loss."
-        )
-    what = (
-        f"{skip.run} found no committed offset in partition {skip.partition} of {skip.topic}, and began at its end, at offset "
-        f"{skip.end}. That is auto.offset.reset=latest, the default of most clients."
-    )
-    if is_allowed:
-        return (
-            f"{what} --allow late-start accepts it, but this partition got its first record only after the faults had begun. "
-            "Choose keys that reach each partition early, or fewer partitions."
-        )
-    return (
-        f"{what} It loses records until the first commit of a new group or partition. Set it to earliest, or accept it with "
-        "--allow late-start to look for other bugs."
-    )

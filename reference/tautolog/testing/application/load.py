@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import time
 from base64 import b64encode
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import count
 from typing import Any, Final
 
 from tautolog.sim.clients.batches import murmur2
 from tautolog.testing.application import placeholders
-from tautolog.testing.application.check import Check
-from tautolog.testing.application.comparison import id_of
+from tautolog.testing.application.comparison import Id, id_of
 from tautolog.testing.fixtures.last_read import Record, as_record
 
 Part = Callable[[int], object] | str
@@ -108,66 +107,26 @@ class Load:
         partition = number % self._partitions if key is None else partition_of(key, self._partitions)
         return as_record(self._topic, partition, -1, -1, time.time_ns() // 10**6, 0, key, value, headers)
 
-    def _next(self, check: Check) -> Record:
+    def _next(self, how: Id, earlier: Collection[str]) -> Record:
         """Return the next record. Its id is not one from earlier, so a database need not be emptied between two runs."""
         __tracebackhide__ = True
-        for _ in range(len(check.ignored) + 1):
+        for _ in range(len(earlier) + 1):
             record = self.record(next(self._numbers))
-            if id_of(record, check.how) not in check.ignored:
+            if id_of(record, how) not in earlier:
                 break
         return record
 
-    def send(self, number: int, check: Check) -> list[Record]:
-        """Send the given number of records, and return them with their offsets."""
+    def send(self, number: int, how: Id, earlier: Collection[str]) -> list[Record]:
+        """Send the given number of records with other ids than the `earlier` ones, and return them with their offsets."""
         __tracebackhide__ = True
-        sent = produce(self._ask, [self._next(check) for _ in range(number)])
-        for name in filter(None, (id_of(record, check.how) for record in sent)):
-            if name in self._ids or name in check.ignored:
+        sent = produce(self._ask, [self._next(how, earlier) for _ in range(number)])
+        for name in filter(None, (id_of(record, how) for record in sent)):
+            if name in self._ids or name in earlier:
                 raise ValueError(
                     f"two records of the load have the id {name!r:.80}: put the number of a record into its id"
                 )
             self._ids.add(name)
         return sent
-
-
-class Filler:
-    """Sends more records if a program has fetched all, and waits for a full batch. The check does not wait for their results.
-
-    A slow program looks the same at first, and must not get a backlog. So the first wait is long, and only a program that has never
-    had a result gets many.
-    """
-
-    def __init__(self, load: Load, timeout_s: float) -> None:
-        self.records: list[Record] = []
-        self._load = load
-        self._patience_s = timeout_s / 3
-        self._batch = 0
-        """The largest number of fillers after which results have come."""
-        self._filled = 0
-        self._sent_at = 0.0
-        self._starved: set[str] = set()
-        self._processed = 0
-        self._has_results = False
-
-    def feed(self, now: float, check: Check) -> None:
-        """Look at the last comparison, and send records if it is time."""
-        __tracebackhide__ = True
-        starved, processed = check.starved(), check.comparison.processed
-        if self._starved - starved:
-            if self._filled and processed > self._processed + 1 and now < self._sent_at + 2:
-                self._batch = max(self._batch, self._filled)
-            self._filled = 0
-        self._starved, self._processed = starved, processed
-        self._has_results |= bool(processed)
-        step = max(self._load.round, self._batch // 2 or self._filled)
-        most = 4 * max(self._batch, self._load.round) if self._has_results else MOST_FILLERS
-        wait_s = 0.3 if self._batch else 1 if self._filled else self._patience_s
-        is_due = now >= self._sent_at + wait_s and check.quiet_s(now) >= wait_s
-        if starved and is_due and check.is_fetched and self._filled < most:
-            sent = self._load.send(step, check)
-            check.optional.update(filter(None, (id_of(one, check.how) for one in sent)))
-            self.records += sent
-            self._filled, self._sent_at = self._filled + step, now
 
 
 def _text(data: bytes | None) -> str | None:

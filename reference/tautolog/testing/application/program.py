@@ -19,8 +19,9 @@ from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import options
 from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.application.comparison import Id
+from tautolog.testing.application.passwords import Passwords
 from tautolog.testing.application.places import Results, named
-from tautolog.testing.application.real import Deadline, add_lines
+from tautolog.testing.application.real import Deadline
 from tautolog.testing.application.shell import Shell, environment
 from tautolog.testing.fixtures.last_read import Reader
 
@@ -120,6 +121,7 @@ class Program:
         self._registry = None if "SCHEMA_REGISTRY_URL" not in env else str(env["SCHEMA_REGISTRY_URL"])
         self._shell = Shell(kafka.bootstrap, env, self._dependencies, self._cwd)
         self._environment = self._prepare(env, instances)
+        self._passwords = Passwords(map(" ".join, self._commands.values()), self._environment)
         self.start_again()
 
     def __repr__(self) -> str:
@@ -268,7 +270,7 @@ class Program:
 
         """
         __tracebackhide__ = True
-        from tautolog.testing.application import checks  # noqa: PLC0415  # other tests need not load it
+        from tautolog.testing.application import checks, history_file  # noqa: PLC0415  # other tests need not load it
         from tautolog.testing.application.arguments import Arguments  # noqa: PLC0415  # same
         from tautolog.testing.application.forecast import Forecast  # noqa: PLC0415  # same
         from tautolog.testing.application.schedule import outages  # noqa: PLC0415  # same
@@ -322,22 +324,23 @@ class Program:
             forecast,
         )
         again: list[str] = []
+        driver, begin = checks.by_equality(setting) if arguments.compares else checks.by_ids(setting)
         try:
-            check: checks.Seeds
-            driver, check = checks.by_equality(setting) if arguments.compares else checks.by_ids(setting)
-            coverage = check.coverage
-            for seed in forecast.seeds:
-                again = [self._repeat(seed)]
-                limit.begin(f"seed {seed}")
-                try:
-                    check.run(seed, kinds, times)
-                    driver.require_own_results(list(map(self._kafka.real_name, arguments.deciding_topics)))
-                except NotProcessed:
-                    self._failed(seed, coverage.records, len(coverage.faults))
-                    raise
-                self._passed(seed, coverage.records, len(coverage.faults))
+            with driver.recording_interruptions():
+                check = begin()
+                coverage = check.coverage
+                for seed in forecast.seeds:
+                    again = [self._repeat(seed)]
+                    limit.begin(f"seed {seed}")
+                    try:
+                        check.run(seed, kinds, times)
+                        driver.require_own_results(list(map(self._kafka.real_name, arguments.deciding_topics)))
+                    except NotProcessed:
+                        self._failed(seed, coverage.records, len(coverage.faults))
+                        raise
+                    self._passed(seed, coverage.records, len(coverage.faults))
         except NotProcessed as error:
-            add_lines(error, self._folder, *again)
+            history_file.add_files(error, driver.check.history, self._passwords, self._folder, *again)
             raise
         check.conclude()
         for text in coverage.warnings(driver.state):

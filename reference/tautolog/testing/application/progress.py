@@ -1,4 +1,4 @@
-"""The one meaning of ready, done and lost, for each check in both worlds. It reads no clock.
+"""The one meaning of ready, done and lost, for each check in both worlds. It knows only the history.
 
 * A service is *ready* if its processes are up, and a living one has fetched from each of its partitions. Until then the timeout does
   not run, because the time for a start says nothing about a record.
@@ -6,68 +6,130 @@
 * It *rests* if it is ready, and has no work left but the input itself. It may have put a record into another topic, to come back to it.
 * A missing result is *lost* if the service is past its record, and has rested without any progress for the whole timeout.
 * A service that makes no progress for the timeout, and does not rest, is *stuck*. That blames nobody.
+* No timeout runs during a fault. A service may back off during an outage, so then the timeout begins only after the same time again.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 from tautolog.client.backlog import Place, Standing
 from tautolog.history.consumption import Event
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.local.programs.state import Skip
+from tautolog.testing.application.changelogs import Changelogs
+from tautolog.testing.application.history import (
+    Commits,
+    Entry,
+    Excused,
+    FaultArmed,
+    FaultBegan,
+    FaultEnded,
+    Position,
+    Sent,
+    Settings,
+    Skipped,
+    Started,
+)
 
 MOST_STEPS: Final = 6
 
 
 class Progress:
-    """How far a service is that reads its input from `topics`. Each start may need `start_timeout_s`, on top of `timeout_s`."""
+    """How far a service is after some entries. A run of the comparison inherits what the `earlier` run has shown of the service."""
 
-    def __init__(self, topics: Collection[str], timeout_s: float, start_timeout_s: float = 0.0) -> None:
-        self.topics = topics
-        self.timeout_s = timeout_s
-        self.start_timeout_s = start_timeout_s
-        self.commits = True
+    def __init__(self, settings: Settings, earlier: Progress | None = None) -> None:
+        self.settings = settings
+        self.commits: bool = earlier.commits if earlier else True
         """Whether the service's commits reach the end of its partitions. Otherwise only its fetches show how far the
         service is."""
+        self.events: list[Event] = []
+        self.skips: list[Skip] = []
         self.backlog: list[Standing] = []
+        """The partitions in which the service has work."""
         self.ends: dict[Place, int] = {}
         """Where the input ends in each partition."""
         self.grown_at = -math.inf
         """When a partition that the service reads has last got a record."""
-        self._moved_at: float | None = None
+        self.started_at = -math.inf
+        self.is_calm = True
+        """Whether no fault has been armed."""
+        self._changelogs: Changelogs = earlier._changelogs if earlier else Changelogs(settings)  # noqa: SLF001  # same class
+        self._ids: set[str] = set()
+        self._first_ends: dict[Place, int] = {}
+        """`ends` without the records whose id has come before."""
+        self._committed: int | None = None
+        self.backs_off_until = -math.inf
+        """The time until which the last outage excuses the service."""
+        self._is_held_up = False
+        self._moved_at = -math.inf
         self._starts_since: float | None = None
         self._rests_since: float | None = None
 
-    def begin(self, now: float) -> None:
-        """Forget the run before, because the service has got a fresh state."""
-        self.backlog, self.ends = [], {}
-        self._moved_at, self._starts_since, self._rests_since = now, None, None
+    def add(self, entry: Entry) -> None:
+        """Take the next entry of the history."""
+        match entry:
+            case Event():
+                self.events.append(entry)
+            case Skipped():
+                self.skips.append(entry.skip)
+            case Sent():
+                self._note_input(entry)
+            case Position():
+                self._note_position(entry)
+            case Commits():
+                self.commits = entry.reach_the_end
+            case Excused():
+                self.moved(entry.seconds)
+            case Started():
+                self.started_at = self._moved_at = entry.seconds
+                self._changelogs.wait_again()
+            case FaultArmed():
+                self.is_calm = False
+            case FaultBegan():
+                self._is_held_up = True
+            case FaultEnded():
+                self._note_end(entry)
 
     def moved(self, now: float) -> None:
-        """Begin the timeout again: the service has made progress, or the test itself has held it up."""
-        self._moved_at = now
+        """Begin the timeout again. Each check decides which change of its results is progress."""
+        self._moved_at = max(now, self._moved_at)
 
-    def note_input(self, now: float, records: Iterable[Record]) -> None:
-        """Take records that belong to the input."""
-        for record in records:
-            place = record.topic, record.partition
-            self.ends[place] = max(record.offset + 1, self.ends.get(place, 0))
-        self._note_rest(now)
+    def _note_input(self, record: Sent) -> None:
+        place = record.topic, record.partition
+        self.ends[place] = max(record.offset + 1, self.ends.get(place, 0))
+        if not record.id or record.id not in self._ids:
+            self._ids.add(record.id)
+            self._first_ends[place] = max(record.offset + 1, self._first_ends.get(place, 0))
+        self._note_rest(record.seconds)
 
-    def note(self, now: float, backlog: list[Standing], *, is_starting: bool = False) -> None:
-        """Take the position of the service in all its partitions. It must be older than the results that are read next."""
+    def _note_end(self, entry: FaultEnded) -> None:
+        if self._is_held_up or entry.has_struck:
+            self.moved(entry.seconds)
+        if entry.has_struck and entry.fault.lasts_s:
+            self.backs_off_until = entry.seconds + entry.fault.lasts_s
+        self._is_held_up = False
+        self._changelogs.wait_again()
+
+    def _note_position(self, position: Position) -> None:
+        now, backlog = position.seconds, self._changelogs.work(position, self.events, is_calm=self.is_calm)
         if [standing[:3] for standing in backlog] != [standing[:3] for standing in self.backlog]:
             self.grown_at = now
         self.backlog = backlog
-        if not is_starting and all(standing.is_read for standing in backlog):
-            self._starts_since = None
+        if not position.is_starting and all(standing.is_read for standing in backlog):
+            self._moved_at, self._starts_since = self._quiet_since(now), None
         elif self._starts_since is None:
             self._starts_since = now
-        if self._starts_since is not None and now - self._starts_since < self.start_timeout_s:
+        committed = sum(max(0, self.within_input(standing[:2], standing.committed)) for standing in backlog)
+        if committed != self._committed:
+            self._committed = committed
             self.moved(now)
         self._note_rest(now)
+
+    def within_input(self, place: Place, committed: int) -> int:
+        """Return the part of a commit that is progress. That of a copy is not, or a record that circles would hold the check for ever."""
+        return min(committed, self._first_ends.get(place, 0))
 
     def _note_rest(self, now: float) -> None:
         if self.works_elsewhere or not all(standing.is_read for standing in self.backlog):
@@ -94,34 +156,47 @@ class Progress:
     def works_elsewhere(self) -> bool:
         """Whether the service has records left that do not belong to the input."""
         return any(
-            standing.topic not in self.topics or standing.end > self.ends.get(standing[:2], standing.end)
+            standing.topic not in self.settings.topics or standing.end > self.ends.get(standing[:2], standing.end)
             for standing in self.backlog
             if not (standing.is_done if self.commits else standing.is_fetched)
         )
 
+    def _quiet_since(self, now: float) -> float:
+        if self._is_held_up:
+            return now
+        if self._starts_since is None or not self.settings.start_timeout_s:
+            return self._moved_at
+        return max(self._moved_at, min(now, self._starts_since + self.settings.start_timeout_s))
+
     def quiet_s(self, now: float) -> float:
         """Return the time since the last progress."""
-        if self._moved_at is None:
-            self._moved_at = now
-        return now - self._moved_at
+        return now - self._quiet_since(now)
+
+    def waited_s(self, now: float) -> float:
+        """Return how much of the timeout has run."""
+        return min(self.quiet_s(now), now - self.backs_off_until)
+
+    def has_timed_out(self, now: float) -> bool:
+        """Whether the service has made no progress for the whole timeout."""
+        return self.waited_s(now) >= self.settings.timeout_s
 
     def rested_s(self, now: float) -> float:
         """Return for how long the service has rested without any progress."""
-        return 0.0 if self._rests_since is None else min(now - self._rests_since, self.quiet_s(now))
+        return 0.0 if self._rests_since is None else min(now - self._rests_since, self.waited_s(now))
 
     def is_overdue(self, now: float) -> bool:
         """Whether a result is lost that is still missing, if the service is past its record."""
-        return self.rested_s(now) >= self.timeout_s
+        return self.rested_s(now) >= self.settings.timeout_s
 
     def is_stuck(self, now: float) -> bool:
         """Whether waiting is of no more use. A service that has just begun to rest gets the time until `is_overdue`."""
         will_know = self._rests_since is not None and not self.is_overdue(now)
-        return self.quiet_s(now) >= self.timeout_s * (2 if will_know else 1)
+        return self.waited_s(now) >= self.settings.timeout_s * (2 if will_know else 1)
 
     def work_left(self) -> str:
         """Say why the service is not known to be done."""
         if topics := _names(standing for standing in self.backlog if not standing.is_read):
-            option = "--start-timeout" if self.start_timeout_s else "timeout"
+            option = "--start-timeout" if self.settings.start_timeout_s else "timeout"
             return f"It has not fetched from {topics} since its last start: a slow start needs a longer {option}."
         if topics := _names(standing for standing in self.backlog if not standing.is_fetched):
             return f"It has not fetched all records of {topics}."
@@ -157,6 +232,29 @@ def since_last_commit(events: Iterable[Event]) -> str:
     return (
         f"\nSince the last commit:{lines}\nA service that hangs after a fault needs a restart by hand. "
         "To look for losses first, leave that fault out."
+    )
+
+
+def late_start(skip: Skip, *, is_allowed: bool) -> str:
+    """Say that a run has skipped records because it had no commit, and what to do."""
+    if not skip.has_group:
+        return (
+            f"{skip.run} has no consumer group, and started at the end of partition {skip.partition} of {skip.topic}, at offset "
+            f"{skip.end}. Such a consumer loses records at every crash and every deployment, not only at its first start. Give it "
+            "a group.id, and commit each record after its work. If the loss is intended, use --allow loss."
+        )
+    what = (
+        f"{skip.run} found no committed offset in partition {skip.partition} of {skip.topic}, and began at its end, at offset "
+        f"{skip.end}. That is auto.offset.reset=latest, the default of most clients."
+    )
+    if is_allowed:
+        return (
+            f"{what} --allow late-start accepts it, but this partition got its first record only after the faults had begun. "
+            "Choose keys that reach each partition early, or fewer partitions."
+        )
+    return (
+        f"{what} It loses records until the first commit of a new group or partition. Set it to earliest, or accept it with "
+        "--allow late-start to look for other bugs."
     )
 
 

@@ -1,33 +1,44 @@
-"""Follows the consumers of an application in real time, and feeds a check with its results and the events of the proxy."""
+"""The clock of a test with real brokers, and the part of its runner that follows the consumers through the proxy.
+
+No other module of the checks reads the time or sleeps.
+"""
 
 from __future__ import annotations
 
 import math
-import os
-import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
-from tautolog.testing.application.check import Check, Lost, NotProcessed, Unfinished
-from tautolog.testing.application.comparison import Id
-from tautolog.testing.application.places import Results, reader
+from tautolog.testing.application.check import Interrupted
+from tautolog.testing.application.history import Entry, GaveUp, History, Position, Settings
 from tautolog.testing.application.progress import Progress
-from tautolog.testing.fixtures.last_read import Hidden, Record, noting_hidden, read_all, until_visible
 
-if TYPE_CHECKING:
-    from tautolog.testing.application.load import Filler
-
-SETTLE_S: Final = 2.0
 POLL_S: Final = 0.08
 QUICK_POLL_S: Final = 0.01
 """The time between two looks grows from this one to `POLL_S`, because most programs react within milliseconds."""
 IDLE: Final = 2
 """The wait between two looks, as a multiple of the time of a look. A slow query must leave the processor to the application."""
+POSITION_S: Final = 0.5
+"""The interval at which a position that stays the same is recorded again."""
+DIGITS: Final = 6
+"""The precision of the times in a history."""
+
+
+class Check(Protocol):
+    """Takes the entries of a history as they come."""
+
+    history: History
+
+    @property
+    def progress(self) -> Progress:
+        """How far the service is after them."""
+
+    def add(self, entry: Entry) -> None:
+        """Take the next one."""
 
 
 class Deadline:
@@ -68,11 +79,11 @@ class Deadline:
         self._name, self._began = name, time.monotonic()
 
     def note(self, progress: str) -> None:
-        """Show the progress, or raise `Unfinished`."""
+        """Show the progress, or raise `Interrupted`."""
         __tracebackhide__ = True
         spent_s = time.monotonic() - self._began
         if spent_s > self._seconds:
-            raise Unfinished(
+            raise Interrupted(
                 f"{self._name} has not ended within the deadline of {self._seconds:g} s ({progress}). "
                 "Choose a longer deadline, or fewer faults."
             )
@@ -80,140 +91,107 @@ class Deadline:
 
 
 class Monitor:
-    """Follows consumers through the proxy. `ask` calls a method of the supervisor's `Cluster`.
+    """Follows consumers through the proxy, and records what it sees for a `check`. `ask` calls a method of the supervisor's `Cluster`.
 
     `actors` are the beginnings of the names of the application's actors. Without any, each client belongs to it.
     """
 
     def __init__(
-        self, ask: Callable[..., Any], progress: Progress, actors: Sequence[str] = (), deadline: Deadline | None = None
+        self, ask: Callable[..., Any], check: Check, actors: Sequence[str] = (), deadline: Deadline | None = None
     ) -> None:
         self.ask = ask
-        self.progress = progress
+        self.check = check
         self.deadline = deadline or Deadline()
-        self.events: list[Event] = []
         self._actors = list(actors)
-        self._position = 0
+        self._origin = time.monotonic()
+        self._known_events = 0
+        self._position: tuple[Progress, Position] | None = None
+        """The last position, and the progress that has got it."""
         self._changed_at = -math.inf
         ask("programs.forget_failures")
 
+    @property
+    def settings(self) -> Settings:
+        """The settings of the history."""
+        return self.check.history.settings
+
+    @property
+    def progress(self) -> Progress:
+        """How far the service is, according to the history."""
+        return self.check.progress
+
+    def record(self, entry: Entry) -> None:
+        """Add an entry to the history."""
+        self.check.add(entry)
+
+    @contextmanager
+    def recording_interruptions(self) -> Iterator[None]:
+        """Record why the runner cannot go on, if the block raises `Interrupted`."""
+        __tracebackhide__ = True
+        try:
+            yield
+        except Interrupted as error:
+            if not any(isinstance(entry, GaveUp) for entry in self.check.history.entries[-1:]):
+                self.record(GaveUp(self.now(), str(error)))
+            raise
+
+    # time
+
+    def now(self) -> float:
+        """Return the seconds since the test has begun."""
+        return round(time.monotonic() - self._origin, DIGITS)
+
+    def sleep(self, seconds: float) -> None:
+        """Wait for a fixed time."""
+        time.sleep(seconds)
+
     def expect_change(self) -> None:
         """Look again soon, because the application has just got something to do."""
-        self._changed_at = time.monotonic()
+        self._changed_at = self.now()
 
     def pause(self, least_s: float = 0.0) -> None:
-        """Wait for the time of the next look, or raise `Unfinished` if no time is left."""
+        """Wait for the time of the next look, or raise `Interrupted` if no time is left."""
         __tracebackhide__ = True
         if self.deadline.is_over:
-            raise Unfinished("the time is over")
-        time.sleep(max(least_s, min(POLL_S, QUICK_POLL_S + (time.monotonic() - self._changed_at) / 8)))
+            raise Interrupted("the time is over")
+        self.sleep(max(least_s, min(POLL_S, QUICK_POLL_S + (self.now() - self._changed_at) / 8)))
+
+    # traffic
 
     @property
     def last_event_at(self) -> float:
         """When the proxies last saw the application do something."""
-        return self.events[-1].seconds if self.events else -math.inf
+        return self.progress.events[-1].seconds if self.progress.events else -math.inf
 
     def backlog(self) -> list[Standing]:
         """Return how far the application is in each of its partitions."""
-        return [Standing(*fields) for fields in self.ask("backlog", list(self.progress.topics), self._actors)]
+        return [Standing(*fields) for fields in self.ask("backlog", list(self.settings.topics), self._actors)]
+
+    def record_position(
+        self, backlog: list[Standing], *, is_starting: bool = False, written: Sequence[str] = ()
+    ) -> None:
+        """Record a position, unless the history has just got the same."""
+        now = self.now()
+        if self._position is not None:
+            progress, last = self._position
+            is_same = progress is self.progress and last == Position(last.seconds, backlog, is_starting, written)
+            if is_same and now < last.seconds + POSITION_S:
+                return
+        self._position = self.progress, Position(now, backlog, is_starting, written)
+        self.record(self._position[1])
 
     def collect_events(self) -> None:
-        """Add the new events."""
-        self._position, events = self.ask("programs.events", self._position)
-        self.events += [Event(*fields) for fields in events]
+        """Record the new events. The supervisor has the same clock."""
+        self._known_events, events = self.ask("programs.events", self._known_events)
+        for seconds, *fields in events:
+            self.record(Event(round(seconds - self._origin, DIGITS), *fields))
 
     def forget_events(self) -> None:
-        """Drop all events until now."""
-        self._position, self.events = self.ask("programs.events", 2**62)[0], []
+        """Skip the events that are not yet recorded."""
+        self._known_events = self.ask("programs.events", 2**62)[0]
 
     def look(self) -> None:
-        """Bring the progress and the events up to date."""
-        self.progress.note(time.monotonic(), self.backlog())
+        """Record how far the application is, and its new events."""
+        backlog = self.backlog()
         self.collect_events()
-
-
-class Watcher:
-    """A check with real brokers. Without a `monitor`, it follows all clients."""
-
-    def __init__(
-        self,
-        ask: Callable[..., Any],
-        topic: str,
-        results: Results,
-        how: Id,
-        allow: str | Iterable[str],
-        timeout_s: float,
-        monitor: Monitor | None = None,
-    ) -> None:
-        __tracebackhide__ = True
-        self._monitor = monitor or Monitor(ask, Progress([topic], timeout_s))
-        self.check = Check(topic, how, allow, timeout_s, SETTLE_S, self._monitor.progress)
-        self.results = reader(results)
-        self.filler: Filler | None = None
-        self.check.read = lambda name: read_all(ask, [(name, number) for number in range(ask("partitions", name))])
-        self._ask = ask
-        self._known_events = 0
-        self._look_s = 0.0
-        self._hidden: Hidden = {}
-        self._waited_at = -1
-        """How many records had a result at the last wait for a transaction. A program that aborts for ever must not hold the check."""
-
-    def look(self, records: Callable[[], Iterable[Record]]) -> bool:
-        """Return whether the application is done, or raise `NotProcessed`.
-
-        The events come first: a program writes a result before it commits, so no commit is seen without its results.
-        But the open transaction of one instance hides what others have committed after it. So a missing result counts only when
-        that transaction has ended.
-        """
-        __tracebackhide__ = True
-        found = self.check.comparison
-        self._monitor.deadline.note(f"{found.processed} of {len(found.records)} records have a result")
-        self._monitor.look()
-        self.check.add(self._monitor.events[self._known_events :])
-        self._known_events = len(self._monitor.events)
-        try:
-            return self._compare(records)
-        except (Lost, Unfinished):
-            if not self._hidden or self._waited_at == self.check.comparison.processed:
-                raise
-        self._waited_at = self.check.comparison.processed
-        until_visible(self._ask, self._hidden)
-        self.check.excuse(time.monotonic())
-        return self._compare(records)
-
-    def _compare(self, records: Callable[[], Iterable[Record]]) -> bool:
-        __tracebackhide__ = True
-        began = time.monotonic()
-        try:
-            with noting_hidden() as self._hidden:
-                results = self.results()
-        except Exception as error:  # noqa: BLE001  # the check raises it, now or after the timeout
-            self.check.failed_to_read(time.monotonic(), error)
-            return False
-        try:
-            fillers = self.filler.records if self.filler else []
-            is_done = self.check.look(time.monotonic(), results, [*records(), *fillers])
-        finally:
-            self._look_s = time.monotonic() - began
-        if self.filler is not None:
-            self.filler.feed(time.monotonic(), self.check)
-        return is_done
-
-    @property
-    def wait_s(self) -> float:
-        """The time between two looks while nothing is about to change."""
-        return min(max(POLL_S, IDLE * self._look_s), SETTLE_S)
-
-    def wait(self) -> None:
-        """Wait for the time of the next look. A line that is half written needs the whole time."""
-        self._monitor.pause(self.wait_s if self.check.has_suspicion else min(IDLE * self._look_s, SETTLE_S))
-
-
-def add_lines(error: NotProcessed, folder: Path | None, *lines: str) -> None:
-    """Draw the picture of a failure, and add its path and these lines to the message."""
-    if error.story is not None:
-        descriptor, path = tempfile.mkstemp(".html", "story-", folder)
-        with os.fdopen(descriptor, "w", encoding="utf-8") as page:
-            page.write(error.story.picture())
-        lines = (f"Picture:       {path}", *lines)
-    error.args = ("\n".join([error.args[0], *lines]),)
+        self.record_position(backlog)

@@ -1,4 +1,4 @@
-"""Feeds a check in the simulator. It keeps the bytes of all clients, and decodes them only if a test asks, so others pay nothing."""
+"""Records the history of a check in the simulator. It keeps the bytes of all clients, and decodes them only if a test asks, so others pay nothing."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ from tautolog.sim.cluster import Cluster
 from tautolog.sim.faults import Fault
 from tautolog.sim.network import Connection, Pipe
 from tautolog.sim.scheduler import SECOND
-from tautolog.testing.application.check import Check, require_function
+from tautolog.testing.application.check import require_function
 from tautolog.testing.application.comparison import Id
+from tautolog.testing.application.history import Excused, Position
+from tautolog.testing.application.ids.reading import Reading, check_of
 from tautolog.testing.fixtures.last_read import Record, as_record
 from tautolog.testing.simulation.blocking import pause
 
@@ -127,29 +129,39 @@ class Observer:
     ) -> None:
         """Look once in each simulated second, until there is a verdict."""
         __tracebackhide__ = True
-        check, results = Check(topic, how, allow, timeout_s, SETTLE_S), require_function(results)
-        check.read = lambda name: self.records(name) or ()
-        position, led_at = 0, self._world.now_ns
+        check = check_of(topic, allow, timeout_s, SETTLE_S)
+        reading, results = Reading(check, how), require_function(results)
+        position, led_at = 0, self._now_s
         while True:
             position, events = self._events(position)
-            check.add(events)
-            check.stands(self._world.now_ns / SECOND, self._backlog(topic))
+            for event in events:
+                check.add(event)
+            check.add(Position(self._now_s, self._backlog(topic)))
             if self._awaits_lost_join():
-                check.excuse(self._world.now_ns / SECOND)
+                check.add(Excused(self._now_s, "a client waits for a join that has vanished"))
             try:
                 found = results()
                 found = await found if inspect.isawaitable(found) else found
-            except Exception as error:  # noqa: BLE001  # the check raises it, now or after the timeout
-                check.failed_to_read(self._world.now_ns / SECOND, error)
+            except Exception as error:  # noqa: BLE001  # it is raised, now or after the timeout
+                reading.failed(self._now_s, error)
             else:
                 records = self.records(topic)
                 if records is not None:
-                    led_at = self._world.now_ns
-                    if check.look(led_at / SECOND, found, records):
+                    led_at = self._now_s
+                    reading.topic_has(led_at, records)
+                    reading.results_are(led_at, found)
+                    reading.count_copies(led_at, lambda name: self.records(name) or ())
+                    if failure := check.failure():
+                        raise failure
+                    if check.is_done:
                         return
-                elif self._world.now_ns - led_at > timeout_s * SECOND:
+                elif self._now_s - led_at > timeout_s:
                     raise RuntimeError(f"a partition of {topic} has had no leader for {timeout_s:g} s")
             await pause(POLL_S)
+
+    @property
+    def _now_s(self) -> float:
+        return self._world.now_ns / SECOND
 
     def records(self, topic: str) -> list[Record] | None:
         """Return the records that a consumer with `read_committed` gets, or None while a partition has no leader."""

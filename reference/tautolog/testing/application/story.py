@@ -8,7 +8,7 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from tautolog.history.consumption import Event
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.application.comparison import Input
 
 MOST_STEPS: Final = 30
 MOST_IN_A_ROW: Final = 6
@@ -95,7 +95,7 @@ def _is_end(event: Event) -> bool:
     return event.kind == "ended" or event.text.startswith("is killed")
 
 
-def tell(headline: str, records: Sequence[Record], events: Sequence[Event]) -> Story:
+def tell(headline: str, records: Sequence[Input], events: Sequence[Event]) -> Story:
     """Return the story of the id that these records have.
 
     `events` has the events of the records' topic, and the events without a topic.
@@ -129,6 +129,7 @@ def _offsets(event: Event) -> str:
 def _words(event: Event, *, with_place: bool = False) -> str:
     place = f" of partition {event.partition} of {event.topic}" * with_place
     return {
+        "hung": "",  # the kill that follows has the reason
         "delivered": f"gets {_offsets(event)}{place}",
         "committed": f"commits offset {event.end}{place}",
         "refused": f"tries to commit offset {event.end}{place}, but Kafka answers {event.text}",
@@ -171,7 +172,7 @@ def _counted(steps: Sequence[Step]) -> Iterator[Step]:
         yield Step(events[0]._replace(kind="noted", text=""), f"… ({words})")
 
 
-def _steps(record: Record, events: Sequence[Event]) -> Iterator[Step]:
+def _steps(record: Input, events: Sequence[Event]) -> Iterator[Step]:
     holders: dict[str, int] = {}
     """The actors that got the record, and how many more of their faults matter."""
     working: set[str] = set()

@@ -23,10 +23,10 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.remote import pair, pairs
 from tautolog.cli.testing.application import option_file
-from tautolog.cli.testing.application.passwords import Passwords
 from tautolog.cli.testing.application.reports import Verdict, write_without_verdict
 from tautolog.cli.testing.application.schemas import PLACEHOLDER, with_schema_registry
 from tautolog.local.programs.names import ALL_MOMENTS, NAMES, OUTAGE_S
+from tautolog.testing.application.passwords import Passwords
 from tautolog_files import expand
 
 if TYPE_CHECKING:
@@ -523,6 +523,7 @@ def _run(
         with warnings.catch_warnings(record=True) as caught, printing.status() as progress:
             warnings.simplefilter("always", UserWarning)
             program.report_to(passed, _repeat, ended, progress, partial(_say, _passwords(options)))
+            program._passwords = _passwords(options)  # noqa: SLF001  # users need not see it
             struck = program.assert_survives(
                 options["topics"],
                 _results(options, shell),

@@ -15,7 +15,7 @@ from tautolog.cli import printing
 from tautolog.cli.errors import DONE, UNKNOWN, Usage
 from tautolog.cli.testing.application.editing import edited
 from tautolog.cli.testing.application.option_file import DEFAULT_FILE
-from tautolog.cli.testing.application.passwords import Passwords
+from tautolog.testing.application.passwords import Passwords
 from tautolog.testing.application.servers import IN_TOML
 from tautolog.testing.application.setup.proposals import (
     Proposal,

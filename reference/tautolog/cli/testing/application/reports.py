@@ -14,8 +14,8 @@ import attrs
 
 from tautolog.cli import printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.testing.application.passwords import Passwords
 from tautolog.common.text import escaped
+from tautolog.testing.application.passwords import Passwords
 
 OUTCOMES: Final = {DONE: "holds", VIOLATED: "violated", UNKNOWN: "unknown"}
 OUTPUT_LINES: Final = 200

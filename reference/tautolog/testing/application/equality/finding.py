@@ -8,7 +8,6 @@ from typing import NamedTuple
 from tautolog.common.text import count
 from tautolog.local.programs.faults import listed
 from tautolog.testing.application.check import Different
-from tautolog.testing.application.driver import late_start
 from tautolog.testing.application.equality.difference import (
     SHOWN,
     Difference,
@@ -18,7 +17,7 @@ from tautolog.testing.application.equality.difference import (
 from tautolog.testing.application.equality.inputs import Item, Source, marks
 from tautolog.testing.application.equality.lines import KEY, Line, View
 from tautolog.testing.application.equality.task import Outcome, Task
-from tautolog.testing.application.progress import only_the_time
+from tautolog.testing.application.progress import late_start, only_the_time
 from tautolog.testing.application.story import Story, tell, tell_run
 
 
@@ -96,11 +95,11 @@ def _story(found: Found, source: Source) -> Story:
     size = count(len(found.task.items), source.noun)
     faults = found.outcome.struck
     headline = f"the results differ after {listed(faults) if len(faults) <= 2 * SHOWN else count(len(faults), 'fault')}, with {size}"
-    outcome = found.outcome
+    outcome, events = found.outcome, found.outcome.all_events()
     suspects = [item.record for item in found.suspects() if item.record]
     if len(outcome.struck) > 1 and len(suspects) == 1:
-        return tell(headline, suspects, [one for one in outcome.events if one.topic in {"", suspects[0].topic}])
-    return tell_run(headline, ", ".join(source.topics) or "the load command", outcome.events)
+        return tell(headline, suspects, [event for event in events if event.topic in {"", suspects[0].topic}])
+    return tell_run(headline, ", ".join(source.topics) or "the load command", events)
 
 
 def field_words(name: str) -> str:

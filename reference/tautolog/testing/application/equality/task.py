@@ -15,7 +15,7 @@ from tautolog.local.programs.state import ProgramState, Skip
 from tautolog.testing.application.equality.effects import Effects
 from tautolog.testing.application.equality.inputs import Item
 from tautolog.testing.application.equality.lines import Line, Lines
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.application.history import Letter
 
 QUIET_S: Final = 0.7
 """How long the results of a program that is done must stay the same, if its results have always come before its commit."""
@@ -76,7 +76,7 @@ class Outcome:
     """The inputs that were sent. Their records have offsets."""
     refused: set[int] = attrs.field(factory=set)
     given_up: set[int] = attrs.field(factory=set)
-    strangers: list[Record] = attrs.field(factory=list)
+    strangers: list[Letter] = attrs.field(factory=list)
     """The dead letters whose inputs are not known."""
     struck: list[Fault] = attrs.field(factory=list)
     left: list[Fault] = attrs.field(factory=list)
@@ -88,6 +88,12 @@ class Outcome:
     elsewhere: list[str] = attrs.field(factory=list)
     """The other places to which the program may have written dead letters."""
     events: list[Event] = attrs.field(factory=list)
+    requests: list[Event] = attrs.field(factory=list)
+    """An event for each request of the load."""
     skips: list[Skip] = attrs.field(factory=list)
     waited_s: float = 0.0
     """For how long the program has rested at the end."""
+
+    def all_events(self) -> list[Event]:
+        """Return the events of the program, and the requests of the load between them."""
+        return sorted([*self.requests, *self.events], key=lambda event: event.seconds)

@@ -1,34 +1,38 @@
-"""One run of the program, from a fresh state and in real time.
-
-A run is over when the program is done, as `progress` defines it, and its results have stopped changing. If results are missing
-that the run without faults had, it waits for them as long as its `Task` says.
-"""
+"""One run of the program, from a fresh state and in real time. It sends the input, and records the results until `waiting` ends it."""
 
 from __future__ import annotations
 
 import math
-import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import ProgramState
-from tautolog.testing.application.check import MISTAKES, ROUNDS, Circling, Unfinished
-from tautolog.testing.application.comparison import as_text
+from tautolog.testing.application.check import LATE_START, MISTAKES, ROUNDS, Interrupted, NotProcessed
 from tautolog.testing.application.dead_letters import Unnamed, lines_in
 from tautolog.testing.application.driver import Driver, Feed
 from tautolog.testing.application.equality.inputs import Item, Source, marks, origins
-from tautolog.testing.application.equality.lines import Line, Lines, View, lines_of
+from tautolog.testing.application.equality.lines import Line, View, lines_of
+from tautolog.testing.application.equality.run import Runs
 from tautolog.testing.application.equality.task import CHUNK, QUIET_S, RESERVE, STEP_S, TIMER_S, Baseline, Outcome, Task
+from tautolog.testing.application.equality.waiting import Waiting
+from tautolog.testing.application.history import (
+    Change,
+    Copies,
+    Letter,
+    LinesRead,
+    ReadFailed,
+    Requested,
+    Searched,
+    Sent,
+    Started,
+)
 from tautolog.testing.application.load import produce
 from tautolog.testing.application.places import Places
-from tautolog.testing.application.progress import since_last_commit
 from tautolog.testing.application.real import IDLE, POLL_S
 from tautolog.testing.application.schedule import COMMITS, MOST_REQUESTS, command_of, needs_a_batch
-from tautolog.testing.application.story import tell
 from tautolog.testing.fixtures.last_read import Record, noting_hidden
 
 DELAY_S: Final = 0.01
@@ -42,6 +46,7 @@ class Setup(NamedTuple):
     """What all runs share. `restart` gives the program a fresh state, and `partitions` has those of each topic of the input."""
 
     driver: Driver
+    runs: Runs
     restart: Callable[[], None]
     partitions: Mapping[str, int]
     source: Source
@@ -55,37 +60,48 @@ class Setup(NamedTuple):
 
 
 class Trial:
-    """One run. Its methods raise `Unfinished` if the program does not get to the end."""
+    """One run, which begins with the creation of this object. Its methods raise `NotProcessed` if the program does not get to the end."""
 
     def __init__(self, setup: Setup, baseline: Baseline, task: Task) -> None:
+        __tracebackhide__ = True
         self._setup, self._baseline, self._task = setup, baseline, task
-        self._outcome = Outcome()
         self._waiting = list(task.items)
-        self._driver, self._progress = setup.driver, setup.driver.progress
-        self._timeout_s = self._progress.timeout_s
+        driver = self._driver = setup.driver
+        driver.check = setup.runs
+        driver.deadline.begin(task.name)
+        numbers = [item.number for item in task.items]
+        driver.record(Started(driver.now(), task.name, numbers, task.faults, task.delays is not None))
+        self._run = setup.runs.runs[-1]
+        self._outcome, self._progress = self._run.outcome, self._run.progress
+        self._rules = Waiting(self._run, task, baseline)
         self._is_up = False
         """Whether the service has accepted a request since the last fault."""
         self._wait_s = 0.0
         """How long the next request waits, so that few meet a service that is down."""
-        self._is_hidden = False
         self._error: Exception | None = None
-        self._effects = task.effects.of(task.items)
-        self._changed_at = self._sent_at = self._read_at = self._read_due = time.monotonic()
+        """Why the last read has failed."""
+        self._read_due = -math.inf
 
     def run(self) -> Outcome:
         """Run the task."""
         __tracebackhide__ = True
+        with self._driver.recording_interruptions():
+            self._perform()
+        return self._outcome
+
+    def _perform(self) -> None:
+        __tracebackhide__ = True
         task, outcome = self._task, self._outcome
         if left := self._setup.view.of(self._begin()) & self._baseline.added:
             line = next(iter(left))
-            raise Unfinished(
+            raise Interrupted(
                 f"the results of the run before are still there, such as {line.text!r:.80} in {line.place}. "
                 "Give a `reset` that deletes all results and all other state of the program."
             )
         if task.delays is not None:
             self._driver.control("delay", DELAY_S, task.delays)
             self._send_in_another_order()
-        if task.faults and self._driver.allows_late_start:
+        if task.faults and LATE_START in self._driver.settings.allow:
             self._until_committed()
         try:
             outcome.left = list(task.faults)
@@ -94,28 +110,27 @@ class Trial:
                 following = fault._replace(number=fault.number + 1)
                 if fault in outcome.struck and self._is_beyond(following) and following.number <= MOST_REQUESTS:
                     outcome.left.insert(0, following)
-        except Unfinished:  # the test may go on to use the program
+        except NotProcessed:  # the test may go on to use the program
             self._driver.control("disarm")
             raise
         self._send(len(self._waiting))
         if self._setup.request and not self._is_up:
-            raise Unfinished("the service has accepted no request after its last fault: its output may say why")
+            raise Interrupted("the service has accepted no request after its last fault: its output may say why")
         self._settle()
         if task.faults:
             self._driver.control("disarm")
-            outcome.elsewhere = self._other_places() if self._missing()[0] else []
-            outcome.events, outcome.skips = self._events(), self._driver.state.skips
-        return outcome
+            self._driver.collect_events()
+            if self._rules.missing()[0] and (places := self._other_places()):
+                self._driver.record(Searched(self._driver.now(), possible=places))
 
     # steps
 
     def _begin(self) -> list[Line]:
         """Start the program with a fresh state, and return the results that it has when it is ready."""
         __tracebackhide__ = True
-        self._driver.deadline.begin(self._task.name)
         self._driver.begin(self._setup.partitions, self._setup.restart)
         self._read()
-        self._read_due = 0
+        self._read_due = -math.inf
         return self._outcome.lines
 
     def _until_committed(self) -> None:
@@ -147,9 +162,8 @@ class Trial:
             return False
         self._until_idle()
         is_beyond = self._is_beyond(fault)
-        if not self._driver.strike(fault, self._single_input(fault) if is_beyond else self._feed(fault, reserve)):
+        if not self._driver.strike(fault, self._single_input() if is_beyond else self._feed(fault, reserve)):
             return is_beyond
-        outcome.struck.append(fault)
         self._is_up = False
         self._wait_s = baseline.start_s * (fault.kind in {"kill", "stop"})
         return True
@@ -163,9 +177,8 @@ class Trial:
             return False
         return fault.number > command_of(fault, self._baseline.state).requests[fault.dependency]
 
-    def _single_input(self, fault: Fault) -> Feed:
+    def _single_input(self) -> Feed:
         __tracebackhide__ = True
-        self._outcome.fed[self._waiting[0].number] = fault
         self._send(1)
         yield
         self._until_idle()
@@ -194,7 +207,7 @@ class Trial:
         sent_at, unsent = -math.inf, 0
         state = self._driver.state
         while True:
-            waited_s = time.monotonic() - sent_at
+            waited_s = self._driver.now() - sent_at
             is_due = waited_s >= (STEP_S if self._progress.is_committed else pause_s)
             if state.striking or not state.armed:
                 pass
@@ -205,9 +218,8 @@ class Trial:
                 self._offer(min(due, len(self._waiting) - reserve))
                 unsent -= due
             elif len(self._waiting) > reserve and is_due:
-                self._outcome.fed |= {item.number: fault for item in self._waiting[:chunk]}
                 self._offer(min(chunk - slow, len(self._waiting) - reserve))
-                sent_at, unsent = time.monotonic(), slow
+                sent_at, unsent = self._driver.now(), slow
             elif waited_s >= pause_s + baseline.quiet_s:
                 return
             state = self._look()
@@ -225,17 +237,17 @@ class Trial:
         """Wait until the program has fetched everything, and has committed it or pauses. It may have requests without any record."""
         __tracebackhide__ = True
         driver, limit = self._driver, None
-        busy_at = self._sent_at
+        busy_at = self._run.sent_at
         while True:
             has_dependencies = bool(self._look().requests)
             if not self._progress.is_fetched:
                 self._require_progress()
-                busy_at, limit = time.monotonic(), None
+                busy_at, limit = self._driver.now(), None
                 continue
-            limit = limit or time.monotonic() + 3 * STEP_S
+            limit = limit or driver.now() + 3 * STEP_S
             is_over = self._progress.is_committed and self._progress.backlog
             quiet_s = POLL_S * has_dependencies if is_over else self._baseline.step_s
-            if time.monotonic() >= min(limit, max(busy_at, driver.last_event_at) + quiet_s):
+            if self._driver.now() >= min(limit, max(busy_at, driver.last_event_at) + quiet_s):
                 driver.avoid_next_poll(limit - 3 * STEP_S)
                 return
 
@@ -258,24 +270,23 @@ class Trial:
                 self._request(self._setup.request, item.number)
         else:
             sent = produce(self._driver.ask, [item.record for item in items if item.record])
-            items = [Item(item.number, record) for item, record in zip(items, sent, strict=True)]
-            self._progress.note_input(time.monotonic(), sent)
-        self._outcome.sent |= {item.number: item for item in items}
-        self._sent_at = time.monotonic()
-        self._progress.moved(self._sent_at)
+            now = self._driver.now()
+            for item, record in zip(items, sent, strict=True):
+                place = record.topic, record.partition, record.offset
+                self._driver.record(Sent(now, *place, record.key, record.value, number=item.number))
         self._driver.expect_change()
 
     def _request(self, send: Callable[[int], str], number: int) -> None:
         """Only the first request of a run is repeated, because a service that has not started can have done nothing with it."""
         __tracebackhide__ = True
-        start_s = self._progress.start_timeout_s
-        is_first, until = number == self._task.items[0].number, time.monotonic() + self._wait_s
-        while time.monotonic() < until or self._driver.refresh().striking:
+        start_s = self._driver.settings.start_timeout_s
+        is_first, until = number == self._task.items[0].number, self._driver.now() + self._wait_s
+        while self._driver.now() < until or self._driver.refresh().striking:
             self._look()
         while (why := send(number)) and is_first:
-            if time.monotonic() > self._driver.began + start_s:
-                has_ended = any(event.kind == "ended" for event in self._driver.events)
-                raise Unfinished(
+            if self._driver.now() > self._driver.began + start_s:
+                has_ended = any(event.kind == "ended" for event in self._progress.events)
+                raise Interrupted(
                     f"the service has not accepted request {number} in {start_s:g} s: {why}\n"
                     + (
                         "It has exited: its output may say why."
@@ -284,123 +295,88 @@ class Trial:
                     )
                 )
             self._look()
-        words = f"request {number} is not accepted" if why else f"request {number} is accepted"
-        self._outcome.events.append(Event(time.monotonic(), "load", "outage" if why else "noted", words))
-        if why:
-            self._outcome.refused.add(number)
-            if not self._progress.backlog:  # otherwise the error may be that of a consumer, which still retries
-                self._driver.control("relent")
+        self._driver.record(Requested(self._driver.now(), number, is_accepted=not why))
+        if why and not self._progress.backlog:  # otherwise the error may be that of a consumer, which still retries
+            self._driver.control("relent")
         self._is_up |= not why
         self._wait_s = min(max(STEP_S, 2 * self._wait_s), start_s / 8) if why else 0
 
     def _settle(self) -> None:
         __tracebackhide__ = True
-        baseline, task = self._baseline, self._task
         while True:
             self._look()
-            # Take these times before the read, which must see all that the program had done by then.
-            quiet_s, rested_s = self._quiet_s, self._progress.rested_s(time.monotonic())
             if not self._read():
                 continue
-            is_fetched, is_over = self._progress.is_fetched, self._progress.is_done and not self._is_hidden
-            if task.expected is None and not is_over:  # a filter may not commit the records that it drops
-                needed_s = self._patience_s if is_fetched and not self._is_hidden else None
-            elif task.expected is None:
-                needed_s = baseline.quiet_s
-            elif self._missing()[1]:
-                needed_s, quiet_s = max(task.patience_s, baseline.quiet_s) if is_over else None, rested_s
-            else:  # the last commit may have failed, or may wait for its timer
-                needed_s = QUIET_S * (1 if is_over else 2) + 2 * baseline.work_s if is_fetched else None
-            if needed_s is None:
+            if (wait := self._rules.at_end()) is None:
                 self._require_progress()
-            elif min(quiet_s, self._quiet_s) >= needed_s:
-                self._outcome.waited_s = needed_s
+            elif wait[0] >= wait[1]:
+                self._outcome.waited_s = wait[1]
                 return
 
-    def _missing(self) -> tuple[Lines, list[Line]]:
-        """Return the missing results, and those of them that are worth the wait."""
-        outcome, expected = self._outcome, self._task.expected or Counter()
-        view, usual = self._setup.view, self._task.usual
-        actual = view.of(self._effects.links.distinct(view, outcome.lines))
-        if not (missing := expected - actual):
-            return missing, []
-        fates = self._effects.fates(expected, actual, outcome.refused - usual, outcome.given_up - usual)
-        return missing, self._effects.awaited(missing, fates)
-
-    # facts
-
-    @property
-    def _patience_s(self) -> float:
-        """How long a run without faults waits for a commit or a result that may never come."""
-        return max(self._timeout_s / 3, min(TIMER_S, self._timeout_s / 2))
-
-    @property
-    def _quiet_s(self) -> float:
-        return self._progress.quiet_s(time.monotonic())
+    # recording
 
     def _look(self) -> ProgramState:
         """Wait a little, and ask how far the program is."""
         __tracebackhide__ = True
         driver, task = self._driver, self._task
-        driver.pause(self._read_due - time.monotonic())
+        driver.pause(self._read_due - self._driver.now())
         faults = f", {len(self._outcome.struck)} of {len(task.faults)} faults" * bool(task.faults)
         driver.deadline.note(f"{max(0, len(task.items) - len(self._waiting))} of {len(task.items)} sent{faults}")
         driver.look()
         return driver.state
 
     def _read(self) -> bool:
-        """Read the results and the dead letters. Return False if a place has failed: its table may be locked, or not yet there."""
+        """Record the results and the dead letters. Return False if a place has failed: its table may be locked, or not yet there."""
         __tracebackhide__ = True
-        setup, outcome, began = self._setup, self._outcome, time.monotonic()
+        setup, outcome, driver = self._setup, self._outcome, self._driver
+        began = driver.now()
         try:
             with noting_hidden() as hidden:
                 lines = [line for name, read in setup.places.items() for line in lines_of(name, read())]
-            self._read_dead_letters(lines)
+            unnamed, letters = self._dead_letters()
+            given_up, strangers = self._origins(letters, lines)
         except MISTAKES:
             raise
         except Exception as error:
             self._error = error
-            if min(began - self._read_at, self._progress.quiet_s(began)) >= self._timeout_s:
+            if began - self._run.read_at >= driver.settings.timeout_s and self._progress.has_timed_out(began):
                 raise
+            driver.record(ReadFailed(driver.now(), began))
             return False
         finally:
-            self._read_due = time.monotonic() + min(IDLE * (time.monotonic() - began), QUIET_S)
-        self._read_at, self._is_hidden, self._error = time.monotonic(), bool(hidden), None
-        if Counter(lines) != Counter(outcome.lines):
-            self._changed_at = self._read_at
-            has_moved = len(lines) != len(outcome.lines) or self._read_at - self._driver.began < 2 * self._timeout_s
-            if (
-                has_moved or not self._progress.is_committed
-            ):  # a query that has the present time in it would never come to rest
-                self._progress.moved(self._read_at)
-        outcome.lines = lines
+            self._read_due = driver.now() + min(IDLE * (driver.now() - began), QUIET_S)
+        self._error = None
+        changes = (
+            Change.between(outcome.lines, lines),
+            Change.between(sorted(outcome.given_up), sorted(given_up)),
+            Change.between(outcome.strangers, [Letter(letter.topic, letter.value) for letter in strangers]),
+        )
+        driver.record(LinesRead(driver.now(), began, *changes, unnamed, bool(hidden)))
         return True
 
-    def _read_dead_letters(self, lines: list[Line]) -> None:
-        setup, outcome = self._setup, self._outcome
-        if setup.dead_letters is None:
-            outcome.unnamed = sorted(
-                self._driver.topics_after_error - setup.places.keys() - {one.topic for one in self._progress.backlog}
-            )
-        letters = (
-            setup.dead_letters()
-            if setup.dead_letters
-            else [one for topic in outcome.unnamed for one in setup.read(topic)]
-        )
-        outcome.given_up, outcome.strangers = self._origins(letters, lines)
+    def _dead_letters(self) -> tuple[list[str], list[Record]]:
+        """Return the topics that are taken for dead letters although the test does not name them, and the dead letters."""
+        setup = self._setup
+        if setup.dead_letters is not None:
+            return [], setup.dead_letters()
+        read = {standing.topic for standing in self._progress.backlog}
+        topics = sorted(self._driver.topics_after_error - setup.places.keys() - read)
+        return topics, [letter for topic in topics for letter in setup.read(topic)]
 
     def _origins(self, copies: list[Record], lines: list[Line]) -> tuple[set[int], list[Record]]:
-        generated = self._effects.generated_ids(self._setup.view, lines) if copies else {}
+        generated = self._rules.effects.generated_ids(self._setup.view, lines) if copies else {}
         return origins(copies, list(self._outcome.sent.values()), generated)
 
     def _other_places(self) -> list[str]:
         """Return the files and the servers that may have a dead letter of this run."""
         ids, sent = marks(self._task.items), self._outcome.sent.values()
-        generated = self._effects.generated_ids(self._setup.view, self._outcome.lines)
+        generated = self._rules.effects.generated_ids(self._setup.view, self._outcome.lines)
         for text, number in generated.items():
             ids[number].add(text)
         # If not even the results show which request they are for, a dead letter need not show it either.
-        is_blind = self._setup.request and not generated and (self._effects.untied or not self._effects.fields)
+        is_blind = (
+            self._setup.request and not generated and (self._rules.effects.untied or not self._rules.effects.fields)
+        )
         places = {place: Unnamed(lines_in(place)) for place in self._setup.other_places()}
         return [
             place
@@ -408,13 +384,8 @@ class Trial:
             if is_blind or any(content.may_have(item.record, ids[item.number]) for item in sent)
         ]
 
-    def _events(self) -> list[Event]:
-        """Return the events of the program, and the requests of the load between them."""
-        self._driver.collect_events()
-        return sorted([*self._outcome.events, *self._driver.events], key=lambda event: event.seconds)
-
-    def _circling(self) -> tuple[Record, str, int] | None:
-        """Return the record of an input that the program has sent itself many times, with the topic and the number of copies."""
+    def _finds_circling(self) -> bool:
+        """Record an input that the program has sent itself many times, and return whether there is one."""
         for topic in dict.fromkeys(standing.topic for standing in self._progress.backlog if not standing.is_done):
             records = self._setup.read(topic)
             for value, copies in Counter(record.value for record in records if record.value).most_common():
@@ -423,32 +394,20 @@ class Trial:
                 first = next(record for record in records if record.value == value)
                 numbers, _ = self._origins([first], self._outcome.lines)
                 if numbers and copies >= ROUNDS * len(numbers):
-                    return self._outcome.sent[min(numbers)].record or first, topic, copies
-        return None
+                    self._driver.record(Copies(self._driver.now(), topic, copies, number=min(numbers)))
+                    return True
+        return False
 
     def _require_progress(self) -> None:
         __tracebackhide__ = True
-        if not self._progress.is_stuck(time.monotonic()):
+        if not self._progress.is_stuck(self._driver.now()):
             return
-        if self._read() and self._quiet_s < self._timeout_s:  # a slow program commits nothing, but its results move
-            return
-        if circling := self._circling():
-            record, topic, copies = circling
-            events = [one for one in self._events() if one.topic in {"", record.topic}]
-            story = tell(f"record {as_text(record.value)!r:.80} circles without a result", [record], events)
-            raise (Circling if self._outcome.lines else Unfinished)(  # without any result, all may wait for a server
-                f"{story}\nThe topic {topic} has it {copies} times, and no result has come for {self._timeout_s:g} s. "
-                "Limit the attempts, and then write a dead letter.",
-                story,
-            )
-        last = f" The last fault was {self._outcome.struck[-1]}." if self._outcome.struck else ""
-        if missing := self._missing()[1]:
-            last += (
-                f" It still lacks {len(missing)} of its results, such as {missing[0].text!r:.80} in {missing[0].place}."
-            )
-        last += since_last_commit(self._events())
-        why = "An open transaction hides some results." if self._is_hidden else self._progress.work_left()
-        raise Unfinished(f"in {self._task.name}, the program has done nothing for {self._timeout_s:g} s. {why}{last}")
+        self._read()  # a slow program commits nothing, but its results move
+        if self._rules.failure():
+            self._finds_circling()
+            self._driver.collect_events()
+        if failure := self._rules.failure():
+            raise failure
 
 
 def _place(item: Item) -> tuple[str, int]:

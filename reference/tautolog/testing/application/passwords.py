@@ -7,7 +7,7 @@ place is then hidden wherever it appears, because a program may print it without
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 from urllib.parse import unquote
 
@@ -31,21 +31,28 @@ _PLACES: Final = [
         rf"\b(?:redis|valkey)-cli\b[^\n|;]*? -a +{_VALUE}",
     )
 ]
+_LETTERS: Final = str.maketrans("0123456789", "abcdefghij")
 _SHORTEST: Final = 4
-_NO_SECRETS: Final = frozenset({"true", "false", "none", "null", "[hidden]", HIDDEN})
+_NO_SECRETS: Final = frozenset({"true", "false", "none", "null", "[hidden]"})
 
 
 def _is_secret(text: str) -> bool:
     """A variable of the shell only names a password. A bare value includes the punctuation after it."""
-    return text.lower().rstrip(",;})") not in _NO_SECRETS and not re.fullmatch(r"\$\{?[A-Z_][A-Z0-9_]*\}?", text)
+    bare = text.lower().rstrip(",;})")
+    is_masked = re.fullmatch(r"\*\*\*[a-z]*", bare)
+    return bare not in _NO_SECRETS and not is_masked and not re.fullmatch(r"\$\{?[A-Z_][A-Z0-9_]*\}?", text)
 
 
-def _in_places(text: str) -> str:
+def _in_places(text: str, mask: Callable[[str], str] = lambda _: HIDDEN) -> str:
     def hide(found: re.Match[str]) -> str:
         name = found.lastgroup or ""
         if not _is_secret(found[name]):
             return found[0]
-        return found.string[found.start() : found.start(name)] + HIDDEN + found.string[found.end(name) : found.end()]
+        return (
+            found.string[found.start() : found.start(name)]
+            + mask(found[name])
+            + found.string[found.end(name) : found.end()]
+        )
 
     for place in _PLACES:
         text = place.sub(hide, text)
@@ -74,8 +81,21 @@ class Passwords:
             for text in reversed(secrets)
         ]
 
-    def hide(self, text: str) -> str:
-        """Return the text with stars in the place of each password."""
+    def hide(self, text: str, mask: Callable[[str], str] = lambda _: HIDDEN) -> str:
+        """Return the text with stars, or another `mask`, in the place of each password."""
         for secret in self._known:
-            text = secret.sub(HIDDEN, text)
-        return _in_places(text)
+            text = secret.sub(lambda found: mask(found[0]), text)
+        return _in_places(text, mask)
+
+    def distinct_masks(self) -> Callable[[str], str]:
+        """Return a function like `hide` that gives each password a mask of its own. It has no digits, which could look like an id.
+
+        >>> Passwords([]).distinct_masks()("token=one token=two token=one")
+        'token=***a token=***b token=***a'
+        """
+        numbers: dict[str, int] = {}
+
+        def mask(secret: str) -> str:
+            return HIDDEN + str(numbers.setdefault(secret, len(numbers))).translate(_LETTERS)
+
+        return lambda text: self.hide(text, mask)

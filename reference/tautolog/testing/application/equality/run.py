@@ -1,0 +1,131 @@
+"""What the entries of a history add up to in the runs of the comparison. It decides nothing, and reads no clock."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+
+from tautolog.history.consumption import Event
+from tautolog.local.programs.faults import Fault
+from tautolog.testing.application.equality.inputs import Item
+from tautolog.testing.application.equality.task import Outcome
+from tautolog.testing.application.history import (
+    Copies,
+    Entry,
+    FaultArmed,
+    FaultEnded,
+    GaveUp,
+    History,
+    LinesRead,
+    Measured,
+    ReadFailed,
+    Requested,
+    Searched,
+    Sent,
+    Settings,
+    Started,
+)
+from tautolog.testing.application.progress import Progress
+from tautolog.testing.fixtures.last_read import as_record
+
+
+class Run:
+    """One run, from its entry `started` on."""
+
+    def __init__(self, started: Started, progress: Progress) -> None:
+        self.started = started
+        self.progress = progress
+        self.outcome = Outcome(events=progress.events, skips=progress.skips)
+        self.now = self.sent_at = self.changed_at = self.read_at = started.seconds
+        """The times of the runner's last entry, of the last input, of the last change of the results, and of their last read."""
+        self.done_at: float | None = None
+        """The time of the first read at which all input was committed."""
+        self.quiet_s = self.rested_s = -math.inf
+        """These times of `progress` at the last read. They end when that read began, because it has seen only what came before."""
+        self.is_hidden = False
+        self.copies: Copies | None = None
+        """The input that circles, if the runner has found one."""
+        self.end: Measured | GaveUp | None = None
+        self._armed: Fault | None = None
+
+    def add(self, entry: Entry) -> None:
+        """Take the next entry."""
+        outcome = self.outcome
+        self.progress.add(entry)
+        if not isinstance(entry, Event):
+            self.now = entry.seconds
+        match entry:
+            case Sent():
+                record = as_record(entry.topic, entry.partition, -1, entry.offset, -1, 0, entry.key, entry.value, [])
+                self._note_input(Item(entry.number, record))
+            case Requested():
+                self._note_request(entry)
+            case FaultArmed():
+                self._armed = entry.fault
+            case FaultEnded():
+                self._armed = None
+                outcome.struck += [entry.fault] * entry.has_struck
+            case LinesRead():
+                self._read(entry)
+            case ReadFailed():
+                self._note_look(entry.began, has_changed=False)
+            case Searched():
+                outcome.elsewhere = list(entry.possible)
+            case Copies():
+                self.copies = entry
+            case Measured() | GaveUp():
+                self.end = entry
+
+    def _note_input(self, item: Item) -> None:
+        self.outcome.sent[item.number] = item
+        if self._armed is not None:
+            self.outcome.fed[item.number] = self._armed
+        self.sent_at, self.done_at = self.now, None
+        self.progress.moved(self.now)
+
+    def _note_request(self, request: Requested) -> None:
+        self._note_input(Item(request.number))
+        words = f"request {request.number} is {'' if request.is_accepted else 'not '}accepted"
+        self.outcome.requests.append(Event(self.now, "load", "noted" if request.is_accepted else "outage", words))
+        if not request.is_accepted:
+            self.outcome.refused.add(request.number)
+
+    def _read(self, read: LinesRead) -> None:
+        outcome, progress = self.outcome, self.progress
+        lines = read.lines.applied_to(outcome.lines)
+        has_changed = lines is not outcome.lines and Counter(lines) != Counter(outcome.lines)
+        if has_changed:
+            self.changed_at = self.now
+        # A query that has the present time in it would never come to rest.
+        is_early = self.now - progress.started_at < 2 * progress.settings.timeout_s
+        has_moved = has_changed and (len(lines) != len(outcome.lines) or is_early or not progress.is_committed)
+        self._note_look(read.began, has_changed=has_moved)
+        self.read_at, self.is_hidden = self.now, read.is_hidden
+        outcome.lines, outcome.unnamed = lines, list(read.unnamed)
+        outcome.given_up = set(read.dead_letters.applied_to(sorted(outcome.given_up)))
+        outcome.strangers = read.strangers.applied_to(outcome.strangers)
+
+    def _note_look(self, began: float, *, has_changed: bool) -> None:
+        if has_changed:
+            self.progress.moved(self.now)
+        self.quiet_s, self.rested_s = (max(0, wait(began)) for wait in (self.progress.quiet_s, self.progress.rested_s))
+        if self.done_at is None and self.progress.is_committed:
+            self.done_at = self.now
+
+
+class Runs:
+    """The runs of a history that grows."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.history = History(settings, [])
+        self.runs: list[Run] = []
+        self.progress = Progress(settings)
+        """How far the service is in the last run."""
+
+    def add(self, entry: Entry) -> None:
+        """Take the next entry."""
+        self.history.entries.append(entry)
+        if isinstance(entry, Started) or not self.runs:
+            self.progress = Progress(self.history.settings, self.progress)
+            self.runs.append(Run(entry if isinstance(entry, Started) else Started(entry.seconds), self.progress))
+        self.runs[-1].add(entry)

@@ -1,0 +1,110 @@
+"""Decides from its history whether a run of the comparison has waited long enough, and why it has failed if it does not get on.
+
+A run is over when the program is done, as `progress` defines it, and its results have stopped changing. If results are missing
+that the run without faults had, it waits for them as long as its `Task` says.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from itertools import pairwise
+from typing import Final
+
+from tautolog.testing.application.check import Circling, NotProcessed, Unfinished
+from tautolog.testing.application.comparison import as_text
+from tautolog.testing.application.equality.lines import Line, Lines, View
+from tautolog.testing.application.equality.run import Run
+from tautolog.testing.application.equality.task import QUIET_S, TIMER_S, Baseline, Task
+from tautolog.testing.application.history import Settings
+from tautolog.testing.application.progress import since_last_commit
+from tautolog.testing.application.story import tell, tell_run
+
+LATE_S: Final = 3.0
+"""The least time for which the results must stay the same if they can come after the commit, as with an outbox."""
+
+
+def patience_s(settings: Settings) -> float:
+    """Return how long a run without faults waits for a commit or a result that may never come."""
+    return max(settings.timeout_s / 3, min(TIMER_S, settings.timeout_s / 2))
+
+
+class Waiting:
+    """The rules for one `run` of a `task`."""
+
+    def __init__(self, run: Run, task: Task, baseline: Baseline) -> None:
+        self._run, self._task, self._baseline = run, task, baseline
+        self._settings = run.progress.settings
+        self.effects = task.effects.of(task.items)
+
+    def missing(self) -> tuple[Lines, list[Line]]:
+        """Return the missing results, and those of them that are worth the wait."""
+        outcome, expected = self._run.outcome, self._task.expected or Counter()
+        view, usual = self._settings.view or View(), self._task.usual
+        actual = view.of(self.effects.links.distinct(view, outcome.lines))
+        if not (missing := expected - actual):
+            return missing, []
+        fates = self.effects.fates(expected, actual, outcome.refused - usual, outcome.given_up - usual)
+        return missing, self.effects.awaited(missing, fates)
+
+    def at_end(self) -> tuple[float, float] | None:
+        """Return how long the results had stayed the same at the last read, and how long they must. None if the program has work left."""
+        run, task, baseline, progress = self._run, self._task, self._baseline, self._run.progress
+        is_over = progress.is_done and not run.is_hidden
+        if task.expected is None and is_over:
+            return run.quiet_s, baseline.quiet_s
+        if task.expected is None:  # a filter may not commit the records that it drops
+            return (run.quiet_s, patience_s(self._settings)) if progress.is_fetched and not run.is_hidden else None
+        if self.missing()[1]:
+            return (run.rested_s, max(task.patience_s, baseline.quiet_s)) if is_over else None
+        # The last commit may have failed, or may wait for its timer.
+        return (run.quiet_s, QUIET_S * (1 if is_over else 2) + 2 * baseline.work_s) if progress.is_fetched else None
+
+    def failure(self) -> NotProcessed | None:
+        """Return the failure of a program that is stuck."""
+        run, timeout_s = self._run, self._settings.timeout_s
+        if not run.progress.is_stuck(run.now):
+            return None
+        events, outcome = run.outcome.all_events(), run.outcome
+        if run.copies is not None:
+            item = outcome.sent[run.copies.number]
+            headline = f"{'record' if item.record else 'request'} {as_text(item.value)!r:.80} circles without a result"
+            own = [event for event in events if item.record and event.topic in {"", item.record.topic}]
+            story = tell(headline, [item.record], own) if item.record else tell_run(headline, run.copies.topic, events)
+            return (Circling if outcome.lines else Unfinished)(  # without any result, all may wait for a server
+                f"{story}\nThe topic {run.copies.topic} has it {run.copies.count} times, and no result has come for "
+                f"{timeout_s:g} s. Limit the attempts, and then write a dead letter.",
+                story,
+            )
+        last = f" The last fault was {outcome.struck[-1]}." if outcome.struck else ""
+        if missing := self.missing()[1]:
+            last += (
+                f" It still lacks {len(missing)} of its results, such as {missing[0].text!r:.80} in {missing[0].place}."
+            )
+        why = "An open transaction hides some results." if run.is_hidden else run.progress.work_left()
+        return Unfinished(
+            f"in {run.started.name}, the program has done nothing for {timeout_s:g} s. {why}{last}{since_last_commit(events)}"
+        )
+
+
+def first_run_needs_s(run: Run, began: float) -> float:
+    """Return how long the results must stay the same in the first run, whose last input was sent at `began`, and is committed.
+
+    Nothing is known of the program yet. Its results may still wait in an outbox, and the rows look complete meanwhile.
+    """
+    settings = run.progress.settings
+    is_prompt = began < run.changed_at <= (run.done_at or run.now) and run.progress.backlog
+    needed_s = QUIET_S if is_prompt else LATE_S if run.changed_at > began else patience_s(settings)
+    has_empty_place = bool(set(settings.places) - {line.place for line in run.outcome.lines})
+    may_poll = has_empty_place or max(produce_delays(run), default=0) > QUIET_S
+    return max(needed_s, patience_s(settings)) if may_poll else needed_s
+
+
+def produce_delays(run: Run) -> list[float]:
+    """Return the time from the response to each request until the next produce, which may come just before the response."""
+    produces = [event.seconds for event in run.progress.events if event.kind == "produced"]
+    times = [run.progress.started_at, *(event.seconds for event in run.outcome.requests)]
+    return [
+        next((seconds - answered for seconds in produces if seconds > sent), math.inf)
+        for sent, answered in pairwise(times)
+    ]
