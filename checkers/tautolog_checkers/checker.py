@@ -70,10 +70,10 @@ def check_history(
         if model is None:
             if not any(True for _ in pair(history, KNOWN)):  # `pair` refuses a completion without an invocation
                 return Verdict(outcome=Outcome.UNKNOWN, reason="no operations")
-            raise CheckError("no model is recognised by content; name one with --model")
+            raise CheckError("the model cannot be inferred from the history; name one with --model")
     if model == "kafka":
         if initial is not None:
-            raise CheckError("--initial is a model's first state; this is a history of sends and polls")
+            raise CheckError("--initial sets a model's initial state, but this is a history of sends and polls")
         return check_kafka(history, rules, ww_edges=ww_edges, budget=budget)
     try:
         chosen = load_model(model) if isinstance(model, str) else adapt(model() if isinstance(model, type) else model)
@@ -98,7 +98,11 @@ def check_history(
         if is_ours(chosen):
             raise
         what = f"{_place(error)}{type(error).__name__}: {error}"
-        hint = " (a state is a tuple, a frozenset, a number or a text)" if "unhashable" in what else ""
+        hint = (
+            " (a state must be hashable, such as a tuple, a frozenset, a number or a string)"
+            if "unhashable" in what
+            else ""
+        )
         raise CheckError(f"the model {chosen.name} failed: {what}{hint}") from error
     prepared = time.perf_counter() - began - verdict.check_seconds - verdict.witness_seconds
     return attrs.evolve(verdict, prepare_seconds=prepared)

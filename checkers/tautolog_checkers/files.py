@@ -100,9 +100,9 @@ def _check_loaded(path: str | Path, options: Options, *, keep: bool) -> tuple[Ch
                 certificate=options.certificate or (keep and len(history) <= DRAWN),
             )
     except (LimitReached, MemoryError) as reached:
-        verdict = Verdict(outcome=Outcome.UNKNOWN, reason=str(reached) or "there is no more memory")
+        verdict = Verdict(outcome=Outcome.UNKNOWN, reason=str(reached) or "out of memory")
     except RecursionError:
-        raise CheckError("a value is nested too deep to be checked") from None
+        raise CheckError("a value is nested too deeply to be checked") from None
     except RulesError as error:
         raise CheckError(str(error)) from error
     loaded = time.perf_counter() if loaded is None else loaded

@@ -72,7 +72,7 @@ def atom(token: str) -> Any:
         try:
             return int(token.rstrip("N"))
         except ValueError:
-            raise ValueError("a number of fewer digits") from None
+            raise ValueError("a number with fewer digits") from None
     if REAL.match(token):
         return real(token.rstrip("M"))
     if first == "\\":
@@ -82,7 +82,7 @@ def atom(token: str) -> Any:
 
 def _string(token: str) -> str:
     if len(token) < 2 or token[-1] != '"':
-        raise ValueError("an end of the string")
+        raise ValueError("the end of the string")
     if "\\" not in token:
         return token[1:-1]
     text = re.sub(r"\\(u[0-9a-fA-F]{4}|.)", _unescape, token[1:-1], flags=re.DOTALL)
@@ -172,7 +172,7 @@ class Parser:
             while tags and tags[-1][0] is current and len(current) == tags[-1][1] + 1:
                 _tag(current, tags.pop()[2])
         if stack:
-            raise EdnError(f"an end of the {stack[0][1]!r} that was opened", self._at)
+            raise EdnError(f"the end of the {stack[0][1]!r} that was opened", self._at)
         if tags:
             raise EdnError("a value after the tag", self._at)
         if places is not None:

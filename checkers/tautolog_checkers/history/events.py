@@ -196,7 +196,7 @@ def distinct(events: list[Event], problems: Problems) -> list[Event]:
     kept = []
     for event in events:
         if event.index in seen:
-            problems.report(event.line, "an index that no event before has", str(event.index))
+            problems.report(event.line, "an index that no earlier event has", str(event.index))
             continue
         seen.add(event.index)
         kept.append(event)

@@ -52,4 +52,4 @@ def load(path: str | Path, mixed: Callable[[bytes], bytes] = line_feeds) -> byte
     except UnreadableError as error:
         raise error.os_error or HistoryError(str(path), error.line, "", error.cause) from None
     except MemoryError:
-        raise HistoryError(str(path), 0, "", "it is larger than the memory that this process may use") from None
+        raise HistoryError(str(path), 0, "", "there is not enough memory to load it") from None

@@ -188,7 +188,7 @@ def _read_settings(parts: list[str]) -> tuple[dict[str, str], frozenset[str], fr
             continue
         classes[setting].update(value.split("+"))
         if unknown := classes[setting] - set(CLASSES):
-            raise RulesError(f"there is no class {min(unknown)!r}; choose from {', '.join(CLASSES)}")
+            raise RulesError(f"there is no anomaly class {min(unknown)!r}; choose from {', '.join(CLASSES)}")
     in_flight = settings.get("in-flight", "0")
     if not (in_flight.isascii() and in_flight.isdecimal()):
         raise RulesError(f"in-flight takes a number, not {in_flight!r}")

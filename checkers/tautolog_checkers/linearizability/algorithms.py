@@ -109,5 +109,5 @@ def _last_states(model: Model, run: ConfigurationSearch, culprit: Op) -> tuple[L
         text = f"not allowed in {name}: {names}" if names else f"no operation can follow in {name}"
         found.append(LastState(text, tuple(op.index for op in refused[:4])))
     if len(states) > LAST_STATES:
-        found.append(LastState(f"and {len(states) - LAST_STATES} more states"))
+        found.append(LastState(f"and {len(states) - LAST_STATES} more state{'s' * (len(states) > LAST_STATES + 1)}"))
     return tuple(found)

@@ -184,7 +184,7 @@ def _certificate(
             elif not entry.order:
                 order = linearization(model, ops, first, budget)
             if order is None or confirm(model, order, ops, first):
-                raise AssertionError("a history was results to hold, and its order does not confirm it")
+                raise AssertionError("a history was found to hold, but its order does not confirm it")
             orders.append(order)
         return tuple(op.index for op in merge_orders(orders))
     except LimitReached:
@@ -204,5 +204,5 @@ def _reason(outcome: Outcome, results: dict[Any, ObjectResult], count: int) -> s
     if outcome is Outcome.HOLDS:
         return "every operation took effect between its call and its return"
     decided = [entry for entry in results.values() if entry.outcome is outcome]
-    others = f" (and {len(decided) - 1} more keys)" if len(decided) > 1 else ""
+    others = f" (and {len(decided) - 1} more key{'s' * (len(decided) > 2)})" if len(decided) > 1 else ""
     return decided[0].reason + others

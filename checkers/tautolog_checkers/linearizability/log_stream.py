@@ -171,7 +171,7 @@ def _check_block(block: LogBlock, partitions: dict[int, _Partition]) -> Broken |
                     return Broken(
                         number,
                         call,
-                        f"an operation found at most {most} records in {number}, but it already had {lengths[step]}",
+                        f"an operation found at most {most} record{'s' * (most != 1)} in {number}, but it already had {lengths[step]}",
                     )
         if many and end > lengths[-1]:
             times.append(ret)

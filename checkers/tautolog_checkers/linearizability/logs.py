@@ -159,6 +159,6 @@ def _lengths(ops: Sequence[Op], assigned: dict[int, int], longest: int) -> Confl
             at += 1
         most = _found(op, assigned)
         if longest > most:
-            reason = f"operation {op.index} found at most {most} records in the log, but it already had {longest}"
+            reason = f"operation {op.index} found at most {most} record{'s' * (most != 1)} in the log, but it already had {longest}"
             return Conflict(reason, (op,) if owner is None else (owner, op))
     return None

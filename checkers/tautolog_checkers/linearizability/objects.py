@@ -44,7 +44,7 @@ def subjects(history: History, model: Model) -> tuple[dict[Any, list[Op]], int]:
             argument, result = decode(invoked.f, invoked.value, told, returned=returned)
             key = partition(invoked)
         except RecursionError:
-            history.problems.report(invoked.line, "values of bearable depth", invoked.f)
+            history.problems.report(invoked.line, "less deeply nested values", invoked.f)
             continue
         except ShapeError as error:
             blamed = _wrong_event(invoked, completed if returned else None, model)

@@ -148,6 +148,6 @@ def _covered(op: Op, inside: list[tuple[int, int, Op, Op | None]]) -> Conflict:
     names = ", ".join(quoted(putting.argument) for putting, _ in cover[:3])
     shown = [op] + [found for pair in cover for found in pair if found is not None]
     return Conflict(
-        f"operation {op.index} saw the queue empty, while {names} were inside",
+        f"operation {op.index} saw the queue empty, while it held {names}",
         tuple(found for found in shown if found.index >= 0),
     )

@@ -76,7 +76,7 @@ class Stream:
             self._objects[key] = _Object(_Search.of(model, self._initial))
         found = self._objects[key]
         if event.index in found.states:
-            raise ShapeError("an index that no event before has", event.index)
+            raise ShapeError("an index that no earlier event has", event.index)
         if before := self._begun.get(event.process):
             self._objects[before[2]].states[before[1].index] = ENDED
         op = Op(event.index, event.f, argument, UNKNOWN, position, FOREVER)

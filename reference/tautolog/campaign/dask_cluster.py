@@ -28,7 +28,7 @@ def dask_workers(address: str) -> Iterator[tuple[Executor, int]]:
     try:
         client = distributed.Client(f"tcp://{address}", timeout=CONNECT_SECONDS, set_as_default=False)
     except (OSError, ValueError) as error:
-        raise ClusterError(f"no Dask scheduler answers there within {CONNECT_SECONDS} seconds") from error
+        raise ClusterError(f"no Dask scheduler responded there within {CONNECT_SECONDS} seconds") from error
     with client:
         if not client.nthreads():
             raise ClusterError(
@@ -37,7 +37,7 @@ def dask_workers(address: str) -> Iterator[tuple[Executor, int]]:
         for worker, threads in client.nthreads().items():
             if threads > 1:
                 raise ClusterError(
-                    f"worker {worker} has {threads} threads; start it with --nthreads 1, because a run needs a process"
+                    f"worker {worker} has {threads} threads; start it with --nthreads 1, because each run needs its own process"
                 )
         for worker, version in client.run(_version, on_error="return").items():
             if version != __version__:

@@ -14,6 +14,7 @@ from tautolog.campaign.applications import FinalReader, MemberApplication
 from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.participants import Participants
 from tautolog.campaign.transactional import COPIED, CopyingApplication
+from tautolog.common.text import count
 from tautolog.sim.clients.consumer import Consumer
 
 
@@ -75,7 +76,7 @@ class Ending:
         waiting = []
         for process in self.participants.brokers:
             if process.node is None or process.disk.lost_a_sync:
-                waiting.append(f"{process.name} has not started again")
+                waiting.append(f"{process.name} has not restarted")
                 continue
             waiting += [
                 f"{process.name}: {topic}-{index} is not in sync"
@@ -91,9 +92,9 @@ class Ending:
         for process in self.participants.senders:
             connections = [one for name in brokers for one in self.world.network.between(process.host, name)]
             if process.node is not None and process.node.open:
-                waiting.append(f"{process.host} has sends open")
+                waiting.append(f"{process.host} has unfinished sends")
             elif any(one.forward.under_way and not one.forward.dead for one in connections):
-                waiting.append(f"{process.host} has requests under way")
+                waiting.append(f"{process.host} has requests in flight")
         return waiting
 
     def _copiers_rest(self) -> list[str]:
@@ -119,7 +120,9 @@ class Ending:
     def _timed_out(self) -> list[str]:
         """Return the clients that got no answer in time. In a run without faults, this is a bug of the broker."""
         clients = [(process.name, process.node.client) for process in self.participants.clients]
-        return [f"{name}: {client.timed_out} requests timed out" for name, client in clients if client.timed_out]
+        return [
+            f"{name}: {count(client.timed_out, 'request')} timed out" for name, client in clients if client.timed_out
+        ]
 
     def _groups_rest(self) -> list[str]:
         """The groups that have not finished. A group has finished if all partitions are read to their ends and committed."""

@@ -354,7 +354,7 @@ class Run:
                 process.act(create, asked[result.ticket])
             self.world.run_for(60_000, ready)
         if not ready() or any(result.error for result in made):
-            raise NodeFailed(self.brokers[0], RuntimeError(f"the workload's topics were not made: {made}"))
+            raise NodeFailed(self.brokers[0], RuntimeError(f"the workload's topics could not be created: {made}"))
         process.kill()
 
     def _safety_phase(self) -> None:
@@ -373,7 +373,7 @@ class Run:
                 self._plan = sorted([*self._plan, *cuts], key=lambda fault: fault.at_ms)
         missing = {name for fault in self._plan for name in fault.target if name[0] != "@"} - self.world.machines.keys()
         if missing:
-            raise PlanError(f"has a fault of {min(missing)}, which is not in the run")
+            raise PlanError(f"has a fault on {min(missing)}, which is not in the run")
         allows = None if self.mix is None or self._healing else Tolerance(self.world, self.mix)
         self.before_faults(self.world)
         self.nemesis = Nemesis(self.world, self.recorder, self._plan, allows)

@@ -93,7 +93,7 @@ def unaccounted(brokers: Sequence[Broker], shared: SharedState) -> list[str]:
     return [
         f"{GROUP} at {key_of(TOPIC, index)}: offset {offset} {text}"
         for found, text in (
-            (unknown, "was delivered, but is no committed record"),
+            (unknown, "was delivered, but is not a committed record"),
             (lost, "is not accepted and has no dead letter"),
         )
         for index, offset in sorted(found)

@@ -92,7 +92,7 @@ def _records(file: IO[bytes], name: str) -> Iterator[tuple[int, records.NewRecor
     for count, (number, line) in enumerate(rest):
         if end := _END.fullmatch(line):
             if int(end[1]) != count or next(rest, None) is not None:
-                raise InvalidInput(f"{name} is damaged: its end does not match its {count} records")
+                raise InvalidInput(f"{name} is damaged: its last line does not match the number of records, {count}")
             return
         yield number, records.from_json(line.encode(), f"{name} is damaged: line {number}")
     raise InvalidInput(f"{name} is incomplete: its end is missing")

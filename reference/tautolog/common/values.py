@@ -82,7 +82,7 @@ def config(name: str, text: str) -> str:
     except ValueError as error:
         raise ValueError(f"{name}={text}: {error}") from None
     if number.denominator != 1 and unit != "bytes":
-        raise ValueError(f"{name}={text}: this is no whole number of {unit}")
+        raise ValueError(f"{name}={text}: this is not a whole number of {unit}")
     return str(round(number))
 
 

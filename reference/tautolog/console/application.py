@@ -145,7 +145,7 @@ class Application:
 
     def _job(self, method: Callable[[Row], Row], asked: Row) -> Row:
         if not self._jobs.acquire(timeout=10):
-            raise Refused(HTTPStatus.TOO_MANY_REQUESTS, "too many searches run: try again")
+            raise Refused(HTTPStatus.TOO_MANY_REQUESTS, "too many searches are running: try again")
         try:
             return method(asked)
         finally:

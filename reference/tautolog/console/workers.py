@@ -19,7 +19,9 @@ def check(url: str | None) -> None:
     if url is None:
         return
     if url == "memory:":
-        raise InvalidInput("the store memory: ends with its process: the console needs workers with another store")
+        raise InvalidInput(
+            "the console cannot read the store memory:, which exists only inside a worker's process; give the workers another store"
+        )
     try:
         from tautolog.worker.store import StoreError, open_store
     except ImportError as error:
@@ -47,4 +49,4 @@ def reports(url: str, groups: Iterable[str]) -> list[dict[str, Any]]:
     try:
         return asyncio.run(read())
     except (StoreError, TimeoutError) as error:
-        raise Failed(str(error) or f"the store {without_login(url)} does not answer") from None
+        raise Failed(str(error) or f"the store {without_login(url)} is not responding") from None

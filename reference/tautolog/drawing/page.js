@@ -203,7 +203,7 @@
   scene.logs.forEach((name, log) => $("log").add(new Option(name, log, false, log === view.log)));
   $("log").onchange = (e) => { view.log = Number(e.target.value); view.open.clear(); draw(); };
   $("all").onchange = (e) => { view.all = e.target.checked; draw(); };
-  $("legend").innerHTML = `<i style="background:var(--e0)"></i>committed record, the colour is its epoch<i style="background:var(--e0);opacity:.35"></i>not committed<i style="background:var(--bad);opacity:.15"></i>struck by a fault; HW: high watermark, the end of the committed records`;
+  $("legend").innerHTML = `<i style="background:var(--e0)"></i>committed record, the colour is its epoch<i style="background:var(--e0);opacity:.35"></i>not committed<i style="background:var(--bad);opacity:.15"></i>fault injected; HW: high watermark, the end of the committed records`;
   $("picture").addEventListener("click", (e) => {
     const fold = e.target.closest("[data-open]");
     if (fold) { view.open.add(Number(fold.dataset.open)); draw(); }

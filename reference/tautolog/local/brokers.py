@@ -152,9 +152,7 @@ def _start(plan: Plan, path: Path, command: Callable[[], None]) -> Fork:
 
 def _tell(plan: Plan, number: int, code: int) -> None:
     again = shlex.join(["tautolog", "serve", "--config", str(plan.data / str(number) / CONFIG)])
-    logging.getLogger("tautolog").error(
-        "broker %d has ended (exit code %d); start it again with: %s", number, code, again
-    )
+    logging.getLogger("tautolog").error("broker %d has exited (exit code %d); restart it with: %s", number, code, again)
 
 
 def configure(plan: Plan) -> dict[int, Path]:
@@ -162,7 +160,7 @@ def configure(plan: Plan) -> dict[int, Path]:
     numbers = range(1, plan.brokers + 1)
     for name in ONE_BROKER & plan.settings.keys():
         raise Refused(
-            f"--set {name}: --brokers chooses it for each broker; leave it out, or start each broker with --config"
+            f"--set {name}: --brokers sets this config for each broker; leave it out, or start each broker with --config"
         )
     for name in REPLICATION_FACTORS:
         if int(plan.settings.get(name, 1)) > plan.brokers:

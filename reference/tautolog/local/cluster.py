@@ -211,7 +211,7 @@ class Cluster:
         """Return how many partitions a topic has, or 0 if it does not exist. One broker may hear of a new topic before another."""
         found = [(await self._topics(topic, number, create=False))[0] for number in [None, *self._answering()[1:]]]
         if found[0].error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
-            raise BrokerError(f"{topic!r} is no valid name for a topic")
+            raise BrokerError(f"{topic!r} is not a valid topic name")
         return max(len(one.partitions) for one in found)
 
     async def offsets(self, topic: str, partition: int, committed: bool) -> list[int] | None:  # noqa: FBT001  # a command is a list
@@ -337,9 +337,11 @@ class Cluster:
             found = (await self._topics(topic, asked))[0]
             leaders = {known.partition_index: known.leader_id for known in found.partitions}
             if found.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
-                raise BrokerError(f"{topic!r} is no valid name for a topic")
+                raise BrokerError(f"{topic!r} is not a valid topic name")
             if leaders and partition not in leaders:
-                raise BrokerError(f"topic {topic} has no partition {partition}: it has {len(leaders)}, from 0 on")
+                raise BrokerError(
+                    f"topic {topic} has no partition {partition}: its partitions are 0 to {len(leaders) - 1}"
+                )
             if leaders.get(partition) in self._answering():
                 return leaders[partition]
             await asyncio.sleep(POLL_S)
@@ -361,14 +363,14 @@ class Cluster:
         """Send a request to one broker, past the proxy. Return the answer."""
         answering = self._answering()
         if not answering:
-            raise BrokerError("no broker runs: call restart() or resume() first")
+            raise BrokerError("no broker is running: call restart() or resume() first")
         number = next(self._numbers)
         outcome = self._outcomes[number] = asyncio.get_running_loop().create_future()
         to = ("127.0.0.1", self._ports[(asked or answering[0]) - 1])
         self._calls.send(Call(number, to, "test", *api, body, TIMEOUT_MS))
         result = await outcome
         if isinstance(result, Failure):
-            raise BrokerError(f"broker {asked or answering[0]} does not answer: {result}")
+            raise BrokerError(f"broker {asked or answering[0]} is not responding: {result}")
         return result.message
 
 

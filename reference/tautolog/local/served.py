@@ -152,7 +152,7 @@ class Served:
         pid = self.pid_of(number)
         os.kill(pid, what)
         if not until(lambda: not _exists(pid), STOP_S):
-            raise TimeoutError(f"broker {number} still runs {STOP_S:g} s after {what.name}")
+            raise TimeoutError(f"broker {number} is still running {STOP_S:g} s after {what.name}")
 
     def ended(self) -> int:
         """Wait until `tautolog serve` ends by itself, and return its exit code."""

@@ -62,7 +62,7 @@ class Supervised:
         """Call a method of the supervisor's `Cluster`, and return the result. Raises `RuntimeError` with the reason of a failure."""
         __tracebackhide__ = True
         if self._process is None or self._process.stdin is None or self._process.stdout is None:
-            raise RuntimeError("this Kafka does not run: use it with `with`")
+            raise RuntimeError("this Kafka is not running: use it in a `with` block")
         with self._lock:
             number = next(self._numbers)
             answer: dict[str, Any] = {}

@@ -192,7 +192,7 @@ def _document(body: bytes, lacking: Iterable[str]) -> dict[str, Any]:
     except (ValueError, RecursionError):
         document = None
     if not isinstance(document, dict):
-        raise Refused(Code.BAD_REQUEST, "The body is no JSON object")
+        raise Refused(Code.BAD_REQUEST, "The body is not a JSON object")
     for name in lacking:
         if is_set(document.get(name)):
             raise unsupported(f"the field {name}")

@@ -37,7 +37,7 @@ class SchemaFiles:
             try:
                 document = json.loads(path.read_bytes())
                 if document["format"] not in (FORMAT, WITH_METADATA):
-                    raise ValueError("a newer Tautolog has written it")  # noqa: TRY301  # it gets the same prefix as the others
+                    raise ValueError("it was written by a newer Tautolog")  # noqa: TRY301  # it gets the same prefix as the others
                 versions = [_version(**fields) for fields in document["versions"]]
                 if document["revision"] > self._revision:
                     self._revision, store.versions = document["revision"], versions

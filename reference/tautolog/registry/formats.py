@@ -74,7 +74,7 @@ def _avro(kind: Any, namespace: str, names: set[str]) -> Any:
                 return name
         raise ValueError(f"the type {kind} is not defined")
     if not isinstance(kind, dict):
-        raise TypeError(f"{json.dumps(kind)} is no type")
+        raise TypeError(f"{json.dumps(kind)} is not a type")
     found = dict(kind)
     if kind["type"] in ("record", "error", "enum", "fixed"):
         own = found.pop("namespace", namespace)

@@ -61,7 +61,9 @@ class Scheduler:
             if at_ns == self.now_ns:
                 self._same += 1
                 if self._same > _LIVELOCK:
-                    raise InvariantBroken(f"time stands still at {at_ns} ns: {_LIVELOCK} events without progress")
+                    raise InvariantBroken(
+                        f"livelock: simulated time stands still at {at_ns} ns: {_LIVELOCK} events without progress"
+                    )
             else:
                 self._same = 0
                 self.now_ns = at_ns

@@ -91,7 +91,7 @@ class World(Site):
     def add(self, process: Process) -> None:
         """Add a process of any kind."""
         if process.name in self.processes:
-            raise ValueError(f"there is a process {process.name} already")
+            raise ValueError(f"a process named {process.name} already exists")
         self.processes[process.name] = process
         process.machine.processes.append(process)
 

@@ -47,7 +47,7 @@ def explain(verdict: Verdict) -> list[str]:
     """Say which guarantee is broken, and which records show it."""
     guarantee = broken_guarantee(verdict)
     if guarantee is None:
-        return [f"the history proves nothing: {verdict.reason}"]
+        return [f"the history is inconclusive: {verdict.reason}"]
     lines = [f"broken guarantee: {guarantee}"]
     for name in verdict.forbidden:
         lines.append(f"{name}: {verdict.anomalies[name]}")

@@ -155,7 +155,9 @@ def pytest_runtest_call(item: pytest.Item) -> None:
         module = item.getparent(pytest.Module)
         if not (of_module and module and _settings(item) == (*_settings(module)[:3], "session")):
             advice = "for a module, put the marker into its pytestmark; for a session, use tautolog.testing.Kafka in a fixture"
-            pytest.fail(f"{names[0]} serves other tests too, so this marker cannot change it: {advice}", pytrace=False)
+            pytest.fail(
+                f"{names[0]} is shared with other tests, so this marker cannot change it: {advice}", pytrace=False
+            )
     shared = vars(item)[BEGUN] = [vars(item.config)[SHARED][name] for name in names]
     for kafka in shared:
         kafka.begin_shared_test()

@@ -109,8 +109,8 @@ def test_each_cut_and_each_changed_byte_is_noticed(saved):
     ("change", "words"),
     [
         (lambda lines: lines[:-1], "its end is missing"),
-        (lambda lines: lines[:2] + lines[3:], "does not match its 4 records"),
-        (lambda lines: lines + lines, "does not match its 5 records"),
+        (lambda lines: lines[:2] + lines[3:], "number of records, 4"),
+        (lambda lines: lines + lines, "number of records, 5"),
         (lambda lines: lines[1:], "describes no topic"),
         (lambda lines: [b'{"tautolog-backup": 2}\n'], "a newer Tautolog"),
     ],

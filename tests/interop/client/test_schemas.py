@@ -280,7 +280,7 @@ def test_next_address_is_asked_and_no_message_has_the_password(registry, closed_
     registry.login, data = b"ann:s3cr@t", registry.add(ORDER) + TEA
     right = registry.url.replace("//", "//ann:s3cr%40t@")
     assert Decoder(Registry(f"{closed_url},{right}/")).value(data).value["id"] == 7
-    for url, reason in ((closed_url, "does not answer: Connection refused"), (registry.url, "refuses this login")):
+    for url, reason in ((closed_url, "Connection refused"), (registry.url, "rejects these credentials")):
         with pytest.raises(RegistryFailed, match=reason) as caught:
             Decoder(Registry(url.replace("//", "//ann:s3cr@"))).value(data)
         assert "s3cr" not in caught.value.message

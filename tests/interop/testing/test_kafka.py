@@ -70,7 +70,7 @@ def test_partitions_and_configs_of_topics(cluster):
         found = {topic.name.partition("-")[0]: topic.partitions for topic in client.ask(*METADATA).topics}
         assert (len(found["three"]), len(found["five"])) == (3, 5)
         assert cluster.topic("three") == cluster.topic("three")
-    with pytest.raises(RuntimeError, match="no partition 3: it has 3, from 0 on"):
+    with pytest.raises(RuntimeError, match="no partition 3: its partitions are 0 to 2"):
         cluster.leader("three", 3)
     with pytest.raises(RuntimeError, match=r"cleanup\.policy"):
         cluster.topic("wrong", config={"cleanup.policy": "burn"})
@@ -114,7 +114,7 @@ def test_bad_config_and_brokers_that_are_all_down_get_a_sentence(broker):
     with pytest.raises(RuntimeError, match=r"log\.retention\.hours"), Kafka(config={"log.retention.hours": "many"}):
         pass
     broker.kill()
-    with pytest.raises(RuntimeError, match=r"no broker runs: call restart\(\) or resume\(\) first"):
+    with pytest.raises(RuntimeError, match=r"no broker is running: call restart\(\) or resume\(\) first"):
         broker.topic("late")
     broker.restart()
     assert broker.topic("late")
@@ -124,7 +124,7 @@ def test_missing_topic_has_no_records_and_is_not_created(cluster):
     assert cluster.records("alerts") == []
     with connect(cluster) as client:
         assert "alerts" not in {topic.name for topic in client.ask(*METADATA).topics}
-    with pytest.raises(RuntimeError, match="no valid name"):
+    with pytest.raises(RuntimeError, match="valid topic name"):
         cluster.records("no such name")
 
 

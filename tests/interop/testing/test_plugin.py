@@ -102,7 +102,7 @@ def test_fills_two(kafka_session, kafka_module):
 def test_own_marker(shop): pass
 """)
     result.assert_outcomes(passed=3, failed=2)
-    result.stdout.fnmatch_lines(["test: * kill: broker ?", "*kafka_cluster_module serves other tests too*"])
+    result.stdout.fnmatch_lines(["test: * kill: broker ?", "*kafka_cluster_module is shared*"])
 
 
 @pytest.mark.slow

@@ -391,7 +391,7 @@ def test_kill_falls_between_two_effects_and_the_plan_repeats_it(project, add):
     assert "billing warning: is killed " in project.failure(test, seeds=20, faults=("kill",))
     [path] = project.root.glob(".tautolog/*.json")
     again = Explorer(test, Settings(), "test", project.root).replay(plans.read(path))
-    assert "in the same run as before" in again.failure
+    assert "replay matches" in again.failure
     missed = Explorer(test, Settings(), "test", project.root).replay(attrs.evolve(plans.read(path), faults=()))
     assert not missed.failure
     assert "does not show that the bug is fixed" in missed.notices[-1]

@@ -92,7 +92,7 @@ def test_plan_has_the_processors_and_an_older_one_gets_those_of_its_seed(project
     def replay(plan):
         return Explorer(test, Settings(), "test", project.root).replay(plan).failure
 
-    assert "in the same run as before" in (failure := replay(plan))
+    assert "replay matches" in (failure := replay(plan))
     assert "13 processors" in failure
     assert f"{processors_of(Settings(), 0)} processors" in replay(attrs.evolve(plan, settings={}))
 
@@ -177,7 +177,7 @@ def test_aliases_lead_to_the_servers(project):
             assert own.getpeername() == ("shop", 9092)
 
     def test(world):
-        with pytest.raises(ValueError, match="'kafka' is no address"):
+        with pytest.raises(ValueError, match="'kafka' is not an address"):
             world.kafka(aliases="kafka")
         world.kafka(2, {"orders": 1}, aliases="localhost:9092, kafka.shop.svc:29092,10.0.0.7:9092")
         with pytest.raises(ValueError, match="already leads to kafka-1"):

@@ -148,7 +148,7 @@ def test_only_verbose_names_the_algorithm_and_the_rules(call):
         (("good.jsonl", "bad.jsonl", "--html", "x.html"), "--html works with one file"),
         (("good.jsonl", "--rules", "acks=all"), "--rules is for sends and polls"),
         (("good.jsonl", "--ww-deps"), "--ww-deps is for sends and polls; this is a history of register"),
-        (("sent.jsonl", "--initial", "1"), "--initial is a model's first state; this is a history of sends and polls"),
+        (("sent.jsonl", "--initial", "1"), "but this is a history of sends and polls"),
     ],
 )
 def test_wrong_usage_gives_one_sentence_and_exit_code_64(call, arguments, words):
@@ -251,7 +251,7 @@ class WrongHint:
 @pytest.mark.parametrize(
     ("name", "code", "words"),
     [
-        ("Lists", 64, "unhashable type: 'list' (a state is a tuple, a frozenset, a number or a text)"),
+        ("Lists", 64, "unhashable type: 'list' (a state must be hashable"),
         ("Raises", 64, "faulty_for_check.py:11: KeyError: 'write'"),
         ("Needs", 64, "missing 1 required positional argument"),
         ("WrongHint", 2, "but the exhaustive search disagrees"),
@@ -379,7 +379,7 @@ def test_key_1_and_key_text_1_are_checked_separately(call):
 
 def test_reads_alone_do_not_identify_the_model(call):
     (call.folder / "h.jsonl").write_text(history(("read", None, None)))
-    assert "no model is recognised" in call("h.jsonl")[1]
+    assert "name one with --model" in call("h.jsonl")[1]
     (call.folder / "h.jsonl").write_text(history(("read", {"from": 0}, {"from": 0, "values": [], "end": True})))
     assert call("h.jsonl")[0] == 0
 

@@ -243,7 +243,7 @@ def test_truncated_edn_history_is_refused(tmp_path, kept, brackets):
     whole = brackets[0] + "\n".join(lines) + brackets[1]
     assert len(read(whole + " ; the (end)\n", tmp_path)) == 4
     cut = brackets[0] + "\n".join(lines[:kept]) + "\n"
-    with pytest.raises(HistoryError, match=r"expected an end of the .* found the end of the file"):
+    with pytest.raises(HistoryError, match=r"expected the end of the .* found the end of the file"):
         read(cut, tmp_path)
     with pytest.raises(HistoryError):
         read(whole[1:], tmp_path)
@@ -311,7 +311,7 @@ LINE = '{"index":%d,"process":0,"type":"%s","f":"read","value":null}'
         ("\n\nnull\n", 3, "JSON object"),
         (LINE % (0, "invoke") + " x\n", 1, "after it"),
         (LINE % (0, "begin"), 1, "invoke, ok, fail or info"),
-        (LINE % (0, "invoke") + "\n" + LINE % (0, "ok"), 2, "an index that no event before has"),
+        (LINE % (0, "invoke") + "\n" + LINE % (0, "ok"), 2, "an index that no earlier event has"),
         ('{"type":"ok","f":"read"}', 1, '"process"'),
         ('{"type":"ok","process":0}', 1, '"f"'),
         ('{"type":"ok","process":0,"f":"read","index":-1}', 1, '"index"'),

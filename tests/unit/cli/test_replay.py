@@ -132,7 +132,7 @@ def test_plan_of_a_replay_has_new_checksums(violated):
         ({"settings": {"fsync": "never", "constant": [], "guarantee": []}}, "has a wrong setting 'guarantee': []"),
         ({"without": ["X"]}, "disables X"),
         ({"faults": [{"at_ms": 1, "kind": "cut", "target": ["a"], "for_ms": 1, "amount": 0}]}, "wrong target"),
-        ({"faults": [{"at_ms": 1, "kind": "kill", "target": ["a"], "for_ms": 1, "amount": 0}]}, "has a fault of a,"),
+        ({"faults": [{"at_ms": 1, "kind": "kill", "target": ["a"], "for_ms": 1, "amount": 0}]}, "has a fault on a,"),
     ],
 )
 def test_wrong_plan_is_refused_in_one_sentence(change, problem, violated, run):

@@ -19,5 +19,5 @@ def test_restarted_broker_syncs_as_before(tmp_path):
 def test_hint_for_a_restart_can_be_pasted_into_a_shell(tmp_path, caplog):
     plan = Plan(tmp_path / "Ann's data", "127.0.0.1", 0, 3, (), (), {}, "always", 250, "info")
     _tell(plan, 2, 137)
-    hint = lines_of(caplog)[-1].partition("start it again with: ")[2]
+    hint = lines_of(caplog)[-1].partition("restart it with: ")[2]
     assert shlex.split(hint) == ["tautolog", "serve", "--config", str(configure(plan)[2])]

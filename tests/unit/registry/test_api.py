@@ -196,7 +196,7 @@ def test_file_of_another_registry_keeps_ids_and_versions(registry, tmp_path):
     for content, text in (
         ([saved[1] | {"schema": '"long"'}], "version 3 of money: Another schema has the id 7"),
         ([saved[1] | {"schema": '"long"', "id": 9}], "Another schema is version 3 of money"),
-        ([saved[1] | {"references": [reference]}], "form a circle"),
+        ([saved[1] | {"references": [reference]}], "form a cycle"),
         ([saved[1] | {"ruleSet": {"domainRules": [{}]}}], "does not support the field ruleSet"),
         ({"error_code": 401}, "expected a list of schemas"),
     ):

@@ -40,7 +40,7 @@ def test_warning_if_no_seed_had_a_fault(monkeypatch):
         await world.healed()
 
     monkeypatch.setattr(decorator, "ENOUGH_SEEDS", 1)
-    with pytest.warns(UserWarning, match="no seed had a fault"):
+    with pytest.warns(UserWarning, match="no fault was injected"):
         test()
 
 

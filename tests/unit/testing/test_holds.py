@@ -46,5 +46,5 @@ def test_rules_say_what_is_forbidden():
 
 
 def test_an_empty_history_proves_nothing():
-    with pytest.raises(AssertionError, match="the history proves nothing: no operations"):
+    with pytest.raises(AssertionError, match="inconclusive: no operations"):
         assert_holds([])

@@ -191,7 +191,7 @@ def _window(history: KafkaHistory, processed: dict[Record, list[WorkerEvent]], a
     beyond = _beyond_window(again, interruptions(history), window)
     if beyond:
         anomalies.add(
-            WINDOW, None, beyond[0][2:], "{} records too many were processed again; {} can have been in flight",
+            WINDOW, None, beyond[0][2:], "the reprocessed records exceed the in-flight limit by {}; at most {} can have been in flight",
             len(beyond), window, times=len(beyond),
         )  # fmt: skip
 

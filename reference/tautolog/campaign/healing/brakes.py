@@ -123,7 +123,7 @@ class Foundings(Rule):
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
         """Such a request is refused as a whole."""
         if asked.notes.get(self) and not answer.error_code:
-            text = f"node {node.node_id} accepts a {type(asked.body).__name__} of another founding of the cluster"
+            text = f"node {node.node_id} accepts a {type(asked.body).__name__} from a separately bootstrapped cluster"
             node.fail(text, Guarantee.METADATA_SURVIVES)
 
 
@@ -153,4 +153,4 @@ class Clones(Rule):
             self._since_ms[twin, twin.runs] = None
             kinds = {problem.kind for one in (original, twin) for problem in one.node.problems.now()}
             if not kinds & {"duplicate-node-id", "other-founding"}:
-                node.fail(f"two processes run as node {node.node_id}, and neither says so", Guarantee.UNIQUE_IDS)
+                node.fail(f"two processes run as node {node.node_id}, and neither reports it", Guarantee.UNIQUE_IDS)

@@ -144,7 +144,7 @@ class HealingEnding:
         if self._had_only_outages():
             may_doubt = self._has_only_excused_entries()
             if left := [kind for kind in problems if not may_doubt or kind != "records-set-aside"]:
-                text = f"there were only outages, but these problems stay: {', '.join(left)}"
+                text = f"there were only outages, but these problems persist: {', '.join(left)}"
                 yield CheckFailed(1, text, Guarantee.NO_OPERATOR)
 
     def _has_only_excused_entries(self) -> bool:
@@ -162,7 +162,7 @@ class HealingEnding:
         hiding = _WITHOUT_EVIDENCE if always else _WITHOUT_EVIDENCE | _BEFORE_A_SYNC
         for batch in () if problems else self._ledger.reused:
             if not self._ledger.was_reported(batch) and not self._ledger.was_taken_everywhere(batch, hiding):
-                text = f"another record has got the offset of {batch}, and no broker has said so"
+                text = f"another record has reused the offset of {batch}, and no broker has reported it"
                 yield CheckFailed(1, text, Guarantee.NO_SILENT_LOSS)
 
     # where a batch is

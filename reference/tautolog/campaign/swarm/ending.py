@@ -91,7 +91,7 @@ class _Prober(SendingApplication):
     def _ended(self, sending: Any) -> None:
         super()._ended(sending)
         self.refused += [
-            f"{key} takes no write: {delivery}"
+            f"{key} does not accept writes: {delivery}"
             for (key, _), delivery in zip(sending.sends, sending.results, strict=True)
             if delivery.outcome != "ok"
         ]
@@ -307,7 +307,7 @@ class SwarmEnding(Ending):
     def _write(self, partitions: Sequence[TopicPartition]) -> None:
         prober: _Prober = self._prober.node
         self._prober.act(prober.write, partitions)
-        self._until(lambda: ["the last writes have no answer"] * prober.open)
+        self._until(lambda: ["the last writes got no response"] * prober.open)
         if prober.refused:
             raise _Unfinished(prober.refused)
 
@@ -341,7 +341,7 @@ class SwarmEnding(Ending):
 
     def _has_controller(self) -> list[str]:
         present = [process for process in self.participants.brokers if process.name not in self._gone]
-        waiting = [f"{one.name} has not started again" for one in present if not one.is_serving or one.disk.lost_a_sync]
+        waiting = [f"{one.name} has not restarted" for one in present if not one.is_serving or one.disk.lost_a_sync]
         if waiting:
             return waiting
         brokers = self._brokers()
@@ -355,7 +355,7 @@ class SwarmEnding(Ending):
         ]
         known = brokers[0].image.brokers
         waiting += [
-            f"broker {one.node_id} has not returned after the problem of its disk"
+            f"broker {one.node_id} has not recovered from its disk problem"
             for one in brokers
             if one.disk.problem is not None or (one.node_id in known and is_offline(known[one.node_id]))
         ]
@@ -382,13 +382,15 @@ class SwarmEnding(Ending):
             if loss.certain
         ):
             kinds = [kind for kind in kinds if kind != "records-lost"]
-        return [f"the cluster keeps the problem {kind}" for kind in kinds]
+        return [f"the cluster still reports the problem {kind}" for kind in kinds]
 
     def _without_vote(self) -> list[str]:
         """The brokers that have not got their vote back, although no operator has tried to remove them."""
         brokers = self.participants.brokers
         removed = {fault.target[0] for fault in self.nemesis.struck if fault.kind == "remove-voter"}
-        return [f"{one.name} has no vote" for one in brokers if one.name not in removed and not has_vote(one, brokers)]
+        return [
+            f"{one.name} is not a voter" for one in brokers if one.name not in removed and not has_vote(one, brokers)
+        ]
 
     def _unavailable(self) -> bool:
         """Whether Kafka's guarantees forbid progress, because a partition needs a broker that is gone."""

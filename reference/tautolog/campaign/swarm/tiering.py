@@ -74,7 +74,7 @@ def _left_behind(stream: Stream, mix: Mix, brokers: Sequence[str], at_ms: int) -
 
 def unfinished(store: SimStore, brokers: Sequence[Broker]) -> list[str]:
     """The complete segments that are not in the store, and the objects that nobody refers to. The cluster must be at rest."""
-    return ["a write is on its way to the store"] if store.writes_on_their_way else differences(store, brokers)
+    return ["a write to the store is in flight"] if store.writes_on_their_way else differences(store, brokers)
 
 
 def differences(store: Objects, brokers: Sequence[Broker]) -> list[str]:
@@ -111,7 +111,7 @@ def differences(store: Objects, brokers: Sequence[Broker]) -> list[str]:
     for key in sorted(store.data.keys() - wanted, reverse=True):
         folder = key.rpartition("/")[0]
         if keys.state_of(key) is None or folder not in undescribed:
-            waiting.append(f"nobody refers to the object {key}")
+            waiting.append(f"the object {key} is orphaned")
         else:
             undescribed.remove(folder)
     return waiting + [f"the store has no description of {folder}" for folder in sorted(undescribed)]

@@ -346,7 +346,7 @@ def _print_table(results: list[Checked], *, certificate: bool, verbose: bool) ->
             why = "" if verdict.holds else f": {_first_line(verdict)}"
             checked_by = _rules(verdict, verbose=verbose)
             printing.line(
-                f"{result.file}: {verdict.outcome} ({verdict.model}, {verdict.operations} operations{checked_by}){why}"
+                f"{result.file}: {verdict.outcome} ({verdict.model}, {printing.count(verdict.operations, 'operation')}{checked_by}){why}"
             )
     counts = Counter(str(result.verdict.outcome) for result in results)
     printing.line(

@@ -41,4 +41,4 @@ def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -
     except RecursionError:
         raise Usage(f"{target}: {source} has a value that is nested too deeply for this format") from None
     skipped = f", {printing.count(history.problems.count, 'malformed event')} skipped" if history.problems.count else ""
-    printing.line(f"{target}: {count} events{skipped}")
+    printing.line(f"{target}: {printing.count(count, 'event')}{skipped}")

@@ -253,7 +253,7 @@ class Application(Program):
 
     def _end_stop(self, run: int) -> None:
         if run == self.runs and self.awaits_start:
-            self.site.on_report(self.name, "warning", f"is killed, because it has not stopped in {STOP_SECONDS} s")
+            self.site.on_report(self.name, "warning", f"is killed, because it did not stop within {STOP_SECONDS} s")
             self.kill()
             self.start()
 

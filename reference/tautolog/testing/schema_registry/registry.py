@@ -72,7 +72,7 @@ class SchemaRegistry:
                     content = self._store.parse(one, validate=False)  # its registry has accepted it
                     self._store.add(one["subject"], content, one["id"], one["version"], guid)
         except CycleError:
-            raise ValueError(f"{path}: the references form a circle") from None
+            raise ValueError(f"{path}: the references form a cycle") from None
         except Refused as error:
             raise ValueError(f"{path}: {place}{error}") from None
 

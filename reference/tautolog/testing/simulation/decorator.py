@@ -27,8 +27,8 @@ Function = TypeVar("Function", bound=Callable[..., object])
 ENOUGH_SEEDS: Final = 10
 """With fewer seeds, a correct test can end before its first fault by chance."""
 NO_FAULTS: Final = (
-    "no seed had a fault: faults begin with the first world.host(NAME).run(...), and `await world.healed()` waits for them; "
-    "use faults=() if the test needs none"
+    "no fault was injected in any seed: faults begin with the first world.host(NAME).run(...), "
+    "and `await world.healed()` waits for them; use faults=() if the test needs none"
 )
 
 

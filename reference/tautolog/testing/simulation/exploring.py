@@ -110,11 +110,11 @@ class Explorer:
             report.failure = result.text
         elif result.error:
             same = (
-                "the same run as before"
+                "The replay matches the saved run"
                 if result.digest == plan.digest
-                else "a run that differs from the saved one, because code, settings or versions have changed"
+                else "The replay differs from the saved run, because code, settings or versions have changed"
             )
-            report.failure = f"The plan fails again, in {same}.\n\n{_faults(plan.faults)}\n\n{_details(result, output)}"
+            report.failure = f"The plan fails again. {same}.\n\n{_faults(plan.faults)}\n\n{_details(result, output)}"
         elif result.digest != plan.digest and result.skipped is None:
             report.notices.append(
                 "the replay passes, but differs from the saved run. This does not show that the bug is fixed, because the "
@@ -195,7 +195,7 @@ class Explorer:
             return ""
         [(result, _)] = self.runs([(plan.seed, plan.faults)], drawn=True)
         if result.error != error:
-            return "Picture:       none, because the drawn run ended in another way\n"
+            return "Picture:       none, because the run ended differently when it was repeated for the picture\n"
         path.write_text(result.picture, encoding="utf-8")
         return f"Picture:       {path}\n"
 
@@ -224,7 +224,7 @@ def read_plan(path: str) -> Plan:
 
 def _faults(faults: Sequence[Fault]) -> str:
     """The faults as a table."""
-    return "\n".join(["Faults:", *(f"  {fault}" for fault in faults)]) if faults else "It needs no fault."
+    return "\n".join(["Faults:", *(f"  {fault}" for fault in faults)]) if faults else "It fails without any fault."
 
 
 def _details(result: Result, output: str) -> str:

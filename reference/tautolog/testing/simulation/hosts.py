@@ -41,7 +41,7 @@ class Host:
     def process(self) -> Process:
         """The program of this host."""
         if self.name not in self._world.processes:
-            raise RuntimeError(f"host {self.name} runs no program: call run() first")
+            raise RuntimeError(f"host {self.name} is not running a program: call run() first")
         return self._world.processes[self.name]
 
     def run(self, main: Callable[..., Any] | str, *arguments: Any, env: Mapping[str, object] | None = None) -> Self:
@@ -55,7 +55,7 @@ class Host:
         if not callable(main) and not isinstance(main, str):
             raise TypeError(f"host {self.name}: run() needs a function, as in run(lambda: my_service(...))")
         if self.name in self._world.processes:
-            raise RuntimeError(f"host {self.name} already runs a program: use another host for this one")
+            raise RuntimeError(f"host {self.name} is already running a program: use another host for this one")
         if self._launcher is not None:
             own = {"HOSTNAME": os.environ.get("HOSTNAME", self.name), **(env or {})}  # as in a container
             launch = self._launcher.launch(self.name, main, arguments, own)

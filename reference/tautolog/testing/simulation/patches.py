@@ -207,7 +207,9 @@ class Patches:
             setter = not assignment.is_item and inspect.getattr_static(type(owner), str(assignment.key), None)
             is_unknown = assignment.is_early and assignment.key is None
             if is_unknown or hasattr(type(setter), "__set__") or not isinstance(values, Mapping):
-                self._sharing.share(module, f"a start cannot repeat the test's assignment to {assignment.owner}")
+                self._sharing.share(
+                    module, f"the test's assignment to {assignment.owner} cannot be repeated when a host starts"
+                )
             else:
                 self._assigned.append((owner, assignment, {} if assignment.is_early else dict(values)))
 
@@ -258,9 +260,9 @@ class Patches:
             if holder := holder_of(owner, copied, modules, values):
                 what = f"the item {key!r}" if is_item else f"the attribute {key}"
                 found.append(
-                    f"A host has run without the patch of {what} of a {type(owner).__qualname__} in {holder}. Each start makes its own "
-                    "object, and no variable that it has leads there, as with the result of a cached function. Patch the function "
-                    f"that returns the object, or write @simulated(shared=[{holder!r}])."
+                    f"A host has run without the patch of {what} of a {type(owner).__qualname__} in {holder}. "
+                    "Each start of a host creates its own object, and no variable refers to it, "
+                    f"as with the result of a cached function. Patch the function that returns the object, or write @simulated(shared=[{holder!r}])."
                 )
         return found
 

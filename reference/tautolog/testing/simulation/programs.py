@@ -279,8 +279,8 @@ class Launcher:
             for name in self.folder.doubled()
         ]
         captures = [
-            f"The fixture {name} gets nothing that the test or a host prints, because each seed has its own output. "
-            "Use contextlib.redirect_stdout in the test, or caplog."
+            f"The fixture {name} captures nothing that the test or a host prints, "
+            "because each seed has its own output. Use contextlib.redirect_stdout in the test, or caplog."
             for name in self._prepared.imports.fixtures
             if name in _OUTPUT_FIXTURES
         ]

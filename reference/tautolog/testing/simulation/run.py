@@ -93,10 +93,10 @@ class Settings:
             value = getattr(self, name)
             count = len(value) if name == "seeds" and isinstance(value, range) else value
             if not isinstance(count, int) or count < 1:
-                raise ValueError(f"{name} must be a number from 1 on, as in @simulated({name}=10), not {value!r}")
+                raise ValueError(f"{name} must be a number of at least 1, as in @simulated({name}=10), not {value!r}")
         for option, names in ("shared", self.shared), ("separate", self.separate):
             if isinstance(names, str | bool) or not all(isinstance(name, str) for name in names):
-                raise ValueError(f"{option}={names!r}: expected a list with names of modules")
+                raise ValueError(f"{option}={names!r}: expected a list of module names")
         if both := [name for name in self.shared if name in self.separate]:
             raise ValueError(f"{both[0]} is in shared= and in separate=: a module has either one copy or several")
         if not all(map(NAMES.key, self.faults)):
@@ -226,7 +226,7 @@ def run(
     try:
         if not world.run_for(int(settings.limit_seconds * 1000), main.main.done):
             error = TimeLimit(
-                f"the test did not end within {settings.limit_seconds:g} simulated seconds; {_waits(main)}{_threads(world)}"
+                f"the test did not finish within {settings.limit_seconds:g} simulated seconds; {_waits(main)}{_threads(world)}"
             )
         else:
             world.run_for(0)  # raises `CannotSimulate`, even if a library has caught it
@@ -277,11 +277,11 @@ def _digest(world: World) -> str:
 def _waits(process: Application) -> str:
     """The line of the test that waits."""
     if process.loop.threads.main.job is not None:
-        return f"it waits in {place_of(process.loop.threads.main.frame)[0]}"
+        return f"it is waiting in {place_of(process.loop.threads.main.frame)[0]}"
     frames = [] if process.main is None else process.main.get_stack()
     if not frames:
         return "it waits"
-    return f"it waits in line {frames[-1].f_lineno} of {frames[-1].f_code.co_name}"
+    return f"it is waiting in line {frames[-1].f_lineno} of {frames[-1].f_code.co_name}"
 
 
 def _threads(world: World) -> str:

@@ -33,7 +33,7 @@ def pytest_configure(config: pytest.Config) -> None:
     globals()["config"] = config
     option = config.option
     if option.sim_seeds is not None and option.sim_seeds < 1:
-        _refuse(f"--sim-seeds {option.sim_seeds}: expected a number from 1 on")
+        _refuse(f"--sim-seeds {option.sim_seeds}: expected a number of at least 1")
     if option.sim_plan:
         test = test_of(option.sim_plan)
         if not option.file_or_dir:

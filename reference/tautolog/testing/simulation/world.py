@@ -228,7 +228,7 @@ class SimulatedWorld:
         for address, server in zip(addresses, itertools.cycle(servers)):
             name, _, port = str(address).strip().rpartition(":")
             if not name or "/" in name or not port.isdecimal() or not 0 < int(port) < 65536:
-                raise ValueError(f"the alias {address!r} is no address: expected HOST:PORT, as in 'localhost:9092'")
+                raise ValueError(f"the alias {address!r} is not an address: expected HOST:PORT, as in 'localhost:9092'")
             name = name.strip("[]")
             ports = self._world.aliases.setdefault(LOCAL if name in LOCAL_NAMES else name, {})
             if ports.setdefault(int(port), server) not in servers:

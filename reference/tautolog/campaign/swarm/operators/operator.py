@@ -172,7 +172,7 @@ class Asker:
         error = error_of(answer)
         if error not in codes and error not in UNCERTAIN:
             expected = " or ".join(ErrorCode(code).name for code in sorted(codes))
-            self.complain(f"the answer is {ErrorCode(error).name}, but must be {expected}", guarantee)
+            self.complain(f"the response is {ErrorCode(error).name}, but must be {expected}", guarantee)
 
     def insist(self, body: Message, what: str) -> Script[None]:
         """Repeat a request until it succeeds."""

@@ -58,7 +58,7 @@ class Stragglers(Operator):
                 node = self.cluster.node(broker)
                 answer = yield from self.ask_as_node(broker, *self.stream.pick(rows(node)))
                 if not error_of(answer) and self.cluster.node(broker) is node:  # a new disk has forgotten all epochs
-                    self.complain("a request from an epoch that is over is accepted", Guarantee.FENCED_BROKER)
+                    self.complain("a request from a stale epoch was accepted", Guarantee.FENCED_BROKER)
 
     def _of_brokers(self, node: Broker) -> list[Row]:
         image, pick = node.image, self.stream.pick
