@@ -42,12 +42,13 @@ def _asks_for_a_copy(body: Message) -> bool:
 class Asked:
     """A request without an answer. The checks in `leaving` run when its answer leaves the node, which may be after a sync."""
 
-    __slots__ = ("at_ms", "body", "handled", "key", "leaving", "notes", "peer", "version")
+    __slots__ = ("at_ms", "body", "client_id", "handled", "key", "leaving", "notes", "peer", "version")
 
     def __init__(self, peer: Peer, request: Request, at_ms: int) -> None:
         self.peer = peer
         self.key, self.version = request.key, request.version
         self.body: Any = request.body
+        self.client_id = request.client_id
         self.at_ms = at_ms
         self.handled = False
         self.notes: dict[Rule, Any] = {}

@@ -1,5 +1,7 @@
 """A `Cluster` notices each broken guarantee. The responses of a correct broker are changed on their way to the clients."""
 
+import re
+
 import pytest
 
 from support.lies import parts, sets
@@ -279,7 +281,9 @@ def test_end_that_goes_back_before_a_marker_is_found(lie):
     cluster.wait(50)
     cluster.read("orders")
     lie(keys.LIST_OFFSETS, sets(offset=lambda offset: min(offset, 1)))
-    assert finding(cluster) == "wrong-offset: the end of orders-0 has gone back from 2 to 1"
+    assert finding(cluster).startswith(
+        "wrong-offset: the end of orders-0 has gone back from 2 to 1; seen by reader at "
+    )
 
 
 def test_broker_that_aborts_every_transaction_does_not_hold(lie):
@@ -356,7 +360,9 @@ def test_record_of_an_open_transaction_is_found(lie):
     cluster._session.consumers["member"]._node.fetcher._isolation_level = 0  # as if the broker ignored it
     lie(keys.FETCH, sets(last_stable_offset=9))
     cluster.poll("member")
-    assert finding(cluster) == "forbidden-record: record 1 of orders-0 was read, but its transaction is open"
+    assert finding(cluster).startswith(
+        "forbidden-record: record 1 of orders-0 was read, but its transaction is open; seen by member "
+    )
 
 
 @pytest.mark.parametrize(("commits", "expected"), [(False, "zombie-write"), (True, "torn-transaction")])
@@ -382,7 +388,9 @@ def test_offset_of_an_open_or_aborted_transaction_is_found(protocol, aborts, lie
     lie(keys.OFFSET_FETCH, sets(error_code=0, committed_offset=1))
     cluster.committed("billing", "orders")
     monkeypatch.undo()
-    assert finding(cluster) == "lost-commit: group billing has committed None for orders-0, but got back 1"
+    found, _, sighting = finding(cluster).partition("; ")
+    assert found == "lost-commit: group billing has committed None for orders-0, but got back 1"
+    assert re.fullmatch(r"seen by admin at \S+ s, in its OffsetFetch response", sighting)
 
 
 @both_protocols
@@ -405,7 +413,54 @@ def test_key_that_comes_back_after_its_tombstone_has_expired_is_found(lie):
     cluster.send("shop", "orders", key="b")
     cluster.wait(1000)
     lie(keys.FETCH, rewrites(1, lambda _: [], "reader"))
-    assert finding(cluster).endswith("was the last one of its key, but the last read found record 1 instead")
+    assert finding(cluster).startswith("skipped-record: record 2 of orders-0 is a tombstone")
+    last = cluster._session.model.violations[-1]
+    assert last.text.endswith("was the last one of its key, but the last read found record 1 instead")
+
+
+@pytest.mark.parametrize(
+    ("pause_ms", "fault", "expected"),
+    [(0, False, "skipped-record: record 2 of orders-0 is a tombstone"), (2000, False, "holds"), (0, True, "holds")],
+    ids=["within the retention", "too slow", "after a fault"],
+)
+def test_consumer_that_has_got_a_value_must_get_its_old_tombstone(pause_ms, fault, expected, lie):
+    cluster = Cluster(SimulatedKafka(1))
+    cluster.create_topic("orders", config={"cleanup.policy": "compact", "delete.retention.ms": 2000})
+    cluster.start_producer("shop")
+    cluster.send("shop", "orders", key="a", padding=1_048_000)  # it fills a fetch
+    cluster.send("shop", "orders", key="a", tombstone=True, headers={"large": "x" * 1000})
+    cluster.send("shop", "orders", key="b")
+    cluster.wait(3000)
+    lie(keys.FETCH, rewrites(1, lambda _: [], "member"))
+    cluster.start_consumer("member", "billing", ["orders"])
+    cluster.wait(100 + pause_ms)
+    if fault:
+        cluster.fault("clock-ahead", 1)
+    assert [record.number for _ in range(2) for record in cluster.poll("member").value] == [1, 3]
+    assert finding(cluster).startswith(expected)
+
+
+@both_protocols
+@pytest.mark.parametrize("end", ["pause_consumer", "leave_group"])
+def test_generations_may_begin_again_after_an_empty_group_was_removed(protocol, end):
+    cluster = Cluster(SimulatedKafka(1, config={"offsets.retention.check.interval.ms": 500}))
+    cluster.create_topic("orders")
+    assert cluster.start_consumer("first", "billing", ["orders"], protocol=protocol).ok
+    getattr(cluster, end)("first")
+    cluster.wait(8000)
+    assert cluster.start_consumer("second", "billing", ["orders"], protocol=protocol).ok
+    owners = cluster._session.model.groups.progress["billing", ("orders", 0)].owners
+    assert owners[0].generation == owners[1].generation
+    assert finding(cluster) == "holds"
+
+
+def test_generation_must_not_begin_again_while_a_member_has_its_session():
+    cluster = begin("classic")
+    cluster.pause_consumer("member")
+    cluster._session.transport.world.processes["broker-1"].node.groups.groups.pop("billing")
+    assert cluster.start_consumer("other", "billing", ["orders"]).ok
+    assert cluster._session.model.violations[0].text == "member and other both own orders-0 in generation 1"
+    cluster._close()
 
 
 @both_protocols
@@ -456,7 +511,7 @@ def test_record_that_differs_only_on_a_follower_is_found(rank, monkeypatch):
         answered(process, connection, request, response)
 
     monkeypatch.setattr(ClientProcess, "answered", changed)
-    assert finding(cluster).endswith(f"(on broker {follower}, a follower)")
+    assert finding(cluster).endswith(f"in its Fetch response from broker {follower}")
 
 
 def test_bug_that_stops_a_broker_is_found(monkeypatch):

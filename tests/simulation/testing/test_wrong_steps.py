@@ -29,6 +29,7 @@ def test_wrong_step_that_no_client_sees_ends_the_run_and_its_replay(tmp_path):
     with pytest.raises(AssertionError, match=r"^broken guarantee: .*\nbroker-failed: ") as failure:
         replace_a_producer(check_invariants=True)
     assert "wait(ms=77)" not in str(failure.value)
+    assert str(failure.value).splitlines()[1].endswith(" s, while it handled the InitProducerId of second")
     (saved,) = tmp_path.glob("tautolog-simulation/*.json")
     plan = read(saved)
     result, _ = run_steps(plan)

@@ -121,6 +121,8 @@ class Fetcher:
         """For each partition that the owner has put in here, the offsets of the fetched transaction markers."""
         self.on_data: Callable[[TopicPartition, PartitionData], None] = lambda _partition, _data: None
         """Called with each partition of a response that has no error, after its records were buffered."""
+        self.responder: int | None = None
+        """The node id of the broker that has sent the last response."""
         self.rack = ""
         """The consumer's rack, as Kafka's client.rack."""
         self.max_partition_bytes = max_partition_bytes
@@ -226,16 +228,21 @@ class Fetcher:
             leader,
             FETCH,
             request,
-            lambda outcome: self._fetched(session, wanted, outcome),
+            lambda outcome: self._fetched(leader, session, wanted, outcome),
             highest=18 if with_ids else 12,
         )
 
     # answers
 
     def _fetched(
-        self, session: _FetchSession, wanted: dict[tuple[str, bytes, int], tuple[int, int]], outcome: Outcome
+        self,
+        source: Destination,
+        session: _FetchSession,
+        wanted: dict[tuple[str, bytes, int], tuple[int, int]],
+        outcome: Outcome,
     ) -> None:
         session.busy = False
+        self.responder = next((node_id for node_id, address in self.client.brokers.items() if address == source), None)
         if not isinstance(outcome, FetchResponse):
             session.reset()
             self._hold_back(wanted)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
+from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.errors import ErrorCode
@@ -17,6 +18,7 @@ from tautolog.protocol.messages._base import ZERO_UUID, Message
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
 from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequest
 from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequestPartitionData as QuorumPartition
 from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequestTopicData as QuorumTopic
@@ -264,6 +266,12 @@ class ClusterAdmin:
         """Set configs of a topic."""
         response = self._ask(self._for_changes(), requests.alter_configs(self._prefix + name, config))
         return self._result(keys.INCREMENTAL_ALTER_CONFIGS, response and response.responses[0])
+
+    def min_insync_replicas(self, name: str) -> int | None:
+        """That config of a topic, or None if the broker does not say it."""
+        topic = DescribeConfigsResource(Resource.TOPIC, self._prefix + name, ["min.insync.replicas"])
+        response = self._ask(self.brokers[self.any_broker], DescribeConfigsRequest([topic]))
+        return next((int(config.value) for config in (response.results[0].configs if response else ())), None)
 
     def deletes_by_id(self, topic_id: bytes) -> bool:
         """Otherwise a request that arrives late can delete the next topic of the same name."""

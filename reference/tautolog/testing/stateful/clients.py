@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple
 
 import attrs
@@ -116,6 +117,10 @@ class RecordedClient:
     def _explain(self, problem: str) -> str:
         """The error of a call that has timed out, with the errors after which the client has retried it."""
         return self._around.refusals.errors.explain(problem, self.name)
+
+    def _seen_in(self, request: str) -> AbstractContextManager[None]:
+        """The model's findings in this block show in the response to such a request."""
+        return self._model.violations.seen_by(self.name, request)
 
     def _look(self) -> None:
         """Handle the results of the node."""

@@ -26,6 +26,7 @@ from tautolog.testing.stateful import (
     background,
     failures,
     inspection,
+    progress,
     shrinking,
     swarm,
     under_hypothesis,
@@ -50,7 +51,7 @@ from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransa
 from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
 from tautolog.testing.stateful.session import LAST_PRODUCER, READER, Session
-from tautolog.testing.stateful.simulator import SimulatorTransport
+from tautolog.testing.stateful.simulator import SLOW_DISK, SimulatorTransport
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.transport import BROKERS, Part, Transport, WrongStepError
 from tautolog.testing.stateful.unusable import UnusableKafkaError
@@ -162,6 +163,9 @@ class Cluster:
         self._keeps_topics = isinstance(target, ExternalKafka) and target.keep_topics
         self._steps: list[failures.TakenStep] = []
         self._work: workload.BackgroundWork | None = None
+        self._progress: progress.Progress | None = None
+        self._shrinks_alone = False
+        """Whether a broken guarantee of a busy cluster ends a test of Hypothesis, which would take minutes to remove no rule."""
         self._ended = self._took_wrong_step = False
         self._earlier_error = sys.exception()
 
@@ -420,7 +424,7 @@ class Cluster:
     @_step
     def leave_group(self, consumer: str) -> CallResult:
         """Close a consumer without a commit. Its calls are refused until `start_consumer` starts it again."""
-        self._session.leave_group(self._consumer(consumer))
+        self._consumer(consumer).close()
         return CallResult("ok")
 
     @_step
@@ -584,6 +588,36 @@ class Cluster:
         return CallResult("ok")
 
     @_step
+    def outlast(self, fault: str, broker: int | str, *, after: str | None = None, delay_us: int = 0) -> CallResult:
+        """Heal the cluster, and let a fault of one broker last until work has gone on without it. It needs `check_invariants`.
+
+        After `kill`, `stop`, `power-off`, `pause`, `isolate`, `isolate-one-way` or `fill-disk`, sends, transactions, commits and
+        reads must each succeed within 32 s, or later with longer timeouts of the brokers. An isolated broker is cut off
+        from the clients, too. With `disk-slow`, each sync takes a second, and
+        a send that needs no such sync may take half a second. The other arguments and the value are as for `fault`.
+        The call has its own topics, clients and group, whose names begin with `progress-`. It heals the cluster again.
+        """
+        session, fault = self._session, FaultNames(progress.FAULTS).key(fault) or fault
+        require(
+            self._simulated and self._simulated[0].check_invariants,
+            "outlast needs SimulatedKafka(check_invariants=True)",
+        )
+        require_among("lasting fault", fault, progress.FAULTS)
+        roles = [role for role in aiming.ROLES if role not in {"all", "followers"}]
+        require_among("broker", broker, self.brokers if type(broker) is int else roles)
+        require_among("moment", after, [None, *sorted(aiming.SIMULATED_MOMENTS)])
+        require(after or (broker != "receiver" and not delay_us), "receiver and delay_us need after")
+        require(
+            fault == SLOW_DISK or len(self.brokers) >= 3,
+            f"{fault} needs three brokers, so that the others are a majority",
+        )
+        self._progress = self._progress or progress.Progress(session, cast("SimulatorTransport", session.transport))
+        aim = aiming.Aim(broker, after, delay_us)
+        return self._progress.outlast(
+            fault, lambda: self._await(session.nemesis.aim(fault, aim, None, None), REQUEST_MS)
+        )
+
+    @_step
     def hold(
         self,
         request: str,
@@ -684,19 +718,25 @@ class Cluster:
             raise diagnosis from None
         under_hypothesis.record_statistics(self.counts, findings.known_flaw)
         if findings.is_violated:
-            raise AssertionError(self._report(findings))
+            raise self._failure(findings)
         if error is not None:
-            error.add_note(self._report(findings))
+            error.add_note(self._report(findings, is_last=not under_hypothesis.will_run_again()))
         elif findings.known_flaw is not None:
             under_hypothesis.warn_of_known_flaw(findings.known_flaw)
 
     def _end_at_a_wrong_step(self) -> NoReturn:
         __tracebackhide__ = True
         self._took_wrong_step = True
-        raise AssertionError(self._report(self._finish(None)))
+        raise self._failure(self._finish(None))
 
-    def _report(self, findings: failures.Findings) -> str:
-        if (simulated := self._simulated) is None or under_hypothesis.will_run_again():
+    def _failure(self, findings: failures.Findings) -> AssertionError:
+        runs_again = under_hypothesis.will_run_again()
+        if runs_again and self._shrinks_alone and self._simulated is not None and self._work is not None:
+            return under_hypothesis.ending_the_search(AssertionError(self._report(findings, is_last=True)))
+        return AssertionError(self._report(findings, is_last=not runs_again))
+
+    def _report(self, findings: failures.Findings, *, is_last: bool) -> str:
+        if (simulated := self._simulated) is None or not is_last:
             return failures.report(findings, None)
         if findings.is_violated and self._work is not None and under_hypothesis.shrinks():
             findings = shrinking.fewer_steps(findings, lambda plan: Replay(simulated[0], plan, None).run())

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import ZERO_UUID
@@ -28,7 +29,9 @@ from tautolog.testing.stateful.contents import content_read
 from tautolog.testing.stateful.error_log import BrokerError
 from tautolog.testing.stateful.history import Operation, key_of
 from tautolog.testing.stateful.model.groups import Claim, Commit, Owner
-from tautolog.testing.stateful.model.violations import Violation
+from tautolog.testing.stateful.model.tombstones import Fetch, FetchedValues
+from tautolog.testing.stateful.model.violations import Sighting, Violation
+from tautolog.testing.stateful.presence import Presence
 from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRecord, Status, error_name
 
 _STALE_LIMITS: Final = 2
@@ -73,6 +76,13 @@ class RecordedConsumer(RecordedClient):
         """The position before the records that were polled after the last commit."""
         self._responded: dict[TopicPartition, int] = {}
         """The moment of the last fetch response. The next request is later."""
+        self._requests: dict[int, tuple[int, int]] = {}
+        """The moment and the time at which each request without a result has left, by its correlation id."""
+        self._asked = 0, 0
+        """The same for the response that the client is handling."""
+        self._fetches: dict[TopicPartition, Sighting] = {}
+        """The response that has brought the buffered records."""
+        self._values: dict[TopicPartition, FetchedValues] = {}
         self._beyond: Counter[tuple[TopicPartition, str]] = Counter()
         self._restamped: set[TopicPartition] = set()
         self._lookups: dict[int, tuple[Operation, int]] = {}
@@ -92,6 +102,9 @@ class RecordedConsumer(RecordedClient):
             **{"heartbeat_interval_ms": 500} | options,
         )
         self._node.fetcher.on_data = self._fetched
+        self._node.before_request.append(self._sending)
+        self._node.after_response.append(self._receiving)
+        self._presence = Presence(self._model, str(group), self._began, session_ms)
 
     def assign(self, places: Sequence[TopicPartition]) -> None:
         """Read these partitions."""
@@ -187,7 +200,8 @@ class RecordedConsumer(RecordedClient):
         if place in self._restamped:
             content = content._replace(timestamp_ms=None)
         record, position = content.record(place, consumed.offset), self._next[place] or 0
-        self._model.records.polled(record, content, position, committed_only=self._committed_only)
+        with self._model.violations.checking(self._fetches[place]):
+            self._model.records.polled(record, content, position, committed_only=self._committed_only)
         self._uncommitted.setdefault(place, position)
         self._next[place] = consumed.offset + 1
         return record
@@ -221,7 +235,8 @@ class RecordedConsumer(RecordedClient):
 
         def responded(outcome: Outcome) -> None:
             if isinstance(outcome, OffsetCommitResponse) and not outcome.topics[0].partitions[0].error_code:
-                self._model.groups.accepted(outdated)
+                with self._seen_in("OffsetCommit"):
+                    self._model.groups.accepted(outdated)
 
         def send(now: Instant) -> None:
             self._node.now = now
@@ -272,7 +287,28 @@ class RecordedConsumer(RecordedClient):
     def _real(self, place: TopicPartition) -> TopicPartition:
         return self.prefix + place[0], place[1]
 
+    def _sending(self, request: Request) -> None:
+        self._requests[request.token] = self._model.moment(), self._model.now_ms()
+        self._presence.sending(request)
+
+    def _receiving(self, request: Request, outcome: Outcome) -> None:
+        self._asked = self._requests.pop(request.token)
+        self._presence.responded(request, outcome, self._asked[1])
+
     def _fetched(self, real: TopicPartition, data: PartitionData) -> None:
+        place, position, broker = self._place(real), self._node.positions[real], self._node.fetcher.responder
+        sighting = Sighting(self._around.transport.now_ns() / 1e6, self.name, "Fetch", broker)
+        if place not in self._values:
+            self._values[place] = FetchedValues(self._model.violations, self._model.records, place)
+        self._fetches[place] = sighting
+        with self._model.violations.checking(sighting):
+            self._check_fetch(real, data)
+            if (first := self._next.get(place)) is not None:
+                fetch, offsets = Fetch(broker, *self._asked), range(first, position.fetch_offset)
+                records = ((record.offset, record.key, record.value is None) for record in position.buffered)
+                self._values[place].fetched(fetch, offsets, records, self._model.now_ms())
+
+    def _check_fetch(self, real: TopicPartition, data: PartitionData) -> None:
         place, records = self._place(real), self._node.positions[real].buffered
         self._responded[place], self.last_stable_offsets[place] = self._model.moment(), data.last_stable_offset
         if (after := records[-1].offset + 1 if records else self._next.get(place)) is not None:
@@ -293,22 +329,27 @@ class RecordedConsumer(RecordedClient):
         for event in self._node.take_events():
             match event:
                 case events.Assigned() | events.Revoked():
-                    self._rebalanced(event)
+                    with self._seen_in("SyncGroup" if self.protocol == "classic" else "ConsumerGroupHeartbeat"):
+                        self._rebalanced(event)
                 case events.Looking():
                     asked = [(self._place(real), None) for real in event.partitions]
                     operation = self._history.begin(self.name, "committed", asked, group=self.group)
                     self._lookups[event.ticket] = operation, self._model.moment()
                 case events.Found():
-                    self._found(event)
+                    with self._seen_in("OffsetFetch"):
+                        self._found(event)
                 case events.Committing():
                     self._committing(event)
                 case events.Committed():
-                    self._committed(event)
+                    with self._seen_in("OffsetCommit"):
+                        self._committed(event)
                 case events.Trouble():
-                    self._troubled(self._place(event.partition), event)
+                    with self._seen_in("Fetch"):
+                        self._troubled(self._place(event.partition), event)
         if self.protocol == "consumer":
             membership = self._node.membership
-            self._model.groups.has_epoch(self._began, membership.member_id, membership.assigned_generation)
+            with self._seen_in("ConsumerGroupHeartbeat"):
+                self._model.groups.has_epoch(self._began, membership.member_id, membership.assigned_generation)
         self._note_positions()
 
     def _note_positions(self) -> None:
@@ -318,7 +359,8 @@ class RecordedConsumer(RecordedClient):
                 self._next[place] = None
             elif position.fetch_offset >= 0 and self._next.get(place) is None:
                 if place in self._next:
-                    self._model.records.begins_at(place, position.fetch_offset)
+                    with self._seen_in("ListOffsets"):
+                        self._model.records.begins_at(place, position.fetch_offset)
                 self._next[place] = position.fetch_offset
 
     def _troubled(self, place: TopicPartition, event: events.Trouble) -> None:
@@ -348,6 +390,7 @@ class RecordedConsumer(RecordedClient):
                 )
         if isinstance(event, events.Assigned):
             self.started.status = "ok"
+            self._presence.assigned(event.generation)
             fields |= self._generation(event.generation)
             for owner in self.owned.values():
                 self._model.groups.assigned(owner, self._node.membership.member_id, event.generation)
@@ -356,7 +399,9 @@ class RecordedConsumer(RecordedClient):
     def _generation(self, generation: int) -> dict[str, int]:
         """The checkers know only the generations of the classic protocol, and expect that they never start again or change their members."""
         is_comparable = (
-            self.protocol == "classic" and self.instance_id is None and self.group not in self._model.groups.renumbered
+            self.protocol == "classic"
+            and self.instance_id is None
+            and self._model.groups.generations[str(self.group)].are_comparable
         )
         return {"generation": generation} if is_comparable else {}
 

@@ -16,19 +16,20 @@ from tautolog import __version__
 from tautolog.campaign.run import Result
 from tautolog.drawing import page
 from tautolog.drawing.watching import Watch
-from tautolog.sim.guarantees import guarantee_of
+from tautolog.sim.guarantees import CheckFailed, guarantee_of
 from tautolog.sim.plan import Plan
+from tautolog.sim.scheduler import MILLISECOND
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.saved import save
 from tautolog.testing.stateful.clients import HeldRequest, SendCall
 from tautolog.testing.stateful.features import FOR_CLEANING, api_name
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.late_requests import FLAW, FLAW_NAME
-from tautolog.testing.stateful.model.violations import GUARANTEES, Violation, guarantee_name
+from tautolog.testing.stateful.model.violations import GUARANTEES, Sighting, Violation, guarantee_name
 from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import Session
-from tautolog.testing.stateful.simulator import SimulatorTransport
+from tautolog.testing.stateful.simulator import BrokerFailure, SimulatorTransport
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog_checkers import Outcome, Verdict, check_history
 from tautolog_checkers.guarantees import guarantee_of as guarantee_of_anomaly
@@ -90,7 +91,8 @@ class Findings:
         fail_on_known_flaws: bool,
     ) -> None:
         history, transport = session.history, session.transport
-        for failure in transport.failures if isinstance(transport, SimulatorTransport) else ():
+        self._failures = transport.failures if isinstance(transport, SimulatorTransport) else []
+        for failure, *_ in self._failures:
             error = failure.__cause__
             named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
             history.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
@@ -103,25 +105,34 @@ class Findings:
         left_out = session.model.records.shortened_topics() | self._blame.topics
         self.checked_history = history.lines(left_out) if left_out else self.whole_history
         self.of_checkers = check_history(read_lines(self.checked_history, Problems(NAME)), model="kafka")
-        self.known_flaw = next((f"{violation.text} ({FLAW})" for violation in self._blame.of_protocol), None)
-        self.cause = self._cause()
+        # Only the simulator sees whether a request without a response has arrived.
+        doubt = "; a late request would explain it" * transport.is_real
+        self.known_flaw = next((f"{violation}{doubt} ({FLAW})" for violation in self._blame.of_protocol), None)
+        self.cause, self.sighting = self._cause()
         """The one finding that is reported. A lost record breaks several guarantees, and later findings are mostly its consequences."""
         self.story = self._story(steps, last_read)
         self.plan = self._plan(steps, simulated)
 
-    def _cause(self) -> Anomaly | None:
+    def _cause(self) -> tuple[Anomaly | None, Sighting | None]:
         """The model comes before the checkers, because it has its findings in the order of time."""
         of_checkers = self.of_checkers.cause
-        if self._blame.of_brokers and (of_checkers is None or of_checkers.name != "broker-failed"):
-            return self._anomaly(self._blame.of_brokers[0])
+        if of_checkers is not None and self._failures:
+            return _broker_failure(of_checkers, self._failures[0])
+        if self._blame.of_brokers:
+            return self._anomaly(self._blame.of_brokers[0]), self._blame.of_brokers[0].sighting
         if of_checkers is not None and of_checkers.name in {"unseen", "unprocessed"} and self.session.unfinished:
-            return next(iter(self.of_checkers.examples.get("unconverged", ())), of_checkers)  # it says why
+            return next(iter(self.of_checkers.examples.get("unconverged", ())), of_checkers), None  # it says why
         if of_checkers is not None:
             is_about_a_record = any(of_checkers.text.startswith(f"{number} ") for number in of_checkers.records)
-            return attrs.evolve(of_checkers, text="record " * is_about_a_record + of_checkers.text)
+            text, sighting = "record " * is_about_a_record + of_checkers.text, None
+            if last := self.session.history.last_of(of_checkers.operations):
+                sighting = Sighting(last[0] / MILLISECOND, last[1])
+                text += f"; its last operation is one of {sighting.client} at {sighting.at_ms / 1000:.3f} s"
+            return attrs.evolve(of_checkers, text=text), sighting
         if self.known_flaw and self._fail_on_known_flaws:
-            return attrs.evolve(self._anomaly(self._blame.of_protocol[0]), text=self.known_flaw)
-        return None
+            violation = self._blame.of_protocol[0]
+            return attrs.evolve(self._anomaly(violation), text=self.known_flaw), violation.sighting
+        return None, None
 
     def _story(self, steps: Sequence[TakenStep], last_read: CallResult | None) -> list[str]:
         """The steps, and the sends of the records that the finding names, if no step has sent them."""
@@ -211,13 +222,13 @@ class Findings:
         )
 
     def _anomaly(self, violation: Violation) -> Anomaly:
-        name, text, place, number, _ = violation
+        name, _, place, number, *_ = violation
         send = self.session.history.sends.get(number or 0)
         return Anomaly(
             name,
             None if place is None else key_of(place),
             () if send is None else (send.index,),
-            text,
+            str(violation),
             records=() if number is None else (number,),
             guarantee=GUARANTEES[name],
         )
@@ -252,6 +263,7 @@ class Findings:
         """A simulated run, as `tautolog replay` prints and draws it."""
         transport, steps = self.session.transport, self.plan.workload["steps"]
         assert isinstance(transport, SimulatorTransport)
+        seen = self.sighting
         faults = Counter(step["arguments"]["fault"] for step in steps if step["call"] == "fault")
         return Result(
             seed=self.plan.seed,
@@ -267,6 +279,7 @@ class Findings:
             verdict=self.verdict,
             plan=self.plan,
             struck=transport.struck,
+            seen=seen and (round(seen.at_ms * MILLISECOND), (seen.client,)),
         )
 
 
@@ -285,6 +298,16 @@ def _with_holds_as_steps(steps: Sequence[TakenStep], holds: Sequence[HeldRequest
                 saved.append({"call": "hold", "arguments": request | times})
         saved.append({"call": step.call, "arguments": step.arguments})
     return saved
+
+
+def _broker_failure(anomaly: Anomaly, failure: BrokerFailure) -> tuple[Anomaly, Sighting]:
+    """A broker that a check has stopped would have gone on by itself."""
+    broker, error = failure.error.process, failure.error.__cause__
+    text = f"{broker}: {error}" if isinstance(error, CheckFailed) else anomaly.text
+    handling = failure.request and f", while it handled the {failure.request}"
+    return attrs.evolve(anomaly, text=f"{text}; at {failure.at_ms / 1000:.3f} s{handling}"), Sighting(
+        failure.at_ms, broker
+    )
 
 
 def _background_send(call: SendCall) -> str:

@@ -85,6 +85,13 @@ class ClusterHistory:
         operation = Operation(process, "final-read", list(markers.items()), {}, len(self._events))
         self._events.append((self._now_ns(), "info", operation))
 
+    def last_of(self, indexes: Collection[int]) -> tuple[int, str] | None:
+        """The time and the client of the last event of the operations whose invocations have these indexes."""
+        for time_ns, _, entry in reversed(self._events):
+            if isinstance(entry, Operation) and entry.index in indexes:
+                return time_ns, self.clients[entry.process]
+        return None
+
     def lines(self, without_topics: Collection[str] = ()) -> bytes:
         """The history as JSON Lines. An event has the same index, whichever topics are left out."""
         lines = []

@@ -8,9 +8,11 @@ from itertools import product
 from typing import Final
 
 from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.testing.stateful.admin import NAME as ADMIN
 from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.contents import content_of
 from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.model.violations import Sighting
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import LAST_PRODUCER, RECOVERY_MS, Session
@@ -95,7 +97,8 @@ def _ask_every_broker(session: Session, places: Mapping[str, TopicPartition]) ->
     for (group, place), broker in product(places.items(), session.admin.brokers):
         asked, result = session.model.moment(), session.admin.committed(group, place, broker)
         if result.ok:
-            session.model.groups.fetched_offset(group, place, result.value, asked)
+            with session.model.violations.checking(Sighting(session.now_ms(), ADMIN, "OffsetFetch", broker)):
+                session.model.groups.fetched_offset(group, place, result.value, asked)
 
 
 def finish(session: Session, work: BackgroundWork | None) -> CallResult | None:

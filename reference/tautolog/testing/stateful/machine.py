@@ -17,14 +17,14 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from tautolog.core.partition.fetch.fetches import BY_RACK
 from tautolog.testing.fixtures.brokers import Kafka
-from tautolog.testing.stateful import strategies
+from tautolog.testing.stateful import progress, strategies
 from tautolog.testing.stateful.background import OUTPUT
 from tautolog.testing.stateful.clients import REQUEST_MS, SESSION_MS
 from tautolog.testing.stateful.cluster import Cluster
 from tautolog.testing.stateful.real.transport import faults_of
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.search import search
-from tautolog.testing.stateful.simulator import EFFECTS
+from tautolog.testing.stateful.simulator import SLOW_DISK, faults_in
 from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.swarm import FEATURES
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
@@ -61,7 +61,7 @@ _STOCK_TARGET: Final = SimulatedKafka(check_invariants=True)
 
 
 def _faults(target: SimulatedKafka | Kafka | ExternalKafka) -> Collection[str]:
-    return EFFECTS if isinstance(target, SimulatedKafka) else faults_of(target)
+    return faults_in(target) if isinstance(target, SimulatedKafka) else faults_of(target)
 
 
 def _one_of(options: Callable[[KafkaMachine], Sequence[Any]]) -> st.SearchStrategy[Any]:
@@ -138,6 +138,25 @@ def _held_requests(machine: KafkaMachine) -> list[tuple[str, str]]:
         *of_clients,
         *strategies.HELD_OF_BROKERS * (len(_brokers(machine)) > 1) * len(_allowed(machine, ["isolate"])),
     ]
+
+
+def _lasting_faults(machine: KafkaMachine) -> list[str]:
+    target = machine.target
+    if not (isinstance(target, SimulatedKafka) and target.check_invariants and _keeps(machine, "heal")):
+        return []
+    # With `always`, each send needs a sync of all its replicas, so only a third broker can have no part in it.
+    has_slow_disk = _keeps(machine, "slow_down") and (target.brokers >= 3 or target.fsync != "always")
+    return _allowed(machine, progress.OUTAGES) * (target.brokers >= 3) + [SLOW_DISK] * 2 * has_slow_disk
+
+
+def _has_own_rules(machine: KafkaMachine) -> bool:
+    """Hypothesis marks rules and invariants with attributes."""
+    members = {name: getattr(type(machine), name) for name in dir(type(machine)) if name != "TestCase"}
+    return any(
+        member is not getattr(KafkaMachine, name, None)
+        and any(mark.startswith("hypothesis_stateful_") for mark in getattr(member, "__dict__", ()))
+        for name, member in members.items()
+    )
 
 
 def _is_busy(machine: KafkaMachine) -> bool:
@@ -274,6 +293,7 @@ class KafkaMachine(RuleBasedStateMachine):
     def _cluster_before_set_up(self) -> Cluster:
         if self._cluster is None:
             self._cluster = self._new_cluster()
+            self._cluster._shrinks_alone = not _has_own_rules(self)  # noqa: SLF001  # not for users
             if self._left_out:
                 self._cluster.leave_out(sorted(self._left_out))
         return self._cluster
@@ -529,7 +549,9 @@ class KafkaMachine(RuleBasedStateMachine):
     @rule()
     def heal(self) -> None:
         """End all faults, and wait until the cluster is whole."""
-        # Hypothesis pads its first examples with this rule, which is the simplest one.
+        # Hypothesis pads its first examples with this rule, which is the simplest one. Some have no other, and need no cluster.
+        if self._cluster is None and type(self) is KafkaMachine:
+            return
         if [step.call for step in self.cluster._steps[-1:]] != ["heal"]:  # noqa: SLF001  # not for users
             self.cluster.heal()
 
@@ -567,6 +589,16 @@ class KafkaMachine(RuleBasedStateMachine):
                     fault, leader.value, for_ms=for_ms, after="Produce", delay_us=delay_us, timeout_ms=400
                 )
             self.cluster.wait(for_ms - 100)
+
+    @precondition(lambda self: bool(_lasting_faults(self)))
+    @rule(fault=_one_of(_lasting_faults), aim=st.sampled_from(strategies.LASTING_AIMS), delay_us=DELAYS)
+    def outlast_a_fault(self, fault: str, aim: tuple[str, str], delay_us: int) -> None:
+        """With `check_invariants`, let a fault of one broker last, and require that the work goes on without it."""
+        if _is_busy(self):
+            self.cluster.outlast(fault, aim[0], after=aim[1], delay_us=delay_us)
+        else:  # no request would come
+            self.cluster.outlast(fault, aim[0].replace("receiver", "leader"))
+        self._end_if_failed()
 
     @precondition(_is_busy)
     @rule(

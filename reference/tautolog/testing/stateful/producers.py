@@ -105,7 +105,8 @@ class RecordedProducer(RecordedClient):
             if delivery.offset >= 0:
                 result.value = sent.content.record(sent.place, delivery.offset)
                 sent.provisional_offset = delivery.offset if self._accept_loss else None
-            self._model.records.sent(sent, STATUS_OF[outcome], result.value.offset)
+            with self._seen_in("Produce"):
+                self._model.records.sent(sent, STATUS_OF[outcome], result.value.offset)
             if operation is not None:
                 self._history.end(operation, outcome)
 
@@ -256,7 +257,8 @@ class RecordedTransactions(RecordedProducer):
                 case TxnOffsetCommitRequest() if self._open:
                     self._open.model.unanswered.append("offsets")
         for ended in self._node.take_ended():
-            self._ended(*ended)
+            with self._seen_in("EndTxn" if ended[0] == "ok" else ""):  # other requests can abort it, too
+                self._ended(*ended)
 
     def _ended(self, outcome: str, reason: str) -> None:
         opened, self._open, status = self._open, None, STATUS_OF[outcome]

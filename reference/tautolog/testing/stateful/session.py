@@ -49,7 +49,7 @@ class Session:
 
     def __init__(self, transport: Transport, seed: int) -> None:
         self.transport = transport
-        self.model = Model(lambda: self.now_ms() * transport.time_scale)
+        self.model = Model(lambda: transport.now_ns() / 1e6, transport.time_scale)
         self.history = ClusterHistory(transport.now_ns)
         self.refusals = Refusals(transport)
         self.around = Surroundings(transport, Seeded(seed), self.model, self.history, self.refusals)
@@ -209,11 +209,6 @@ class Session:
         if (earlier := self.producers.get(name) or self.consumers.get(name)) is not None:
             earlier.kill()
 
-    def leave_group(self, member: RecordedConsumer) -> None:
-        member.close()
-        if not self.members(str(member.group)):
-            self.model.groups.renumbered.add(str(member.group))
-
     def transactional_producers(self) -> list[RecordedTransactions]:
         """Those that run."""
         producers = self.producers.values()
@@ -330,7 +325,8 @@ class Session:
             return results[-1].ok
 
         if self.repeat(answered, timeout_ms) and self.model.records.healthy_since < asked:
-            self.model.groups.fetched_offset(group, place, results[-1].value, asked)
+            with self.model.violations.seen_by(ADMIN, "OffsetFetch"):
+                self.model.groups.fetched_offset(group, place, results[-1].value, asked)
         return results[-1]
 
     def read(self, names: Sequence[str], timeout_ms: int, *, last: bool = False) -> CallResult:
@@ -349,12 +345,14 @@ class Session:
         reader = self._start_reader(list(ends))
         self._read, unread = self.drain([reader], ends, deadline.left_ms())
         if not unread and (model.healthy_since < asked or last):
-            model.read(seen, self._read, ends)
+            with self.model.violations.seen_by(READER):
+                model.read(seen, self._read, ends)
         if not last:
             reader.kill()
         elif not unread:
             self.history.note_last_read(reader.process, reader.markers)
-            model.last_read(self._read, (self.now_ms() - began_ms) * self.transport.time_scale)
+            with self.model.violations.seen_by(READER):
+                model.last_read(self._read, (self.now_ms() - began_ms) * self.transport.time_scale)
         records = sorted(self._read, key=lambda record: (record.topic, record.partition))
         return CallResult("unknown" if unread else "ok", records, unread)
 

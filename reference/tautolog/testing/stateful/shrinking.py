@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from tautolog.sim.plan import Plan, PlanError
+from tautolog.testing import terminal
 from tautolog.testing.stateful.failures import Findings
 
 MOST_REPLAYS: Final = 60
@@ -26,14 +27,15 @@ Steps: TypeAlias = list[dict[str, Any]]
 def fewer_steps(failure: Findings, replay: Callable[[Plan], Findings]) -> Findings:
     """A simulated run with a part of the steps that breaks the same guarantee."""
     assert failure.cause is not None
-    name, replays = failure.cause.name, 0
+    broken, replays = (failure.cause.name, failure.cause.guarantee), 0
 
     def shortest_failure(candidates: Sequence[Steps]) -> Steps | None:
         nonlocal failure, replays
         replays += 1
+        terminal.show_activity(f"shrinking a failure, which has {len(failure.plan.workload['steps'])} steps now")
         with suppress(PlanError):  # a step needs a client or a topic of a removed one
             again = replay(attrs.evolve(failure.plan, workload={**failure.plan.workload, "steps": candidates[0]}))
-            if again.cause is not None and again.cause.name == name:
+            if again.cause is not None and (again.cause.name, again.cause.guarantee) == broken:
                 failure = again
                 return candidates[0]
         return None

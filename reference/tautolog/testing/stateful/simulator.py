@@ -36,6 +36,7 @@ from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.triggers import Triggers
 from tautolog.sim.world import World
 from tautolog.testing.fixtures.brokers import as_text
+from tautolog.testing.stateful.features import api_name
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog.testing.stateful.transport import BROKERS, OBSERVERS, Part, WrongStepError
 
@@ -48,6 +49,7 @@ class _Effect(NamedTuple):
     peers: Literal["", "brokers", "clients"] = ""
 
 
+SLOW_DISK, SLOW_SYNC_MS = "disk-slow", 1000
 EFFECTS: Final = {
     "stop": [_Effect("stop")],
     "kill": [_Effect("kill")],
@@ -64,6 +66,7 @@ EFFECTS: Final = {
     "clock-ahead": [_Effect("clock-jump", 50_000)],
     "clock-behind": [_Effect("clock-jump", -50_000)],
     "wipe": [_Effect("wipe")],
+    SLOW_DISK: [_Effect("disk-slow", SLOW_SYNC_MS)],
 }
 SETTINGS: Final = {
     "broker.session.timeout.ms": "3000",
@@ -114,6 +117,19 @@ def _small_limits(choices: Seeded) -> NodeLimits:
     return NodeLimits(**small_limits(choices) | {name: _SMALL_BUFFERS[name] for name in buffers})
 
 
+def faults_in(target: SimulatedKafka) -> tuple[str, ...]:
+    """The slow disk needs `check_invariants`, because a test that draws from all faults may not expect it otherwise."""
+    return tuple(fault for fault in EFFECTS if fault != SLOW_DISK or target.check_invariants)
+
+
+class BrokerFailure(NamedTuple):
+    """A bug that has stopped a broker. `request` names the request that it was handling and its client, or is empty."""
+
+    error: NodeFailed
+    at_ms: float
+    request: str
+
+
 @attrs.define(eq=False)
 class _HeldPipe:
     """A hold. It has a `pipe` from the moment at which its request is sent."""
@@ -130,7 +146,6 @@ class SimulatorTransport:
     """One world with started brokers. See `Transport` for the methods."""
 
     prefix = ""
-    faults: Collection[str] = tuple(EFFECTS)
     starts_need_majority = False
     is_real = False
     time_scale = 1
@@ -140,7 +155,7 @@ class SimulatorTransport:
         self.world = World(choices, _small_limits(choices) if target.small_limits else SHIPPED)
         self.struck: list[Fault] = []
         """The faults that have ended, each with its duration."""
-        self.failures: list[NodeFailed] = []
+        self.failures: list[BrokerFailure] = []
         """The bugs that have stopped a broker. Without `check_invariants` the run goes on, and shows what they mean for the clients."""
         least = str(min(2, target.brokers))
         settings = SETTINGS | dict.fromkeys(REPLICATION_FACTORS, str(min(3, target.brokers)))
@@ -148,12 +163,17 @@ class SimulatorTransport:
         make = partial(
             Broker if watch is None else watch.make_broker, without=frozenset(map(Protection, target.without))
         )
+        self.fsync = Fsync(target.fsync)
+        self.failover_ms = int(settings["broker.session.timeout.ms"]) + int(settings["replica.lag.time.max.ms"])
+        """How long the controller and the leaders wait for a broker."""
         racks = "replica.selector.class" in settings  # it chooses among the racks
-        self._cluster = Cluster(self.world, target.brokers, settings, Fsync(target.fsync), make, racks=racks)
+        self._cluster = Cluster(self.world, target.brokers, settings, self.fsync, make, racks=racks)
         self._checks: AttachedChecks | None = None
-        if target.check_invariants:
-            brokers, observer = self._cluster.brokers, steps.observer(Fsync(target.fsync), self.world)
-            checks = all_checks(self.world, brokers, observer, loads_every=_LOADS_EVERY)
+        self._observer = steps.observer(self.fsync, self.world) if target.check_invariants else None
+        self.faults: Collection[str] = faults_in(target)
+        if self._observer is not None:
+            brokers = self._cluster.brokers
+            checks = all_checks(self.world, brokers, self._observer, loads_every=_LOADS_EVERY)
             self._checks = AttachedChecks(self.world, brokers, checks)
             self._checks.keep_looking()
         self.bootstrap: Sequence[tuple[str, int]] = self._cluster.bootstrap
@@ -207,9 +227,15 @@ class SimulatorTransport:
         except NodeFailed as failure:
             if not isinstance(self.world.processes.get(failure.process), ServerProcess):
                 raise
-            self.failures.append(failure)
+            self.failures.append(BrokerFailure(failure, self.world.now_ns / 1e6, self._request_of(failure.process)))
             if self._checks is not None:
                 raise WrongStepError(str(failure)) from failure
+
+    def _request_of(self, broker: str) -> str:
+        """The request in whose step a broker has failed. Only the checks follow its steps."""
+        node = self._observer and self._observer.nodes.get(int(broker.removeprefix("broker-")))
+        asked = node.request if node else None
+        return "" if asked is None else f"{api_name(asked.key)} of {asked.client_id}"
 
     def _received(self, _now: Any, _sender: Peer, request: Request) -> None:
         for observe in self.on_request[request.client_id].values():

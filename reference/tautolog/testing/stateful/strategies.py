@@ -106,6 +106,8 @@ AFTER_EVENTS: Final = (
     ("receiver", "swap"),
 )
 """Those that only the simulator can see."""
+LASTING_AIMS: Final = (*AFTER_REQUESTS, ("receiver", "WriteTxnMarkers"), ("leader", "unreplicated"))
+"""Those that mean one broker, and come soon in a cluster without faults."""
 PEERS: Final = tuple((f"{PREFIX}{kind}-1", f"{PREFIX}{kind}-2") for kind in ("reader", "processor"))
 """The members of each group of the workload."""
 HELD_OF_CLIENTS: Final = (

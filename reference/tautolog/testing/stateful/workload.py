@@ -336,7 +336,7 @@ class BackgroundWork:
             if not orderly:
                 client.kill()
             elif isinstance(client, RecordedConsumer):
-                self._session.leave_group(client)
+                client.close()
 
     def _resume(self, application: _Application) -> None:
         """The application goes on before it hears what has happened meanwhile. One that was replaced tries to commit, and ends."""

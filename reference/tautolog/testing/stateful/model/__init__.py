@@ -12,7 +12,7 @@ The model hears what clients ask and what they see. It knows nothing of brokers 
 
 A call without a result may take effect at any later time, or never. So the model requires nothing of it until a client sees its effect.
 
-Read `records` for 1 to 3, `transactions` for 4, `groups` for 5 and `processing` for 6. Each adds its findings to the list in
+Read `records` and `tombstones` for 1 to 3, `transactions` for 4, `groups` and `generations` for 5, and `processing` for 6. Each adds its findings to the list in
 `violations`, and raises nothing. `late_requests` then picks out the violations that a known flaw of the protocol explains.
 """
 
@@ -32,11 +32,13 @@ from tautolog.testing.stateful.model.violations import Violations
 class Model:
     """The model of one run."""
 
-    def __init__(self, now_ms: Callable[[], int]) -> None:
-        self.violations = Violations()
+    def __init__(self, now_ms: Callable[[], float], time_scale: int = 1) -> None:
+        self.now_ms = lambda: int(now_ms()) * time_scale
+        """The time of the brokers. Reports have that of the run."""
+        self.violations = Violations(now_ms)
         self.moment = count(1).__next__
         """Returns a larger number at each call, which orders the events of all clients."""
-        self.records = RecordsModel(self.violations, self.moment, now_ms)
+        self.records = RecordsModel(self.violations, self.moment, self.now_ms)
         self.transactions = TransactionsModel(self.violations)
         self.groups = GroupsModel(self.violations, self.moment, self.records)
         self.processing = ProcessingModel(self.violations, self.records, self.groups)

@@ -15,6 +15,7 @@ import attrs
 
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.model.generations import Generations
 from tautolog.testing.stateful.model.records import RecordsModel
 from tautolog.testing.stateful.model.transactions import Transaction
 from tautolog.testing.stateful.model.violations import Suspicion, Violation, Violations
@@ -88,8 +89,7 @@ class GroupsModel:
 
     def __init__(self, violations: Violations, moment: Callable[[], int], records: RecordsModel) -> None:
         self.progress: dict[tuple[str, TopicPartition], GroupPartition] = defaultdict(GroupPartition)
-        self.renumbered: set[str] = set()
-        """The groups whose generations may have started again: an empty group can be deleted, or replaced by one of the other protocol."""
+        self.generations: dict[str, Generations] = defaultdict(Generations)
         self._protocols: dict[str, str] = {}
         self._claims: dict[str, dict[tuple[str, int], list[Claim]]] = defaultdict(lambda: defaultdict(list))
         """By group, and by member id and generation."""
@@ -101,17 +101,20 @@ class GroupsModel:
 
     # members
 
+    def _is_numbered(self, group: str) -> bool:
+        return self.generations[group].are_comparable
+
     def joins(self, group: str, protocol: str) -> None:
-        """A new member asks to join."""
+        """A new member asks to join. A group that changes its protocol may count in another way."""
         if self._protocols.setdefault(group, protocol) != protocol:
-            self.renumbered.add(group)
+            self.generations[group].are_comparable = False
 
     def assigned(self, owner: Owner, member_id: str, generation: int) -> None:
         """A member has got a partition, or keeps it in a new generation."""
         progress, owner.generation = self.progress[owner.group, owner.place], generation
         self._claims[owner.group][member_id, generation].append(claim := Claim(owner, member_id, generation))
         if owner not in progress.owners:
-            if progress.owners and progress.owners[-1].started != owner.started and owner.group not in self.renumbered:
+            if progress.owners and progress.owners[-1].started != owner.started and self._is_numbered(owner.group):
                 self._violations.tested("two-owners", "handovers")
                 self._violations.tested("early-handover", "handovers", self._protocols.get(owner.group) == "consumer")
             for earlier in progress.owners:
@@ -120,7 +123,7 @@ class GroupsModel:
             progress.owners.append(owner)
         other = progress.by_generation.setdefault(generation, owner)
         is_successor = owner.instance_id is not None and owner.instance_id == other.instance_id
-        if other.started != owner.started and owner.group not in self.renumbered and not is_successor:
+        if other.started != owner.started and self._is_numbered(owner.group) and not is_successor:
             text = f"{other.client} and {owner.client} both own {key_of(owner.place)} in generation {generation}"
             self._violated("two-owners", text, owner.place)
 
@@ -134,7 +137,7 @@ class GroupsModel:
         for owner, successor in self._overtaken.pop(started, ()):
             if 0 <= epoch < successor.generation:
                 self._overtaken[started].append((owner, successor))
-            elif epoch >= 0 and owner.group not in self.renumbered:
+            elif epoch >= 0 and self._is_numbered(owner.group):
                 text = f"{successor.owner.client} got {key_of(owner.place)} before the member {owner.client} had revoked it"
                 self._violated("early-handover", text, owner.place)
 
@@ -149,7 +152,7 @@ class GroupsModel:
             owners = self.progress[group, claim.owner.place].by_generation
             return [owner for generation, owner in owners.items() if generation > claim.generation]
 
-        if group in self.renumbered:
+        if not self._is_numbered(group):
             return []
         return [
             claim
@@ -166,12 +169,14 @@ class GroupsModel:
     def accepted(self, outdated: Claim) -> None:
         """The coordinator has accepted a commit with one of the `outdated_claims`."""
         owner = outdated.owner
+        if not self._is_numbered(owner.group):  # since the commit was sent
+            return
         text = f"a commit of {key_of(owner.place)} by {owner.client} in generation {outdated.generation}"
         self._violated("zombie-commit", f"{text} was accepted after another member got that partition", owner.place)
 
     def _has_replaced(self, other: Owner, owner: Owner) -> bool:
         """A member can hear late of an old assignment, so the order of the responses alone proves nothing."""
-        is_higher = owner.group not in self.renumbered and other.generation > owner.generation
+        is_higher = self._is_numbered(owner.group) and other.generation > owner.generation
         is_later = other.started > owner.assigned or (other.assigned > owner.assigned and is_higher)
         return is_later and other.started != owner.started
 

@@ -14,7 +14,7 @@ from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.contents import Content
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.transactions import Transaction
-from tautolog.testing.stateful.model.violations import Suspicion, Violation, Violations
+from tautolog.testing.stateful.model.violations import Sighting, Suspicion, Violation, Violations
 from tautolog.testing.stateful.results import NumberedRecord, Status
 
 CLOCK_ERROR_MS: Final = 60_000
@@ -68,8 +68,8 @@ class Partition:
     end: int = 0
     acknowledged: dict[int, list[tuple[int, int, int]]] = attrs.field(factory=lambda: defaultdict(list))
     """For each producer, the moments, offsets and numbers of its acknowledged records, in the order of the sends."""
-    gaps: dict[tuple[int, int], int] = attrs.field(factory=dict)
-    """The offset ranges that a consumer has passed without getting a record, and the first moment of that."""
+    gaps: dict[tuple[int, int], tuple[int, Sighting]] = attrs.field(factory=dict)
+    """The offset ranges that a consumer has passed without getting a record, with the moment and the response of the first time."""
     listed_end: int = 0
     """The highest end offset that a leader has reported while there was no fault."""
     deleted_below: int = 0
@@ -287,17 +287,18 @@ class RecordsModel:
     def passed(self, place: TopicPartition, first: int, end: int) -> None:
         """A consumer has passed these offsets without getting a record."""
         if first < end and not self.topics[place[0]].reuses_offsets:
-            self._partition(place).gaps.setdefault((first, end), self._moment())
+            self._partition(place).gaps.setdefault((first, end), (self._moment(), self._violations.sighting))
 
     def check_gaps(self, names: Iterable[str]) -> None:
         """Check what consumers have passed. This comes last, because a record in a gap can still be acknowledged or committed."""
         for name in names:
             for index, partition in self.topics[name].partitions.items():
-                for (first, end), moment in partition.gaps.items():
+                for (first, end), (moment, sighting) in partition.gaps.items():
                     for sent in self.durable((name, index), first, end):
                         if not self._may_be_compacted(sent, moment):
                             text = f"is at offset {sent.offset}, but a consumer at offset {first} went on to {end}"
-                            self._missing("skipped-record", sent, text)
+                            with self._violations.checking(sighting):
+                                self._missing("skipped-record", sent, text)
 
     def begins_at(self, place: TopicPartition, offset: int) -> None:
         """A consumer has asked for the first offset of a partition."""
@@ -434,15 +435,16 @@ class RecordsModel:
 
     def _may_be_compacted(self, sent: Sent, moment: float = inf) -> bool:
         """Whether compaction may have removed it until that moment."""
-        topic = self.topics[sent.place[0]]
+        return self.topics[sent.place[0]].compacted and (
+            sent.content.key is None or self._is_old_tombstone(sent) or self.may_be_replaced(sent, moment)
+        )
 
-        def may_be_visible(other: Sent) -> bool:
-            return not other.is_void or not (other.tracked or topic.loses_in_order)
-
-        return topic.compacted and (
-            sent.content.key is None
-            or self._is_old_tombstone(sent)
-            or any(may_be_visible(other) and other.moment < moment for other in self._later(sent))
+    def may_be_replaced(self, sent: Sent, moment: float = inf) -> bool:
+        """Whether a later record of its key may have become visible until that moment."""
+        in_order = self.topics[sent.place[0]].loses_in_order
+        return any(
+            other.moment < moment and (not other.is_void or not (other.tracked or in_order))
+            for other in self._later(sent)
         )
 
     def _partition(self, place: TopicPartition) -> Partition:

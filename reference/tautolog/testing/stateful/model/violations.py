@@ -6,6 +6,8 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from tautolog.protocol.topic_partition import TopicPartition
@@ -37,6 +39,7 @@ GUARANTEES: Final = {
     "wrong-leader": "a preferred election gives a partition its first replica as the leader",
     "undeleted-record": "DeleteRecords moves the start of a partition for good",
     "unconverged": "when faults have ended and nothing new is sent, all work must finish",
+    "stalled": "work goes on while a broker that it does not need has a lasting fault",
     "history-anomaly": "the checkers find no other anomaly in the history",
     "wrong-response": "a broker serves each API that it advertises, and its responses follow the protocol",
     "broker-failed": "a broker must not stop because of its own bug, or break one of its invariants",
@@ -60,6 +63,7 @@ NEEDED_FEATURES: Final = {
     "unfinished-move": ("reassignments",),
     "wrong-leader": ("preferred elections",),
     "undeleted-record": ("delete records",),
+    "stalled": ("simulator",),
     "broker-failed": ("simulator",),
 }
 """The features without which nothing can test a guarantee. A report gives the reason why one was missing."""
@@ -85,6 +89,22 @@ Suspicion: TypeAlias = tuple[int, RequestKind]
 """The number of a transaction, and a request that would explain a violation if it had arrived during that transaction."""
 
 
+class Sighting(NamedTuple):
+    """When a violation has shown, and in the response to which request. It lacks what is not known, or not just one."""
+
+    at_ms: float
+    client: str = ""
+    request: str = ""
+    broker: int | None = None
+
+    def __str__(self) -> str:
+        at = f"at {self.at_ms / 1000:.3f} s"
+        if not self.client:
+            return f"found {at}"
+        source = "" if self.broker is None else f" from broker {self.broker}"
+        return f"seen by {self.client} {at}" + (self.request and f", in its {self.request} response{source}")
+
+
 class Violation(NamedTuple):
     """A broken guarantee. `name` is a key of `GUARANTEES`, and `number` that of the record which shows it."""
 
@@ -93,15 +113,43 @@ class Violation(NamedTuple):
     place: TopicPartition | None = None
     number: int | None = None
     suspicions: tuple[Suspicion, ...] = ()
+    sighting: Sighting | None = None
+    """`Violations` fills it in."""
+
+    def __str__(self) -> str:
+        return f"{self.text}; {self.sighting}"
 
 
 class Violations(list[Violation]):
     """The violations of a run in the order of time, and in `work` the cases in which each check could have found one."""
 
-    def __init__(self) -> None:
+    def __init__(self, now_ms: Callable[[], float]) -> None:
         super().__init__()
+        self._now_ms = now_ms
+        self._sighting: Sighting | None = None
         self.work: Counter[tuple[str, str]] = Counter()
         """By guarantee and by unit."""
+
+    @property
+    def sighting(self) -> Sighting:
+        """The response that the model is checking. A check that comes to its result later must keep it."""
+        return self._sighting or Sighting(self._now_ms())
+
+    @contextmanager
+    def checking(self, sighting: Sighting) -> Iterator[None]:
+        """The violations of this block show in one response."""
+        outer, self._sighting = self._sighting, sighting
+        try:
+            yield
+        finally:
+            self._sighting = outer
+
+    def seen_by(self, client: str, request: str = "") -> AbstractContextManager[None]:
+        """`checking` for a response that has just arrived."""
+        return self.checking(Sighting(self._now_ms(), client, request))
+
+    def append(self, violation: Violation) -> None:
+        super().append(violation._replace(sighting=violation.sighting or self.sighting))
 
     def tested(self, guarantee: str, unit: str, count: int = 1) -> None:
         """Count cases that a check compares. `unit` is a plural, as in "holds: 120 polled records"."""
