@@ -14,6 +14,7 @@ from tautolog.cli.testing.broker import running
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.sim.plan import Plan
 from tautolog.testing import Cluster, ExternalKafka, Kafka
+from tautolog.testing.stateful.contents import content_of
 from tautolog.testing.stateful.report import examples
 from tautolog.testing.stateful.report.trial import Stopped
 
@@ -95,7 +96,7 @@ def test_failure_is_repeated_and_shrunk_on_the_broker_which_keeps_its_topics(bro
     wait_for(lambda: not names(broker, "kept-"))
     other.on_response = reuse_offset
     code, text = command(*arguments)
-    assert (code, "with the 2 shrunk steps, the failure returned in 2 of 2 tries" in text) == (1, True), text
+    assert (code, "shrunk run (2 steps): the failure returned in 2 of 2 tries" in text) == (1, True), text
     wait_for(lambda: len(names(broker, "kept-")) == 4)  # those of the tries, and none of the shrinking
     assert re.search(r"topic (kept-\S+),", text)[1] in names(broker, "kept-")
 
@@ -128,3 +129,26 @@ def test_requests_that_the_workload_has_held_are_saved_as_steps(other):
     assert steps[1]["arguments"]["late_percent"] == 0
     hold = next(step["arguments"] for step in steps if step["call"] == "hold")
     assert (hold["request"], hold["client"]) == ("Produce", "background-writer")
+
+
+def test_late_commit_of_the_workload_returns_with_the_calls_around_it(other):
+    def run():
+        with Cluster(ExternalKafka(other.bootstrap), fail_on_known_flaws=True) as cluster:
+            cluster.leave_out(["groups"])
+            cluster.start_workload(transaction_version=1, every_ms=2**30)  # only this test makes its calls
+            session = cluster._session
+            producer = session.producers["background-transactor-1"]
+            session.outcome(producer.started, 60_000)
+            cluster.hold("EndTxn", producer.name, for_ms=600_000)
+            session.outcome(producer.send(("background-input", 0), content_of(session.next_number(), "a")), 60_000)
+            session.outcome(producer.end(commit=True), 60_000)
+            session.outcome(producer.send(("background-input", 1), content_of(session.next_number(), "a")), 60_000)
+            cluster.release()
+            assert session.repeat(lambda: len(cluster.read("background-input", timeout_ms=200).value) == 2)
+
+    with pytest.raises(AssertionError, match=r"(?s)KAFKA-17754.*held EndTxn .* correlation id \d+, is deliv") as caught:
+        run()
+    (path,) = re.findall(r"(?m)^steps: (.+)$", str(caught.value))
+    code, text = command("test-broker", other.bootstrap, "--replay", path, "--minutes", 0, "--tries", 3, "--json")
+    report = json.loads(text)
+    assert (code, report["saved"], "KAFKA-17754" in report["finding"]) == (1, None, True)

@@ -98,6 +98,14 @@ def test_shrinking_keeps_only_the_needed_steps_and_those_that_excuse(at_once):
     assert remove_steps(steps, shortest_failure, lambda _: at_once) == [steps[0], *needed]
 
 
+def test_shrinking_removes_the_features_that_are_not_needed():
+    def with_codecs(candidates):
+        return candidates[0] if "codecs" in repr(candidates[0]) else None
+
+    steps = [{"call": "start_workload", "arguments": {"features": ["old versions", "codecs", "share groups"]}}]
+    assert remove_steps(steps, with_codecs, lambda _: 1)[0]["arguments"] == {"features": ["codecs"]}
+
+
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [

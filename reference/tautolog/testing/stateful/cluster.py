@@ -59,6 +59,7 @@ from tautolog.testing.stateful.unusable import UnusableKafkaError
 P = ParamSpec("P")
 STEPS: Final[set[str]] = set()
 """The names of the methods that are steps."""
+LEFT_OUT: Final = "the test has left it out"
 _LARGEST: Final = 2**31 - 1
 
 
@@ -216,7 +217,7 @@ class Cluster:
         for feature in features:
             require_among("feature", feature, [*NEEDS, *swarm.FEATURES])
         for feature in with_dependents(features):
-            self._session.admin.lacks.setdefault(feature, "the test has left it out")
+            self._session.admin.lacks.setdefault(feature, LEFT_OUT)
         return CallResult("ok")
 
     # topics

@@ -34,6 +34,10 @@ from tautolog.testing.stateful.model.violations import Sighting, Violation
 from tautolog.testing.stateful.presence import Presence
 from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRecord, Status, error_name
 
+_OF_FORMER_OWNERS: Final = (
+    *(ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS),
+    *(ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.FENCED_INSTANCE_ID),
+)
 _STALE_LIMITS: Final = 2
 """Apache Kafka notes the high watermark and the last stable offset before it reads, and another thread can advance them in between.
 So this many responses in a row may have records beyond them."""
@@ -234,7 +238,10 @@ class RecordedConsumer(RecordedClient):
         body = OffsetCommitRequest(membership.group_id, outdated.generation, outdated.member_id, topics=topics)
 
         def responded(outcome: Outcome) -> None:
-            if isinstance(outcome, OffsetCommitResponse) and not outcome.topics[0].partitions[0].error_code:
+            error = outcome.topics[0].partitions[0].error_code if isinstance(outcome, OffsetCommitResponse) else None
+            if error in _OF_FORMER_OWNERS:
+                self._model.groups.refused()
+            elif error == ErrorCode.NONE:
                 with self._seen_in("OffsetCommit"):
                     self._model.groups.accepted(outdated)
 

@@ -21,11 +21,13 @@ from tautolog.sim.plan import Plan
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.saved import save
+from tautolog.testing.stateful.background import PREFIX
 from tautolog.testing.stateful.clients import HeldRequest, SendCall
 from tautolog.testing.stateful.features import FOR_CLEANING, api_name
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.late_requests import FLAW, FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES, Sighting, Violation, guarantee_name
+from tautolog.testing.stateful.real.excerpt import excerpt
 from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import Session
@@ -155,6 +157,11 @@ class Findings:
             last_read = attrs.evolve(last_read, value=f"{len(last_read.value)} records")
         return [*(line for _, line in lines), f"   at last  all faults end, and a new consumer reads -> {last_read}"]
 
+    def _guilty_holds(self) -> list[HeldRequest]:
+        violations = (self._blame.of_brokers or self._blame.of_protocol)[:1]
+        transactions = {number for violation in violations for number, _ in violation.suspicions}
+        return [hold for hold in self.session.around.held_requests if hold.arrived_in in transactions]
+
     def _held_requests(self, named: Collection[int]) -> list[tuple[int, str]]:
         """The held requests that were delivered during a transaction of the finding.
 
@@ -162,9 +169,7 @@ class Findings:
         """
         holds, sends = self.session.around.held_requests, self.session.around.sends
         calls = [sends[number] for number in named if number in sends]
-        violations = (self._blame.of_brokers or self._blame.of_protocol)[:1]
-        transactions = {number for violation in violations for number, _ in violation.suspicions}
-        guilty = [hold for hold in holds if hold.arrived_in in transactions]
+        guilty = self._guilty_holds()
         background = [hold for hold in holds if not hold.is_step]
         near = [
             hold
@@ -245,6 +250,10 @@ class Findings:
             # A replay must leave out what the brokers have refused, because the steps that have shown it are not saved.
             if lacks := [name for name in self.session.admin.lacks if name not in FOR_CLEANING]:
                 workload["steps"].insert(0, {"call": "leave_out", "arguments": {"features": lacks}})
+            started = [step.arguments for step in steps if step.call == "start_workload"]
+            for hold in self._guilty_holds():
+                if started and hold.client.startswith(PREFIX) and (calls := excerpt(self.session, hold, started[0])):
+                    workload["excerpt"] = calls
             finding = {} if self.kind is None else {"finding": self.kind}
             return Plan(0, settings={"real": True, **finding, "tautolog": __version__}, workload=workload)
         (target, seed), transport = simulated, self.session.transport

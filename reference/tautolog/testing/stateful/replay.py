@@ -2,6 +2,7 @@
 
 The `workload` of such a plan has the number of `brokers`, the `steps`, and perhaps the `failure` that the test itself has raised, and `fail_on_known_flaws`.
 The `settings` are `fsync`, `configs`, `check_invariants`, `small_limits` and the version of Tautolog. With `real`, the steps come from real brokers, and `finding` is the kind of their failure.
+The `workload` may then have an `excerpt`: fewer steps that are more likely to fail there again (`real/excerpt.py`).
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog_checkers import Outcome
 
 _SETTINGS: Final = ("fsync", "configs", "check_invariants", "small_limits", "tautolog", "checksums", "real", "finding")
-_WORKLOAD: Final = ("brokers", "steps", "failure", "fail_on_known_flaws")
+_WORKLOAD: Final = ("brokers", "steps", "excerpt", "failure", "fail_on_known_flaws")
 
 
 def run_steps(plan: Plan, watch: Watch | None = None) -> tuple[Result, list[str]]:
@@ -69,7 +70,8 @@ def _target(plan: Plan) -> SimulatedKafka:
     for name in ("configs", "checksums"):
         if not isinstance(plan.settings.get(name, {}), dict):
             raise PlanError(f"has a wrong setting {name!r}: {plan.settings[name]}")
-    _check_steps(plan)
+    _check_steps(plan.workload["steps"])
+    _check_steps(plan.workload.get("excerpt", []))
     options = {"config": plan.settings.get("configs", {}), "fsync": plan.settings.get("fsync", "always")}
     options |= {name: plan.settings.get(name, False) for name in ("check_invariants", "small_limits")}
     try:
@@ -78,8 +80,7 @@ def _target(plan: Plan) -> SimulatedKafka:
         raise PlanError(f"has wrong brokers: {error}") from error
 
 
-def _check_steps(plan: Plan) -> None:
-    steps = plan.workload["steps"]
+def _check_steps(steps: object) -> None:
     if not isinstance(steps, list):
         raise PlanError("has a workload without a list of 'steps'")
     for number, step in enumerate(steps, 1):

@@ -319,6 +319,7 @@ class Session:
     def committed(self, group: str, place: TopicPartition, timeout_ms: int) -> CallResult:
         """Ask for a committed offset. A deposed coordinator may respond with an old one, so it counts only without faults."""
         asked, results = self.model.moment(), []
+        self.model.groups.asks_for_offset(group, place)
 
         def answered() -> bool:
             results.append(self.admin.committed(group, place))

@@ -37,6 +37,7 @@ from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 _REFRESH_SECONDS: Final = 0.5
+_STAGES: Final = {"excerpt": "the calls around the held request", "saved": "the saved run", "shrunk": "the shrunk run"}
 
 
 class Run:
@@ -156,7 +157,7 @@ class Run:
 
     def repeat(self, path: Path, tries: int, seconds: float) -> int:
         """Try the steps of a file, shrink them for `seconds`, and try the result. Return the exit code."""
-        report: dict[str, Any] = {"saved": None, "shrunk": None}
+        report: dict[str, Any] = dict.fromkeys(_STAGES)
         best: list[Findings] = []
         try:
             plan = plans.read(path)
@@ -168,10 +169,12 @@ class Run:
                 self._introduce()
                 repeating = Repeating(target, plan, self._on_turn)
                 wanted = plan.settings.get("finding")
-                report["saved"] = self._try(repeating, plan.workload["steps"], tries, wanted, best)
+                for stage, entry in (("excerpt", "excerpt"), ("saved", "steps")):
+                    if entry in plan.workload and not best:
+                        report[stage] = self._try(repeating, steps := plan.workload[entry], tries, wanted, best)
                 if best and seconds:
                     self._shrink(repeating, seconds, best)
-                    if len(best[-1].steps) < len(plan.workload["steps"]):
+                    if len(best[-1].steps) < len(steps):
                         report["shrunk"] = self._try(repeating, best[-1].steps, tries, best[0].kind, best)
         except plans.PlanError as error:
             raise Usage(f"plan {path}: {error}") from error
@@ -182,7 +185,7 @@ class Run:
             if not self._as_json:
                 printing.lines(in_options(failure.files["txt"].decode().rstrip()))
                 printing.lines(f"report: {files['report']}\nrepeat: {line}")
-        has_failed = bool(best or (report["saved"] and report["saved"]["other_failures"]))
+        has_failed = bool(best) or any(report[stage]["other_failures"] for stage in _STAGES if report[stage])
         self._print_tries(report, has_failed=has_failed)
         return self._ending.exit_code(is_violated=has_failed, holds=False)
 
@@ -212,13 +215,11 @@ class Run:
             ending = {"interrupted": self._ending.is_interrupted, "error": self._ending.problem}
             printing.show_json({"verdict": "violated" if has_failed else "unknown", **report, **ending})
             return
-        for name in ("saved", "shrunk"):
-            if (tried := report[name]) is not None:
+        for stage, name in _STAGES.items():
+            if (tried := report[stage]) is not None:
                 others = "".join(f"; {number} had {kind} instead" for kind, number in tried["other_failures"].items())
                 times = f"{tried['returned']} of {tried['tries']} {'try' if tried['tries'] == 1 else 'tries'}"
-                printing.line(
-                    f"with the {count(tried['steps'], f'{name} step')}, the failure returned in {times}{others}"
-                )
+                printing.line(f"{name} ({count(tried['steps'], 'step')}): the failure returned in {times}{others}")
         if report["saved"] is not None and not has_failed:
             printing.line("this does not show that the bug is fixed, because the tries may have missed its moment")
 

@@ -366,6 +366,7 @@ class RecordsModel:
             if sent.deleted:
                 self._violated("forbidden-record", sent, "was deleted with its topic, but the last read found it")
         visible = {sent.transaction: sent for sent in found if sent.transaction is not None}
+        self._violations.tested("torn-transaction", "transactions read again", len(visible))
         for name, topic in self.topics.items():
             for sent in self.acknowledged_records(name):
                 self._violations.tested("forbidden-record", "aborted records", sent.tracked and sent.is_void)

@@ -40,6 +40,7 @@ class Transaction:
     strays: Counter[int] | None = None
     """By API key, the requests of earlier transactions that reached a broker while it ran. Only the simulator can count them."""
     client: str = ""
+    asked_to_commit: bool = False
     visible_since: float = inf
     """The moment at which a client first got one of its records or offsets."""
 
@@ -78,13 +79,12 @@ class TransactionsModel:
     def end(self, transaction: Transaction, *, commit: bool) -> None:
         """A producer asks to commit or to abort."""
         if transaction.state == "open":
-            transaction.state = "committing" if commit else "aborted"
+            transaction.state, transaction.asked_to_commit = "committing" if commit else "aborted", commit
 
     def ended(self, transaction: Transaction, status: Status) -> None:
         """The producer knows the outcome: `ok` is a commit, and `refused` an abort."""
         transaction.status = status
         if status != "unknown":
-            self._violations.tested("torn-transaction", "transactions")
             state: Literal["committed", "aborted"] = "committed" if status == "ok" else "aborted"
             if transaction.state not in {"committing", state}:
                 text = f"a transaction of {transaction.transactional_id} was {transaction.state}, and then {state}"

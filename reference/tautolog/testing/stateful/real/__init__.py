@@ -6,5 +6,6 @@
 | `connection.py` | one socket, with TLS and SASL, and the messages that wait on it |
 | `responses.py` | decodes a response, and refuses a malformed one |
 | `health.py` | tells a slow or dead broker from one that breaks a guarantee |
-| `processes.py` | the faults of the brokers' processes |
+| `processes.py`, `shell.py` | the faults of the brokers' processes |
+| `identifiers.py`, `excerpt.py` | what a maintainer needs to find a failure in the broker's log, and to repeat it |
 """

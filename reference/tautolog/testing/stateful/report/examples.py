@@ -14,7 +14,7 @@ import attrs
 from hypothesis.stateful import invariant
 
 from tautolog.testing.stateful import failures, search
-from tautolog.testing.stateful.cluster import Cluster, Replay
+from tautolog.testing.stateful.cluster import LEFT_OUT, Cluster, Replay
 from tautolog.testing.stateful.features import with_dependents
 from tautolog.testing.stateful.machine import KafkaMachine
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
@@ -122,7 +122,8 @@ def _summed_up(task: Task, target: Target, trial: Trial, findings: failures.Find
     broken = findings.broken_guarantees
     skipped = dict(trial.skipped)
     for feature, suspected in task.left_out.items():
-        skipped |= dict.fromkeys(with_dependents([feature]), f"left out after {suspected}")
+        offered = [name for name in with_dependents([feature]) if skipped.get(name, LEFT_OUT) == LEFT_OUT]
+        skipped |= dict.fromkeys(offered, f"left out after {suspected}")
     return Example(
         trial.counts,
         Counter({key: count for key, count in (+work).items() if key[0] not in broken}),

@@ -117,4 +117,4 @@ class Totals:
 
 
 def _wording(failure: Failure) -> str:
-    return re.sub(r"\d+", "", failure.finding)
+    return re.sub(r"\d+", "", failure.finding.partition("; ")[0])  # the rest says who has seen it
