@@ -1,6 +1,7 @@
 """A `Cluster` takes a broker as it is, says plainly why it cannot test one, and needs only an address for network faults."""
 
 import copy
+import re
 import threading
 import time
 from contextlib import nullcontext
@@ -167,7 +168,49 @@ def test_changes_of_topics_go_to_the_controller(broker, other):
     assert set(changes) <= set(received)
 
 
+# refusals; `tests/simulation/testing/test_refusing_brokers.py` has those that need no socket
+
+
+def test_names_have_the_chosen_prefix_and_a_random_part(other):
+    names = set()
+    other.on_response = lambda key, response: key == keys.CREATE_TOPICS and names.add(response.topics[0].name)
+    for _ in range(2):
+        with Cluster(ExternalKafka(other.bootstrap, prefix="team.ci_")) as cluster:
+            cluster.create_topic("orders")
+    assert [bool(re.fullmatch(r"team\.ci_[0-9a-f]{12}-orders", name)) for name in names] == [True, True]
+
+
+def test_machine_learns_what_is_refused_before_its_first_rule(other):
+    class Refused(Quick):
+        background_workload = None
+
+    def refuse(key, response):
+        if key in {keys.INIT_PRODUCER_ID, keys.JOIN_GROUP}:
+            response.error_code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        elif key == keys.DELETE_TOPICS:
+            deletions.append(response)
+            response.responses[0].error_code = ErrorCode.TOPIC_DELETION_DISABLED
+
+    Refused.delete_topic, other.on_response, deletions = None, refuse, []
+    with pytest.warns(UserWarning, match=r"(?s)idempotence: .*transactions: .*groups: .*TOPIC_DELETION_DISABLED"):
+        assert Refused.search(ExternalKafka(other.bootstrap), seconds=0.001, steps=15, seed=0)["examples"]
+    assert len(deletions) == 2, "a refused deletion is not repeated"
+
+
 # brokers that cannot be tested
+
+
+@pytest.mark.parametrize(
+    ("api", "change", "problem"),
+    [
+        ("SyncGroup", lambda response: setattr(response, "protocol_name", "other"), "its protocol_name is 'other'"),
+        ("Fetch", lambda response: response.responses.clear(), "it has 0 partitions"),
+    ],
+)
+def test_response_that_the_java_consumer_discards_is_malformed(other, api, change, problem):
+    other.on_response = lambda key, response: key == features.API_KEYS[api] and change(response)
+    with pytest.raises(unusable.MalformedResponseError, match=problem):
+        do_each_kind_of_work(ExternalKafka(other.bootstrap))
 
 
 def test_essential_api_is_named(other):
@@ -298,6 +341,7 @@ def test_client_config_has_tls_and_sasl(tmp_path):
     ("options", "problem"),
     [
         ({"pause": print}, "give both pause and resume"),
+        ({"prefix": "a b"}, "expected up to 100 letters"),
         ({"time_scale": 0}, "expected a whole number from 1"),
         ({"max_versions": {"Join": 1}}, "there is no API 'Join'"),
         ({"max_versions": {"Fetch": "4"}}, "not a version of Fetch"),
