@@ -19,7 +19,7 @@ class Options:
 
     group: str
     bootstrap: str
-    store: str
+    store: str = attrs.field(repr=False)  # it may have a password, as may `kafka`
     guarantee: Guarantee
     scale: int | str
     metrics: str | None
@@ -28,7 +28,7 @@ class Options:
     in_flight_bytes: int
     stop_seconds: float
     history: str | None
-    kafka: Mapping[str, Any]
+    kafka: Mapping[str, Any] = attrs.field(repr=False)
     subscriptions: Mapping[str, Subscription]
     outgoing: Outgoing
     middlewares: Sequence[Step]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from tautolog.client.errors import InvalidInput
 from tautolog.client.schemas.decoder import Decoded, Decoder, NotLoaded
 from tautolog.client.schemas.registry import PAUSE_SECONDS, Registry, RegistryFailed, Undecodable
+from tautolog.common.passwords import takes_passwords
 from tautolog.worker.errors import Reject, Retry, UsageError
 from tautolog.worker.handling.threads import HandlerThreads
 
@@ -26,6 +27,7 @@ class SchemaRegistry:
 
     """
 
+    @takes_passwords
     def __init__(self, urls: str, *, login: str | None = None) -> None:
         try:
             self._decoder = Decoder(Registry(urls, login))

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 import attrs
 
+from tautolog.common.passwords import takes_passwords
 from tautolog.worker import environment, running
 from tautolog.worker.django_setup import undo_if_imported_again
 from tautolog.worker.errors import UsageError
@@ -64,6 +65,7 @@ class Worker:
 
     """
 
+    @takes_passwords
     def __init__(
         self,
         group: str,

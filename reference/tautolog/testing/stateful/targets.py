@@ -11,6 +11,7 @@ import attrs
 
 from tautolog.client import configs
 from tautolog.client.errors import InvalidInput
+from tautolog.common.passwords import takes_passwords
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.protections import Protection
 from tautolog.net.addresses import read_address
@@ -124,8 +125,18 @@ class ExternalKafka:
         security_of(self.client_config)
 
 
+# attrs has generated this method, so it cannot have a decorator.
+ExternalKafka.__init__ = takes_passwords(ExternalKafka.__init__)  # type: ignore[method-assign]  # see above
+
+
+@takes_passwords
 def security_of(client_config: Mapping[str, object] | str | os.PathLike[str] | None) -> ClientSecurity | None:
     """The TLS context and the login in a `client_config`. Raises `ValueError`."""
+    # These messages do not quote the value, because it may have a password.
+    if isinstance(client_config, str) and "=" in client_config and not os.path.exists(client_config):  # noqa: PTH110  # no error for a long text
+        raise ValueError("client_config: a text is the path of a file, and not its content")
+    if not isinstance(client_config, Mapping | str | os.PathLike | None):
+        raise ValueError("client_config: expected a dict, or the path of a file")  # noqa: TRY004  # as for all arguments
     try:
         if isinstance(client_config, str | os.PathLike):
             return configs.split(configs.read(Path(client_config)))[0]
@@ -139,6 +150,8 @@ def security_of(client_config: Mapping[str, object] | str | os.PathLike[str] | N
 
 def addresses(bootstrap: str) -> list[tuple[str, int]]:
     """The hosts and ports in a value of `bootstrap.servers`. Raises `ValueError`."""
+    if "@" in bootstrap:
+        raise ValueError("bootstrap: an address is HOST:PORT, and the login belongs into client_config")
     try:
         return [read_address("bootstrap", address.strip()) for address in bootstrap.split(",")]
     except Refused as refusal:

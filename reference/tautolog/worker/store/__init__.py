@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from tautolog.common import values
+from tautolog.common.passwords import takes_passwords
 from tautolog.worker.store.base import (
     DeadLetter,
     Form,
@@ -49,6 +50,7 @@ __all__ = [
 ]
 
 
+@takes_passwords
 def open_store(url: str, group: str) -> Store:
     """Return the store of a group. Use it in `async with`.
 
