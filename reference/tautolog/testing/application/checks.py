@@ -208,7 +208,8 @@ def by_ids(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:
         __tracebackhide__ = True
         driver.record(Started(driver.now()))
         driver.begin({topic: setting.partitions(topic)}, None if arguments.reset is None else setting.restart)
-        survival = Survival(driver, watcher, Feeder(driver, watcher, load, setting.other_places), setting.announce)
+        feeder = Feeder(driver, watcher, load, setting.other_places)
+        survival = Survival(driver, watcher, feeder, setting.announce, setting.forecast.outages)
         survival.begin(kafka.records(topic))
         return survival
 
@@ -241,14 +242,14 @@ def by_equality(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:
 
     def begin() -> Experiment:
         __tracebackhide__ = True
-        first = _experiment(setup, arguments, setting.announce)
+        first = _experiment(setup, setting, setting.announce)
         if first.check.can_fail or arguments.load or arguments.load_command or arguments.key is not None:
             return first
         # The default keys repeat, so the test's own load may be the reason why later results overwrite a loss.
         own_keys = inputs.generated({topic: setting.generated(topic, OWN_KEY) for topic in source.topics})
         of_first = setup.driver.check
         with suppress(NotProcessed):
-            if (second := _experiment(setup._replace(source=own_keys), arguments, lambda *_: None)).check.can_fail:
+            if (second := _experiment(setup._replace(source=own_keys), setting, lambda *_: None)).check.can_fail:
                 return second
         setup.driver.check = of_first
         return first
@@ -256,10 +257,10 @@ def by_equality(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:
     return setup.driver, begin
 
 
-def _experiment(setup: Setup, arguments: Arguments, announce: Callable[[ProgramState, Speed], None]) -> Experiment:
+def _experiment(setup: Setup, setting: Setting, announce: Callable[[ProgramState, Speed], None]) -> Experiment:
     """Each experiment has a history of its own."""
     __tracebackhide__ = True
-    baseline, setup = Baseline(), setup._replace(runs=Runs(setup.driver.settings))
+    arguments, baseline, setup = setting.arguments, Baseline(), setup._replace(runs=Runs(setup.driver.settings))
 
     def probe(task: Task) -> Outcome:
         __tracebackhide__ = True
@@ -271,11 +272,11 @@ def _experiment(setup: Setup, arguments: Arguments, announce: Callable[[ProgramS
 
     runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run())
     check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow)
-    experiment = Experiment(check, arguments.records, setup.driver.deadline)
+    experiment = Experiment(check, arguments.records, setup.driver.deadline, setting.forecast.outages)
     try:
         experiment.begin(setup.places)
     except BegunTooEarly:  # it comes at most once for each command
-        return _experiment(setup, arguments, announce)
+        return _experiment(setup, setting, announce)
     return experiment
 
 

@@ -236,15 +236,19 @@ class Driver(Monitor):
         """For how long the present fault has waited for its moment."""
         return self.now() - self._armed_at
 
-    def strike(self, fault: Fault, feed: Feed) -> bool:
+    def strike(self, fault: Fault, feed: Feed, send: Callable[[], object] = lambda: None) -> bool:
         """Feed the service until a fault has struck and is over. Return False if the feed ends before the moment comes.
 
-        During the fault, the test sends nothing, and reads no results, because a paused program may hold their lock.
+        During the fault, the test sends nothing, and reads no results, because a paused program may hold their lock. But a background
+        request can begin an outage at once, so `send` gives the service some input for that time.
         """
         __tracebackhide__ = True
         self._arm([str(fault)])
         self._armed_at = self.now()
         self.record(FaultArmed(self._armed_at, fault))
+        if fault.lasts_s:
+            self.deadline.extend(2 * fault.lasts_s)  # the service may back off for the same time again
+            send()
         self.expect_change()
         while self.refresh().armed or self.state.striking:
             if self.state.striking:

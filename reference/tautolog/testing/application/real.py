@@ -59,6 +59,7 @@ class Deadline:
         self._name = "the start"
         self._began = time.monotonic()
         self._limit = math.inf
+        self._extension_s = 0.0
 
     @contextmanager
     def at_most(self, seconds: float) -> Iterator[None]:
@@ -76,13 +77,17 @@ class Deadline:
 
     def begin(self, name: str) -> None:
         """A new run begins."""
-        self._name, self._began = name, time.monotonic()
+        self._name, self._began, self._extension_s = name, time.monotonic(), 0.0
+
+    def extend(self, seconds: float) -> None:
+        """Give the present run more time."""
+        self._extension_s += seconds
 
     def note(self, progress: str) -> None:
         """Show the progress, or raise `Interrupted`."""
         __tracebackhide__ = True
         spent_s = time.monotonic() - self._began
-        if spent_s > self._seconds:
+        if spent_s > self._seconds + self._extension_s:
             raise Interrupted(
                 f"{self._name} has not ended within the deadline of {self._seconds:g} s ({progress}). "
                 "Choose a longer deadline, or fewer faults."

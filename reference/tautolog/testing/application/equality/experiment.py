@@ -26,13 +26,19 @@ SHRINK_S: Final = 25.0
 
 
 class Experiment:
-    """The seeds of one program. `size` is the number of records in a run, if the user has chosen it."""
+    """The seeds of one program. `size` is the number of records in a run, if the user has chosen it.
 
-    def __init__(self, check: EqualityCheck, size: int | None, deadline: Deadline) -> None:
+    Each of the `outages` has a run of its own, at the end of the first seed.
+    """
+
+    def __init__(
+        self, check: EqualityCheck, size: int | None, deadline: Deadline, outages: Sequence[Fault] = ()
+    ) -> None:
         self.check = check
         self.coverage = check.coverage
         self._baseline, self._source, self._deadline = check.baseline, check.source, deadline
         self._size = size or check.source.size or SIZE + RESERVE * (not check.source.topics)
+        self._outages = outages
         self._seeds = 0
 
     def begin(self, places: Collection[str]) -> None:
@@ -46,7 +52,8 @@ class Experiment:
     def run(self, seed: int, kinds: Sequence[str], moments: Sequence[str]) -> None:
         """Run one seed, or raise `NotProcessed`."""
         __tracebackhide__ = True
-        runs = list(self._tasks(runs_of(seed, kinds, moments, self._baseline.state, is_first=not self._seeds)))
+        planned = runs_of(seed, kinds, moments, self._baseline.state, is_first=not self._seeds)
+        runs = list(self._tasks(planned + [[outage] for outage in self._outages if not self._seeds]))
         self._seeds += 1
         before, number = len(self.coverage.faults), 0
         while runs:
@@ -72,6 +79,8 @@ class Experiment:
             if self._seeds == 1 and self.check.may_hide_a_loss(found):
                 return [found.task._replace(faults=[fault]) for fault in dict.fromkeys(found.outcome.struck)]
             return decision
+        if any(fault.lasts_s for fault in found.outcome.struck):  # each smaller run would need the whole outage
+            raise self.check.failure(decision, decision)
         self._deadline.say(
             f"violated: the results differ in {found.task.name}\n{decision.difference.words()}\n"
             f"Looking for a smaller example, for at most {SHRINK_S:g} s."

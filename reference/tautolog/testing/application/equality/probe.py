@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from statistics import median
-from typing import Final
+from typing import Final, Literal
 
 import attrs
 
@@ -20,6 +20,8 @@ from tautolog.testing.application.real import POLL_S
 
 SINGLES: Final = 3
 """The number of records that the first run sends one by one, in order to count the requests for one record."""
+Requests = Counter[tuple[str, str, Literal["all", "refusable"]]]
+"""The requests of each command to each dependency."""
 
 
 class Probe(Trial):
@@ -59,7 +61,11 @@ class Probe(Trial):
             requests[key] = requests[key] or min(count, CHUNK)  # a batch has requests that no single record has
         state = self._driver.state
         commands = {
-            name: attrs.evolve(command, requests={server: requests[name, server] for server in command.requests})
+            name: attrs.evolve(
+                command,
+                requests={server: requests[name, server, "all"] for server in command.requests},
+                refusable={server: requests[name, server, "refusable"] for server in command.requests},
+            )
             for name, command in state.commands.items()
         }
         baseline.state = attrs.evolve(state, commands=commands)
@@ -73,13 +79,15 @@ class Probe(Trial):
         self._driver.require_early_consumers()
         return self._driver.state
 
-    def _requests(self) -> Counter[tuple[str, str]]:
-        """Return the requests of each command to each dependency."""
-        commands = self._driver.state.commands.items()
-        return Counter({(name, server): count for name, own in commands for server, count in own.requests.items()})
+    def _requests(self) -> Requests:
+        found: Requests = Counter()
+        for name, command in self._driver.state.commands.items():
+            found.update({(name, server, "all"): count for server, count in command.requests.items()})
+            found.update({(name, server, "refusable"): count for server, count in command.refusable.items()})
+        return found
 
-    def _count_requests(self) -> Counter[tuple[str, str]]:
-        most: Counter[tuple[str, str]] = Counter()
+    def _count_requests(self) -> Requests:
+        most: Requests = Counter()
         busy_s = []
         for _ in range(SINGLES):
             self._driver.count_requests()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Mapping
+from functools import partial
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -32,7 +33,7 @@ from tautolog.testing.application.history import (
 from tautolog.testing.application.load import produce
 from tautolog.testing.application.places import Places
 from tautolog.testing.application.real import IDLE, POLL_S
-from tautolog.testing.application.schedule import COMMITS, MOST_REQUESTS, command_of, needs_a_batch
+from tautolog.testing.application.schedule import COMMITS, MOST_REQUESTS, needs_a_batch, requests_for
 from tautolog.testing.fixtures.last_read import Record, noting_hidden
 
 DELAY_S: Final = 0.01
@@ -162,7 +163,9 @@ class Trial:
             return False
         self._until_idle()
         is_beyond = self._is_beyond(fault)
-        if not self._driver.strike(fault, self._single_input() if is_beyond else self._feed(fault, reserve)):
+        feed = self._single_input() if is_beyond else self._feed(fault, reserve)
+        for_outage = min(self._chunk(fault), len(self._waiting) - reserve)
+        if not self._driver.strike(fault, feed, partial(self._send, for_outage, during_fault=True)):
             return is_beyond
         self._is_up = False
         self._wait_s = baseline.start_s * (fault.kind in {"kill", "stop"})
@@ -175,7 +178,7 @@ class Trial:
         """
         if not self._task.explores or self._baseline.batch or fault.moment not in {"before_request", "before_response"}:
             return False
-        return fault.number > command_of(fault, self._baseline.state).requests[fault.dependency]
+        return fault.number > requests_for(fault, self._baseline.state)
 
     def _single_input(self) -> Feed:
         __tracebackhide__ = True
@@ -262,11 +265,14 @@ class Trial:
                 self._send(part)
                 self._driver.pause(POLL_S)
 
-    def _send(self, number: int) -> None:
+    def _send(self, number: int, *, during_fault: bool = False) -> None:
         __tracebackhide__ = True
         items, self._waiting = self._waiting[:number], self._waiting[number:]
         if self._setup.request is not None:
             for item in items:
+                until = self._driver.now() + self._wait_s
+                while not during_fault and (self._driver.now() < until or self._driver.refresh().striking):
+                    self._look()
                 self._request(self._setup.request, item.number)
         else:
             sent = produce(self._driver.ask, [item.record for item in items if item.record])
@@ -280,9 +286,7 @@ class Trial:
         """Only the first request of a run is repeated, because a service that has not started can have done nothing with it."""
         __tracebackhide__ = True
         start_s = self._driver.settings.start_timeout_s
-        is_first, until = number == self._task.items[0].number, self._driver.now() + self._wait_s
-        while self._driver.now() < until or self._driver.refresh().striking:
-            self._look()
+        is_first = number == self._task.items[0].number
         while (why := send(number)) and is_first:
             if self._driver.now() > self._driver.began + start_s:
                 has_ended = any(event.kind == "ended" for event in self._progress.events)

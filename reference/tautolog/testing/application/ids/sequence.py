@@ -38,11 +38,15 @@ def expecting_commits(state: ProgramState) -> ProgramState:
 class FaultSequence:
     """The faults of all seeds. The runner adds each fault that has struck to the `coverage` before it asks for the next one.
 
-    `state` returns the present state of the program, and a fault waits `moment_s` for its moment.
+    `state` returns the present state of the program, and a fault waits `moment_s` for its moment. The `outages` come once, at the end of
+    the first seed, because all other faults are quicker.
     """
 
-    def __init__(self, state: Callable[[], ProgramState], coverage: Coverage, moment_s: float) -> None:
+    def __init__(
+        self, state: Callable[[], ProgramState], coverage: Coverage, moment_s: float, outages: Iterable[Fault] = ()
+    ) -> None:
         self._state, self._coverage, self._moment_s = state, coverage, moment_s
+        self._outages = list(outages)
         self._missed: set[tuple[str, str, str]] = set()
         """The commands, moments and topics for which a fault has waited in vain. No other fault waits for them."""
         self._requests: dict[Fault, int] = {}
@@ -74,6 +78,9 @@ class FaultSequence:
         if faults := planned().other_kinds:
             yield "none"
             yield from self._at_moments(faults)
+        while self._outages:
+            yield "dependencies"
+            yield Strike(self._outages.pop(0))
 
     def _at_requests(self, seed: int, faults: Iterable[Fault]) -> Iterator[Strike]:
         """Strike each request of a record to a dependency. Later seeds strike one request, among those of several records."""

@@ -1,13 +1,15 @@
 """Runs the seeds of the check by ids: one long run, with a load that never ends, and one fault after the other.
 
-A seed has up to four parts, each of which ends with a verdict; `schedule` says why.
+A seed has several parts, each of which ends with a verdict; `schedule` says why.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
+from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.check import LATE_START
 from tautolog.testing.application.comparison import id_of, ids_of
@@ -38,11 +40,12 @@ class Survival:
         watcher: Watcher,
         feeder: Feeder,
         announce: Callable[[ProgramState, Speed], None] | None = None,
+        outages: Sequence[Fault] = (),
     ) -> None:
         self.coverage = Coverage()
         self._driver, self._watcher, self._feeder, self._announce = driver, watcher, feeder, announce
         self._check = watcher.check
-        self._sequence = FaultSequence(driver.refresh, self.coverage, driver.moment_s)
+        self._sequence = FaultSequence(driver.refresh, self.coverage, driver.moment_s, outages)
         self._start_s = driver.now() - driver.began
         self._retries_later = False
         """Whether a skipped record has got its result much later. Then the waits for further retries can overlap."""
@@ -150,7 +153,8 @@ class Survival:
         singles = 1 if strike.is_for_one_record else SINGLE_ROUNDS * feeder.round * fault.is_alone
         if singles or needs_a_batch(fault):
             feeder.until_idle()
-        if not driver.strike(fault, feeder.single_records(singles) if singles else feeder.steady_load(fault)):
+        feed = feeder.single_records(singles) if singles else feeder.steady_load(fault)
+        if not driver.strike(fault, feed, partial(feeder.send, feeder.round)):
             return
         self.coverage.faults.append(fault)
         feeder.until_progress()
