@@ -160,7 +160,7 @@
     return out;
   };
   const linesOf = ({ text }, width) => {  // long sentences take several lines
-    const lines = [""], most = (width - GUTTER) / 7.8;
+    const lines = [""], most = (Math.min(width, Math.max(600, document.documentElement.clientWidth)) - GUTTER) / 7.8;
     for (const word of text.split(" ")) if (lines.at(-1).length + word.length < most) lines.push(lines.pop() + word + " "); else lines.push(word + " ");
     return lines;
   };

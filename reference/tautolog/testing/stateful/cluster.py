@@ -721,7 +721,7 @@ class Cluster:
         if findings.is_violated:
             raise self._failure(findings)
         if error is not None:
-            error.add_note(self._report(findings, is_last=not under_hypothesis.will_run_again()))
+            error.add_note(self._report(findings))
         elif findings.known_flaw is not None:
             under_hypothesis.warn_of_known_flaw(findings.known_flaw)
 
@@ -731,13 +731,16 @@ class Cluster:
         raise self._failure(self._finish(None))
 
     def _failure(self, findings: failures.Findings) -> AssertionError:
-        runs_again = under_hypothesis.will_run_again()
-        if runs_again and self._shrinks_alone and self._simulated is not None and self._work is not None:
-            return under_hypothesis.ending_the_search(AssertionError(self._report(findings, is_last=True)))
-        return AssertionError(self._report(findings, is_last=not runs_again))
+        failure = AssertionError(self._report(findings))
+        return under_hypothesis.ending_the_search(failure) if self._ends_the_search(findings) else failure
 
-    def _report(self, findings: failures.Findings, *, is_last: bool) -> str:
-        if (simulated := self._simulated) is None or not is_last:
+    def _ends_the_search(self, findings: failures.Findings) -> bool:
+        is_busy = self._simulated is not None and self._work is not None
+        return findings.is_violated and is_busy and self._shrinks_alone and under_hypothesis.will_run_again()
+
+    def _report(self, findings: failures.Findings) -> str:
+        runs_again = under_hypothesis.will_run_again() and not self._ends_the_search(findings)
+        if (simulated := self._simulated) is None or runs_again:
             return failures.report(findings, None)
         if findings.is_violated and self._work is not None and under_hypothesis.shrinks():
             findings = shrinking.fewer_steps(findings, lambda plan: Replay(simulated[0], plan, None).run())

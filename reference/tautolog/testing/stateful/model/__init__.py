@@ -33,7 +33,7 @@ class Model:
     """The model of one run."""
 
     def __init__(self, now_ms: Callable[[], float], time_scale: int = 1) -> None:
-        self.now_ms = lambda: int(now_ms()) * time_scale
+        self.now_ms: Callable[[], int] = lambda: int(now_ms()) * time_scale
         """The time of the brokers. Reports have that of the run."""
         self.violations = Violations(now_ms)
         self.moment = count(1).__next__

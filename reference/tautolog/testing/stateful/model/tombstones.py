@@ -43,7 +43,7 @@ class FetchedValues:
         for offset, key, is_tombstone in records:
             if key is not None and not is_tombstone:
                 self._values[bytes(key)] = offset, fetch
-            elif key is not None and self._values.pop(bytes(key), None):
+            elif key is not None and self._values.pop(bytes(key), None) is not None:
                 self._violations.tested("skipped-record", "tombstones of fetched values")
         for sent in self._records.durable(self._place, offsets.start, offsets.stop):
             if sent.content.value is not None or sent.content.key not in self._values:

@@ -55,7 +55,7 @@ class Trial(Cluster):
         self.findings = super()._finish(own_failure)
         return self.findings
 
-    def _report(self, findings: Findings, **_: bool) -> str:
+    def _report(self, findings: Findings) -> str:
         return findings.verdict.reason
 
     def _close(self, *, keep: bool = False) -> None:
