@@ -1,0 +1,210 @@
+"""Each feature of the workload works on a correct broker, and its check notices a broker whose responses are changed."""
+
+import re
+
+import pytest
+
+from support.lies import sets
+from tautolog.core.runtime.limits import SHIPPED
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.records.batch import batches
+from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
+from tautolog.testing.stateful import machine
+from tautolog.testing.stateful.model.violations import NEEDED_FEATURES
+from tautolog.testing.stateful.replay import run_steps
+from tautolog.testing.stateful.swarm import FEATURES
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def busy():
+    """`busy(feature)` starts a workload that has only a writer, and the applications that the feature `needs`."""
+    clusters = []
+
+    def start(feature, needs=()):
+        clusters.append(cluster := Cluster(SimulatedKafka(1)))
+        cluster.leave_out([name for name in ("transactions", "groups") if name not in needs])
+        cluster.start_workload(features=[feature], every_ms=100)
+        return cluster
+
+    yield start
+    for cluster in clusters:
+        cluster._close()
+
+
+def wait_until(cluster, condition):
+    for _ in range(300):
+        if condition():
+            return
+        cluster.wait(100)
+    raise AssertionError("the condition does not hold after 30 simulated seconds")
+
+
+def first_finding(cluster):
+    violations = cluster._session.model.violations
+    wait_until(cluster, lambda: violations)
+    return f"{violations[0].name}: {violations[0].text}"
+
+
+def test_all_features_hold_together_and_each_check_does_some_work():
+    with Cluster(SimulatedKafka(small_limits=True)) as cluster:
+        cluster.start_workload(features=list(FEATURES), every_ms=200)
+        wait_until(cluster, lambda: all(cluster.features.values()))
+    assert cluster.features.keys() == FEATURES.keys()
+    tested = {guarantee for guarantee, _ in cluster._session.model.violations.work}
+    assert tested >= {guarantee for guarantee, needs in NEEDED_FEATURES.items() if needs[-1] in FEATURES}
+
+
+def by_time(_, request):
+    return request.body.topics[0].partitions[0].timestamp >= 0
+
+
+def without_transactions(data):
+    plain = [batch for batch in batches(data or b"") if not batch.is_transactional]
+    return b"".join(data[batch.position : batch.position + batch.size] for batch in plain) or data
+
+
+@pytest.mark.parametrize(
+    ("feature", "needs", "key", "change", "finding"),
+    [
+        ("offsets by time", (), keys.LIST_OFFSETS, sets(by_time, timestamp=1), "wrong-lookup: .* with the timestamp 1 "),
+        ("offsets by time", ("groups",), keys.LIST_OFFSETS, sets(by_time, offset=-1), "wrong-lookup: .* offset -1 .* but record"),
+        ("leader epochs", ("groups",), keys.OFFSET_FOR_LEADER_EPOCH, sets(end_offset=0), "wrong-epoch: .* the end 0 "),
+        ("leader epochs", (), keys.LIST_OFFSETS, sets(offset=lambda end: 1000 - end), "wrong-offset: .* after it had got"),
+        ("delete records", (), keys.DELETE_RECORDS, sets(low_watermark=0), "undeleted-record: .* low watermark 0"),
+        (
+            "read uncommitted",
+            ("transactions",),
+            keys.FETCH,
+            sets(records=without_transactions),
+            "skipped-record: .* read_uncommitted went from",
+        ),
+        (
+            "static members",
+            ("groups",),
+            keys.HEARTBEAT,
+            sets(error_code=ErrorCode.FENCED_INSTANCE_ID),
+            "fenced-member: Heartbeat of background-reader",
+        ),
+    ],
+)  # fmt: skip
+def test_check_notices_a_wrong_response(busy, lie, feature, needs, key, change, finding):
+    lie(key, change)
+    cluster = busy(feature, needs)
+    if feature == "offsets by time":
+        cluster.wait(200)
+        cluster.read("background-input")
+    assert re.match(finding, first_finding(cluster))
+
+
+@pytest.mark.parametrize("field", [{"metadata": ""}, {"committed_leader_epoch": -1}])
+def test_committed_offset_must_keep_its_metadata_and_its_epoch(busy, lie, field):
+    cluster = busy("commit metadata", ["groups"])
+    wait_until(cluster, lambda: cluster.committed("background-readers", "background-input").value)
+    assert not cluster._session.model.violations
+    lie(keys.OFFSET_FETCH, sets(**field))
+    cluster.committed("background-readers", "background-input")
+    assert first_finding(cluster).startswith("changed-commit: OffsetFetch of admin got offset")
+
+
+def test_share_group_must_not_get_an_acknowledged_record_again(busy, monkeypatch):
+    monkeypatch.setattr(
+        "tautolog.sim.clients.share_consumer._batches", lambda answers: [(at, at, [2]) for at in sorted(answers)]
+    )
+    assert first_finding(busy("share groups")).startswith("redelivered-record: a ShareFetch of background-sharer")
+
+
+def test_share_group_must_get_each_record(busy, monkeypatch):
+    cluster = busy("share groups")
+    wait_until(cluster, lambda: cluster.features["share groups"] > 10)
+    monkeypatch.setattr("tautolog.sim.clients.share_consumer.ShareConsumer._acquired", lambda *_: [])
+    cluster.wait(1000)
+    assert [violation.name for violation in cluster._work.pending()] == ["undelivered-record"]
+
+
+@pytest.mark.parametrize(
+    ("feature", "key", "change", "finding"),
+    [
+        ("reassignments", keys.METADATA, sets(replica_nodes=[7]), "unfinished-move"),
+        ("preferred elections", keys.METADATA, sets(replica_nodes=[7]), "wrong-leader"),
+        ("delete records", keys.LIST_OFFSETS, sets(offset=0), "undeleted-record"),
+    ],
+)
+def test_change_of_an_operator_must_last(busy, lie, feature, key, change, finding):
+    cluster = busy(feature)
+    wait_until(cluster, lambda: cluster.features[feature] or feature == "preferred elections")
+    cluster.wait(10)
+    lie(key, change)
+    assert [violation.name for violation in cluster._work.pending()] == [finding]
+
+
+def test_run_fails_if_a_feature_is_still_owed_something_at_the_end(busy, lie, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    cluster = busy("reassignments")
+    wait_until(cluster, lambda: cluster.features["reassignments"])
+    lie(keys.METADATA, sets(replica_nodes=[7]))
+    with pytest.raises(
+        AssertionError, match=r"(?s)unfinished-move: .*\(background-reassignments moves \S+ to \[1\] -> ok\)"
+    ):
+        cluster.assert_holds()
+
+
+def test_only_the_leader_of_a_group_joins_again_for_added_partitions(busy):
+    """So a broker that hides them from the leader cannot rely on the other members."""
+    cluster = busy("added partitions", ["groups"])
+    members = cluster._session.members("background-readers")
+    wait_until(cluster, lambda: all(member.owned for member in members))
+    leader = next(member for member in members if member.node.membership._watches_partitions)
+    leader.node._refresh = lambda: None
+    before = [sorted(member.owned) for member in members]
+    wait_until(cluster, lambda: cluster._session.created["background-input"] > 2)
+    cluster.wait(4000)
+    assert [sorted(member.owned) for member in members] == before
+    del leader.node._refresh
+    leader.host.act(lambda _: leader.node._refresh())
+    wait_until(cluster, lambda: any(("background-input", 2) in member.owned for member in members))
+
+
+def test_refused_feature_is_skipped_and_excuses_no_record(busy, lie):
+    lie(keys.DELETE_RECORDS, sets(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED))
+    cluster = busy("delete records")
+    wait_until(cluster, lambda: "delete records" in cluster.skipped)
+    assert "TOPIC_AUTHORIZATION_FAILED" in cluster.skipped["delete records"]
+    assert cluster.features == {"delete records": 0}
+    assert not cluster._session.model.records.shortened_topics()
+    with pytest.warns(UserWarning, match="delete records"):
+        cluster._close()
+
+
+def test_subclass_draws_no_feature_that_undoes_its_choices():
+    class Mine(KafkaMachine):
+        background_workload = Workload(replicas=3, retention_ms=-1)
+        _left_out = frozenset({"codecs"})
+
+    def open_features(kind):
+        return set(machine._open_features(kind(), kind.background_workload))
+
+    assert open_features(KafkaMachine) == FEATURES.keys()
+    assert FEATURES.keys() - open_features(Mine) == {"reassignments", "delete records", "codecs"}
+
+
+def test_drawn_features_reach_the_simulated_brokers_and_the_saved_plan(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    example = KafkaMachine(SimulatedKafka(1))
+    example._drawn_workload = Workload(features=["small limits", "follower fetching"])
+    cluster = example._new_cluster()
+    limits = cluster._session.transport.world.limits
+    assert limits != SHIPPED
+    findings = cluster._finish(None)
+    assert "replica.selector.class" in findings.plan.settings["configs"]
+    assert findings.plan.settings["small_limits"]
+    assert run_steps(findings.plan)[0].digest == findings.plan.digest
+
+
+def test_unknown_feature_is_refused_with_the_known_names():
+    with pytest.raises(ValueError, match=r"no feature 'codec'.*codecs"):
+        Workload(features="codec")
+    with Cluster(SimulatedKafka(1)) as cluster, pytest.raises(ValueError, match=r"no feature 'codec'.*codecs"):
+        cluster.start_workload(features=["codec"])
