@@ -30,7 +30,7 @@ def busy():
         return cluster
 
     yield start
-    for cluster in clusters:
+    for cluster in [cluster for cluster in clusters if not cluster._ended]:
         cluster._close()
 
 
@@ -72,7 +72,7 @@ def without_transactions(data):
         ("offsets by time", (), keys.LIST_OFFSETS, sets(by_time, timestamp=1), "wrong-lookup: .* with the timestamp 1 "),
         ("offsets by time", ("groups",), keys.LIST_OFFSETS, sets(by_time, offset=-1), "wrong-lookup: .* offset -1 .* but record"),
         ("leader epochs", ("groups",), keys.OFFSET_FOR_LEADER_EPOCH, sets(end_offset=0), "wrong-epoch: .* the end 0 "),
-        ("leader epochs", (), keys.LIST_OFFSETS, sets(offset=lambda end: 1000 - end), "wrong-offset: .* after it had got"),
+        ("leader epochs", (), keys.LIST_OFFSETS, sets(offset=lambda end: end - 1), "wrong-offset: .* after it had reached"),
         ("delete records", (), keys.DELETE_RECORDS, sets(low_watermark=0), "undeleted-record: .* low watermark 0"),
         (
             "read uncommitted",
@@ -138,6 +138,18 @@ def test_change_of_an_operator_must_last(busy, lie, feature, key, change, findin
     cluster.wait(10)
     lie(key, change)
     assert [violation.name for violation in cluster._work.pending()] == [finding]
+
+
+def test_deletion_that_has_failed_must_succeed_in_the_healed_cluster(busy, lie):
+    errors = [ErrorCode.REQUEST_TIMED_OUT]
+    lie(keys.DELETE_RECORDS, sets(error_code=lambda error: errors[0] if errors else error))
+    cluster = busy("delete records")
+    wait_until(cluster, cluster._work.pending)
+    assert "still ends with REQUEST_TIMED_OUT" in cluster._work.pending()[0].text
+    errors.clear()
+    assert cluster.inspect().ok
+    assert cluster.features["delete records"]
+    assert not cluster._session.model.violations
 
 
 def test_run_fails_if_a_feature_is_still_owed_something_at_the_end(busy, lie, monkeypatch, tmp_path):

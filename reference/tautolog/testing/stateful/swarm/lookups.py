@@ -169,15 +169,18 @@ class LeaderEpochs(_OfOffsets):
 
     def _act(self) -> Script[None]:
         (place, state), isolation = self._any_partition(), self._chance.below(2)
+        # Without a deposed leader, the end also covers each record that a client has seen. A removed replica hears late of that.
+        is_current = self._session.nemesis.no_broker_is_stale and "reassignments" not in self._style.features
+        seen = self._model.records.topics[place[0]].partitions[place[1]].end if is_current and not isolation else 0
         if state.leader_epoch < 0 or (end := (yield from self._list(place, state, LATEST, isolation))) is None:
             return
         asked = f"of {self._client_name} on broker {state.leader_id} in leader epoch {state.leader_epoch}"
         ends = self._ends[place, isolation]
         earlier = max((offset for epoch, offset in ends.items() if epoch <= state.leader_epoch), default=0)
         self._model.violations.tested("wrong-offset", "ends of partitions")
-        if end.offset < earlier:
+        if end.offset < (earlier := max(earlier, seen)):
             text = f"ListOffsets {asked} with {_ISOLATION[isolation]} got the end {end.offset} of {key_of(place)}"
-            self._violated("wrong-offset", f"{text}, after it had got {earlier}", place)
+            self._violated("wrong-offset", f"{text}, after it had reached {earlier}", place)
         ends[state.leader_epoch] = end.offset
         if self._one_in(3):
             yield from self._validate(place, state, asked)

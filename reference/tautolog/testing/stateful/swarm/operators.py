@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Any, ClassVar, Final
 
-from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
@@ -183,22 +182,27 @@ class DeleteRecords(_Operator):
     def _begin(self) -> None:
         self._starts: dict[TopicPartition, tuple[int, int]] = {}
         """The offset of each deletion that must last, and the moment of its request."""
+        self._unfinished: dict[TopicPartition, str] = {}
+        """The error of each partition whose last deletion has failed. It must succeed in the healed cluster."""
         if "delete" not in self._style.topic_config.get("cleanup.policy", "delete"):
             self._configure({"cleanup.policy": "compact,delete"})
 
     def _act(self) -> Script[None]:
-        (place, state), records = self._any_partition(), self._model.records
-        partition, asked = records.topics[place[0]].partitions[place[1]], self._model.moment()
-        if partition.deleted_below >= partition.end:
-            return
-        offset = self._chance.between(partition.deleted_below + 1, partition.end)
+        place, state = self._any_partition()
+        partition = self._model.records.topics[place[0]].partitions[place[1]]
+        if partition.deleted_below < partition.end:
+            yield from self._delete(place, state, self._chance.between(partition.deleted_below + 1, partition.end))
+
+    def _delete(self, place: TopicPartition, state: MetadataResponsePartition, offset: int) -> Script[None]:
+        partition, asked = self._model.records.topics[place[0]].partitions[place[1]], self._model.moment()
         before, partition.deleted_below = partition.deleted_below, offset
         body = requests.delete_records(self._prefix + place[0], offset, place[1], timeout_ms=_TIMEOUT_MS)
         what = f"deletes the records of {key_of(place)} below offset {offset}"
         result = yield from self._change(what, body, "topics.partitions", state.leader_id)
         # A leader also responds with an error if it is deposed while it waits for its followers.
-        if result.error in {ErrorCode.TOPIC_AUTHORIZATION_FAILED.name, ErrorCode.POLICY_VIOLATION.name}:
+        if self.is_refused:
             partition.deleted_below = before
+        self._unfinished[place] = result.error
         if not result.ok:
             return
         if result.value.low_watermark < offset:
@@ -211,6 +215,11 @@ class DeleteRecords(_Operator):
 
     def pending(self) -> Violation | None:
         for place, state in self._settled().items():
+            if (error := self._unfinished.get(place)) and not self.is_refused:
+                offset = self._model.records.topics[place[0]].partitions[place[1]].deleted_below
+                self._run(self._delete(place, state, offset))
+                text = f"DeleteRecords of {self._client_name} for {key_of(place)} below offset {offset} still ends with {error}"
+                return Violation("undeleted-record", text, place)
             offset, asked = self._starts.get(place, (0, 0))
             if offset and (not self._session.transport.is_real or self._model.records.healthy_since < asked):
                 start = self._session.admin.end_offset(state.leader_id, place, EARLIEST)

@@ -62,15 +62,15 @@ class LargeBatches(_OfBatches):
         start = partial(self._session.start_producer, self._client_name, idempotent=idempotent)
         self._producer = equip.producer(lambda **options: start(**options | {"batch_size": 1 << 19}), linger_ms=5)
         self._count_batches(self._producer)
-        self._long_batches_left = 2  # each of their records costs as much as any other
+        self._owes_long_batch = True  # each of its records costs as much as any other
 
     def work(self) -> None:
         if not self._producer.is_idle or not self._one_in(12):
             return
         place = self._chance.pick(self._background.places)
         paddings = [self._chance.pick((0, 5000, 35_000, 70_000, 140_000)) for _ in range(self._chance.between(1, 3))]
-        if place[0] == OUTPUT and self._long_batches_left:
-            self._long_batches_left -= 1
+        if place[0] == OUTPUT and self._owes_long_batch:
+            self._owes_long_batch = False
             paddings += [0] * self._MANY
         for padding in paddings:
             self._background.send(self._producer, self._chance, place, padding)

@@ -21,6 +21,7 @@ from tautolog.testing.stateful.model.violations import Violation
 from tautolog.testing.stateful.swarm.feature import Equipment, Feature, FeatureClient
 
 GROUP: Final = PREFIX + "sharers"
+_MOST_RECORDS: Final = 500
 _DELIVERY_LIMIT: Final = 5
 """The default of `group.share.delivery.count.limit`. A broker archives a record after so many deliveries, also lost ones."""
 
@@ -80,7 +81,7 @@ class ShareGroups(Feature):
             self.name,
             name,
             ShareConsumer,
-            max_records=self._chance.pick((500, 500, 3)),
+            max_records=self._chance.pick((_MOST_RECORDS, _MOST_RECORDS, 3)),
             **options,
         )
         self._held[name], self._began[name] = [], {}
@@ -150,6 +151,7 @@ class ShareGroups(Feature):
                 if sum(moment > sent.moment for moment in self._lost_fetches) >= _DELIVERY_LIMIT:
                     continue
                 for member in self._members.values():
+                    member.node.max_records = _MOST_RECORDS  # otherwise a backlog might outlast the wait
                     member.host.act(self._poll, member, (AcknowledgeType.ACCEPT,))
                 text = f"record {sent.number} at offset {sent.offset} of {key_of(sent.place)} was not delivered to group {GROUP}"
                 return Violation("undelivered-record", text, sent.place, sent.number)
