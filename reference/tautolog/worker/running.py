@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import TypeVar
 
 import attrs
-from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaError
 
 from tautolog.common import values
@@ -26,11 +25,12 @@ from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.creation import Wanted, provide
+from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
 from tautolog.worker.delay import topics as delay_topics
 from tautolog.worker.errors import UsageError, WorkerError, first_of
 from tautolog.worker.group import topics
-from tautolog.worker.group.instance import GroupInstance
+from tautolog.worker.group.member import Identity
 from tautolog.worker.group.membership import Membership
 from tautolog.worker.group.owned import Occupied
 from tautolog.worker.handling import pool
@@ -88,8 +88,7 @@ async def run(
             options = await resources.enter_async_context(composed(options, stopping))
         except Stopped:
             return
-        instance = GroupInstance(options.group, options.kafka.get("group_instance_id"))
-        shared = store, threads, counters, history, stopping, unbatched, occupied, health, instance
+        shared = store, threads, counters, history, stopping, unbatched, occupied, health, Identity()
         await stay_in_group(options, partial(Membership, options, delayed, *shared), stopping, ready)
 
 
@@ -179,13 +178,9 @@ def _check_connection(options: Options) -> None:
 def new_sender(options: Options) -> Sender:
     """The sender for `Worker.send`, which needs neither handlers nor the store. Raises `UsageError` if the settings are wrong."""
     _check_connection(options)
-    bootstrap, all_settings = _plain_bootstrap(options), settings.of(options, name_of())
-
-    def new_producer() -> AIOKafkaProducer:
-        with kafka.refused_settings():
-            return kafka.producer(bootstrap, options.kafka)
-
-    return Sender(new_producer, lambda topic: KnownCluster(bootstrap, all_settings, [topic]))
+    bootstrap = _plain_bootstrap(options)
+    kafka.check_security(bootstrap, options.kafka)
+    return Sender(Producer(bootstrap, settings.of_producer(options, name_of())))
 
 
 def _plain_bootstrap(options: Options) -> str:

@@ -85,6 +85,11 @@ def of(options: Options, name: str) -> dict[str, Any]:
     return settings
 
 
+def of_producer(options: Options, name: str) -> dict[str, Any]:
+    """The settings of a producer. Its records wait while it renews its metadata, so it does that as rarely as aiokafka."""
+    return {**of(options, name), "metadata_max_age_ms": AIOKAFKA["metadata_max_age_ms"], **kafka.usable(options.kafka)}
+
+
 def check(options: Options) -> None:
     """Raise `UsageError` if a setting is unknown or invalid, or would break a guarantee."""
     for name, value in options.kafka.items():

@@ -39,6 +39,7 @@ from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import Worker, options_of
 
 if TYPE_CHECKING:
+    from tautolog.worker.connections.producer import Producer
     from tautolog.worker.django.testing import Watched
     from tautolog.worker.sending.delivering import Sender
 
@@ -84,16 +85,15 @@ class _Kafka:
         self._written = written
         self._dead = dead
 
-    async def start(self) -> None:
+    async def close(self) -> None:
         """There is no connection."""
 
-    close = start
+    async def partitions(self, _topic: str) -> int:
+        return 1
 
-    async def partitions_for(self, _topic: str) -> set[int]:
-        return {0}
-
-    async def send_and_wait(self, topic: str, **fields: Any) -> None:
-        self._dead(Record(topic, fields))
+    async def write(self, records: Sequence[Record]) -> None:
+        for record in records:
+            self._dead(record)
 
     async def deliver(self, records: Sequence[Record], _turn: object = None, _settled: object = None) -> None:
         for record in records:
@@ -312,7 +312,7 @@ class WithoutKafka:
         self._processor = Processor(
             store=store,
             ids=Ids(store, Leases(store, owner) if leased else None),
-            dead_letters=DeadLetters(lambda: kafka, options.group),
+            dead_letters=DeadLetters(cast("Producer", kafka), options.group),
             group=options.group,
             outgoing=options.outgoing,
             guarantee=options.guarantee,

@@ -18,6 +18,7 @@ from support.wire.admin import Admin
 from support.workers import QUICK, Environment, running, until
 from tautolog.sim.clients.batches import murmur2
 from tautolog.worker import SendError, Worker
+from tautolog.worker.connections import cluster
 from tautolog.worker.sending import delivering
 
 COMMITTED = {"isolation_level": "read_committed"}
@@ -128,7 +129,7 @@ def test_only_the_message_whose_record_is_refused_becomes_a_dead_letter(bootstra
 
 
 def test_missing_topic_fails_the_run_before_any_record_is_written(serve, monkeypatch):
-    monkeypatch.setattr(delivering, "LOOK_SECONDS", 0.2)
+    monkeypatch.setattr(cluster, "CREATE_SECONDS", 0.2)
     bootstrap = serve(
         settings={"auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": "0"}
     ).bootstrap

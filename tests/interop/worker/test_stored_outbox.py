@@ -47,7 +47,7 @@ def schema(postgresql):
 @pytest.fixture
 def quick(monkeypatch):
     monkeypatch.setattr(relay_topic, "REFUSED_SECONDS", 0.3)
-    monkeypatch.setattr(relay_writer, "CREATE_SECONDS", 0.2)
+    monkeypatch.setattr("tautolog.worker.connections.cluster.CREATE_SECONDS", 0.2)
 
 
 def values(messages):

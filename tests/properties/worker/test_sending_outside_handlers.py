@@ -3,7 +3,7 @@
 * A call that returns has written its record, with its key, its headers and its delay.
 * It raises `SendError` only for its own record: if Kafka refuses it, lacks the topic, or does not answer in time.
 * A record that nobody awaits is written, too, even if the event loop ends at once.
-* Without errors, each record is written once, in the order of the calls.
+* Each record is written once, in the order of the calls, unless the event loop ends before the response.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Sending(Scenario):
             numbers = [int(record.value or b"") for record in records]
             for number, record in zip(numbers, records, strict=True):
                 self.expect(f"record {number}", (record.key, record.headers), self._calls[number])
-            if self._problem in {None, "many"} and is_closed:
+            if is_closed:
                 self.expect("the order of the records", numbers, sorted(set(numbers)))
 
     async def _close_after_sending(self) -> None:

@@ -244,14 +244,14 @@ async def test_deleted_topic_is_reported_and_created_again(world, topic):
 @pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_failed_write_to_the_wait_topic_is_repeated(world):
-    write, failures = intake.Intake._write, [TimeoutError()]
+    records, failures = intake.Intake._records, [TimeoutError()]
 
-    async def fail_once(self, taken):
+    def fail_once(self, taken):
         if failures:
             raise failures.pop()
-        await write(self, taken)
+        return records(self, taken)
 
-    pytest.MonkeyPatch().setattr(intake.Intake, "_write", fail_once)
+    pytest.MonkeyPatch().setattr(intake.Intake, "_records", fail_once)
     shop = await Shop.create(world, "at-least-once")
     shop.start()
     await shop.send([15])

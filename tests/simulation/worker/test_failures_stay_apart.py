@@ -184,12 +184,12 @@ async def test_permission_for_only_the_old_id_is_enough(world):
     logged, started = warnings(), kafka.started
 
     async def denying(producer):
-        if ":" in (producer._txn_manager.transactional_id or ""):
+        if ":" in producer._txn_manager.transactional_id:
             await producer.stop()
             raise TransactionalIdAuthorizationFailed
         return await started(producer)
 
-    pytest.MonkeyPatch().setattr(kafka, "started", lambda one: denying(one) if one._txn_manager else started(one))
+    pytest.MonkeyPatch().setattr(kafka, "started", denying)
     cluster = await world.kafka(1, {"eu-orders": 1, "out": 1})
     world.host("worker").run(lambda: copier(cluster, "shop", {"eu-orders": ["out"]}).run())
     await send(cluster, "eu-orders", [1])

@@ -77,6 +77,7 @@ class ModelCluster:
         self.clients: dict[object, asyncio.AbstractEventLoop] = {}
         self._transactions: dict[str, Transaction] = {}
         self._producers = 0
+        self._stored: dict[ModelLog, dict[tuple[int, int, int], int]] = {}
         self._waiting: dict[asyncio.Future[None], Collection[str]] = {}
 
     def create(self, name: str, partitions: int, configs: Mapping[str, str] | None = None) -> None:
@@ -115,13 +116,31 @@ class ModelCluster:
             self.changed(name)
         return error, offset
 
+    def write_once(
+        self, name: str, partition: int, records: Sequence[Record], identity: tuple[int, int, int]
+    ) -> tuple[ErrorCode, int]:
+        """`write` for an idempotent producer. `identity` is the producer id, the epoch and the sequence number of the batch."""
+        log, errors = self.log(name, partition), self.errors.get(name)
+        if errors and errors[-1] == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+            return errors.pop(), -1
+        if (offset := self._stored.get(log, {}).get(identity)) is not None:
+            return ErrorCode.NONE, offset
+        error, offset = self.write(name, partition, records)
+        if 0 <= offset < log.end:
+            self._stored.setdefault(log, {})[identity] = offset
+        return error, offset
+
+    def new_producer_id(self) -> int:
+        """Return an id that no other producer has."""
+        self._producers += 1
+        return self._producers
+
     def fence(self, transactional_id: str) -> Transaction:
         """Start a producer, which aborts the transaction of the last one with its id."""
         if old := self._transactions.get(transactional_id):
             self.end(old, commit=False)
             old.is_fenced = True
-        self._producers += 1
-        new = self._transactions[transactional_id] = Transaction(self._producers)
+        new = self._transactions[transactional_id] = Transaction(self.new_producer_id())
         return new
 
     def end(self, transaction: Transaction, *, commit: bool) -> None:
@@ -141,6 +160,7 @@ class ModelCluster:
         """Give a partition this leader, or by default another one. -1 is none."""
         log = self.log(name, partition)
         log.elect(next(one for one in BROKERS if one != log.leader) if leader is None else leader, end)
+        self._stored[log] = {batch: offset for batch, offset in self._stored.get(log, {}).items() if offset < log.end}
         self.changed(name)
 
     def go_down(self, duration_ms: int) -> None:

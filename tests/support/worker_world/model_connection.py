@@ -178,14 +178,29 @@ class ModelConnection:
         return Answer(topics=[Answer(partitions=[Answer(error_code=error)])])
 
     def produce(self, request: Any) -> Answer:
-        """Store the batches of one topic."""
-        (topic,), parts = request.topic_data, []
-        for one in topic.partition_data:
+        """Store batches."""
+
+        def part(name: str, one: Any) -> Answer:
             data, header = codecs.plain(one.records, batch.parse(one.records))
-            error = self._error(topic.name, one.index)
-            error = error or self._cluster.write(topic.name, one.index, list(batch_records(data, header)))[0]
-            parts.append(Answer(index=one.index, error_code=error))
-        return Answer(responses=[Answer(partition_responses=parts)])
+            error, offset = self._error(name, one.index), -1
+            records = list(batch_records(data, header))
+            if not error and header.producer_id < 0:
+                error, offset = self._cluster.write(name, one.index, records)
+            elif not error:
+                identity = header.producer_id, header.producer_epoch, header.base_sequence
+                error, offset = self._cluster.write_once(name, one.index, records, identity)
+            return Answer(index=one.index, error_code=error, base_offset=offset)
+
+        return Answer(
+            responses=[
+                Answer(name=topic.name, partition_responses=[part(topic.name, one) for one in topic.partition_data])
+                for topic in request.topic_data
+            ]
+        )
+
+    def init_producer_id(self, _request: Any) -> Answer:
+        """Give an id to an idempotent producer."""
+        return Answer(error_code=0, producer_id=self._cluster.new_producer_id(), producer_epoch=0)
 
 
 _ANSWERS = {
@@ -197,5 +212,6 @@ _ANSWERS = {
     api_keys.CREATE_TOPICS: ModelConnection.create_topics,
     api_keys.DESCRIBE_CONFIGS: ModelConnection.describe_configs,
     api_keys.DELETE_RECORDS: ModelConnection.delete_records,
+    api_keys.INIT_PRODUCER_ID: ModelConnection.init_producer_id,
     api_keys.PRODUCE: ModelConnection.produce,
 }

@@ -1,11 +1,10 @@
-"""Stands for aiokafka's consumer and its classic group: in a rebalance, each member gives up all partitions before any gets new ones."""
+"""Stands for `Member` and its classic group: in a rebalance, each member gives up all partitions before any gets new ones."""
 
 from __future__ import annotations
 
 import asyncio
-import re
 import socket
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from aiokafka import TopicPartition
@@ -22,8 +21,8 @@ class ModelGroup:
 
     def __init__(self, cluster: ModelCluster) -> None:
         self.cluster = cluster
-        self.members: list[ModelConsumer] = []
-        self.waiting: list[ModelConsumer] = []
+        self.members: list[ModelMember] = []
+        self.waiting: list[ModelMember] = []
         self.generation = 0
         self.is_stable = True
 
@@ -34,13 +33,13 @@ class ModelGroup:
             leader, self.waiting = self.members[0], []
             self.generation += 1
             named = {f"member-{at}": member for at, member in enumerate(self.members)}
-            subscriptions = {name: one.assignor.metadata(one.subscription()) for name, one in named.items()}
+            subscriptions = {name: one.assignor.metadata(list(one.sizes)) for name, one in named.items()}
             for name, assignment in leader.assignor.assign(leader, subscriptions).items():
                 named[name].generation, named[name].assignment = self.generation, assignment
         for member in self.members:
             member.news.set()
 
-    def remove(self, member: ModelConsumer) -> None:
+    def remove(self, member: ModelMember) -> None:
         """Go on without a member."""
         if member in self.members:
             self.members.remove(member)
@@ -54,57 +53,45 @@ class ModelGroup:
         self.cluster.after(SESSION_MS, lambda: list(map(self.remove, silent)))
 
 
-class ModelConsumer:
-    """The arguments after `group` are those of `kafka.consumer`. The methods are those of aiokafka."""
+class ModelMember:
+    """The arguments after `group` and the methods are those of `Member`."""
 
-    def __init__(self, group: ModelGroup, _bootstrap: str, _name: str, settings: Mapping[str, Any]) -> None:
+    def __init__(
+        self,
+        group: ModelGroup,
+        _bootstrap: str,
+        _name: str,
+        names: Collection[str],
+        settings: Mapping[str, Any],
+        _: Any,
+    ) -> None:
         self.host = socket.gethostname()
         self.assignor = settings["partition_assignment_strategy"][0]
         self.news = asyncio.Event()
         self.generation = -1
         self.assignment: Any = None
+        self.sizes: dict[str, int] = {}
         self._group = group
-        self._sizes: dict[str, int] = {}
-        self._task: asyncio.Task[None] | None = None
+        self._names = names
 
-    async def start(self) -> None:
-        """Connect."""
-        await self._trip()
-
-    async def stop(self) -> None:
+    async def leave(self) -> None:
         """Leave the group."""
-        if self._task:
-            self._task.cancel()
         self._group.remove(self)
 
-    def subscribe(self, pattern: str, listener: Any) -> None:
-        """Get metadata. If they differ from the last ones, the group has a rebalance."""
-        before, topics = self._sizes, self._group.cluster.topics
-        self._sizes = {name: len(topic.logs) for name, topic in topics.items() if re.match(pattern, name)}
-        if self._task is None:
-            self._task = asyncio.create_task(self._stay(listener))
-        elif self._sizes != before:
-            self._group.rebalance()
-
-    def unsubscribe(self) -> None:
+    def join_again(self) -> None:
         """Leave the group, and join it again."""
         self._group.remove(self)
 
-    def subscription(self) -> list[str]:
-        """The topics that existed at the last `subscribe`."""
-        return list(self._sizes)
+    def look_at_topics(self) -> None:
+        """Get metadata. If they differ from the last ones, the group has a rebalance."""
+        before, topics = self.sizes, self._group.cluster.topics
+        self.sizes = {name: len(topic.logs) for name, topic in topics.items() if name in self._names}
+        if self.sizes != before and self in self._group.members:
+            self._group.rebalance()
 
     def partitions_for_topic(self, topic: str) -> set[int] | None:
-        """The partitions at the last `subscribe`."""
-        return set(range(self._sizes[topic])) if topic in self._sizes else None
-
-    def pause(self, *_: object) -> None:
-        """Do nothing, because this consumer never fetches."""
-
-    seek = pause
-
-    async def getmany(self, *_: object, **__: object) -> None:
-        """Raise no error, because this group refuses nobody."""
+        """For the assignor."""
+        return set(range(self.sizes[topic])) if topic in self.sizes else None
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
         """Commit as a member of the present generation."""
@@ -119,10 +106,12 @@ class ModelConsumer:
         if self._group.cluster.is_down:
             raise KafkaConnectionError("the coordinator cannot be reached")
 
-    async def _stay(self, listener: Any) -> None:
+    async def run(self, listener: Any) -> None:
+        """Stay in the group."""
         group = self._group
+        self.look_at_topics()
         while True:
-            await listener.on_partitions_revoked([])
+            await listener.before_join()
             await asyncio.sleep(TRIP_SECONDS)
             self.assignment = None
             while self.assignment is None:
@@ -132,7 +121,7 @@ class ModelConsumer:
                     group.rebalance()
                 await self._next_news()
             self.assignor.on_assignment(self.assignment)
-            listener.on_partitions_assigned(self.assignment.partitions())
+            listener.assigned(self.assignment.partitions())
             while group.is_stable and self in group.members:
                 await self._next_news()
             await asyncio.sleep(group.cluster.stream.pick([0, 0.01, 0.1]))  # a member learns it from a heartbeat

@@ -17,7 +17,7 @@ from support.worker_world import model_store
 from support.worker_world.kafka import PARTITIONS, Kafka
 from support.worker_world.model_cluster import BROKERS, DEFAULTS, ModelCluster
 from support.worker_world.model_connection import HOST, ModelConnection
-from support.worker_world.model_group import ModelConsumer, ModelGroup
+from support.worker_world.model_group import ModelGroup, ModelMember
 from support.worker_world.model_producer import ModelProducer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import Record
@@ -25,6 +25,7 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.world import World
 from tautolog.worker import running
 from tautolog.worker.connections import cluster, kafka
+from tautolog.worker.group import membership
 from tautolog.worker.store import Store, open_store
 
 
@@ -47,7 +48,7 @@ class ModelKafka(Kafka):
         with ExitStack() as undo:
             for module, name, substitute in (
                 (kafka, "producer", partial(ModelProducer, self.cluster)),
-                (kafka, "consumer", partial(ModelConsumer, self.group)),
+                (membership, "Member", partial(ModelMember, self.group)),
                 (cluster, "BrokerConnection", partial(ModelConnection, self.cluster)),
                 (running, "open_store", self._open_store),
             ):

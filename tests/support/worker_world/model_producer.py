@@ -1,4 +1,4 @@
-"""Stands for aiokafka's idempotent producer, with the habits that the worker must cope with.
+"""Stands for aiokafka's transactional producer, with the habits that the worker must cope with.
 
 * It waits for a broker or a leader without a limit, and for a missing topic until `request_timeout_ms`.
 * Kafka refuses a batch as a whole. All later batches for that partition fail, because their sequence numbers have a gap.
@@ -63,7 +63,7 @@ class ModelProducer:
     needs_new_epoch = False
 
     def __init__(
-        self, cluster: ModelCluster, _bootstrap: str, settings: Mapping[str, Any], transactional_id: str | None = None
+        self, cluster: ModelCluster, _bootstrap: str, settings: Mapping[str, Any], transactional_id: str
     ) -> None:
         self._cluster = cluster
         self._settings = settings
@@ -80,15 +80,11 @@ class ModelProducer:
         await asyncio.sleep(TRIP_SECONDS)
         if self._cluster.is_down:
             raise KafkaConnectionError("unable to bootstrap")
-        if self._transactional_id is not None:
-            self._transaction = self._cluster.fence(self._transactional_id)
+        self._transaction = self._cluster.fence(self._transactional_id)
 
     def brokers(self) -> dict[int, Any]:
         """None to wait for, because the model has no silent broker."""
         return {}
-
-    def refresh_if_outdated(self, _live_brokers: object) -> None:
-        """It always sees the current leaders."""
 
     async def stop(self) -> None:
         """Write the waiting batches, and take no more. An open transaction stays open."""

@@ -12,27 +12,22 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from aiokafka import TopicPartition
-from aiokafka.errors import GroupAuthorizationFailedError, KafkaError, for_code
+from aiokafka.errors import GroupAuthorizationFailedError
 from aiokafka.structs import OffsetAndMetadata
 
-from tautolog.client.protocol import CREATE_TOPICS, FIND_COORDINATOR, OFFSET_FETCH, Api, name_of_code
+from tautolog.client.protocol import CREATE_TOPICS, FIND_COORDINATOR, OFFSET_FETCH
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.protocol.topic_partition import by_topic_name
-from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.connections.connection import Address, UnsupportedError
-from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, ThrottledError
+from tautolog.worker.connections.cluster import GRACE_SECONDS, KnownCluster
+from tautolog.worker.connections.connection import Address
+from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, ThrottledError, error_of
 
 CREATE_WITHOUT_REFUSAL = CREATE_TOPICS._replace(highest=5)
 """The versions of CreateTopics that a broker accepts above its quota, and throttles afterwards. It refuses later
 versions (KIP-599)."""
-DESCRIBE_STATIC_MEMBERS = Api(api_keys.DESCRIBE_GROUPS, 4, 5)
-CONTROLLER_SECONDS = 1.0
-"""The answer to a request for the controller may take this much longer than `request_timeout_ms`."""
 NO_COORDINATOR = ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 
 
@@ -47,22 +42,7 @@ class Admin:
         self._cluster.close()
 
     async def find_coordinator(self, group: str) -> int:
-        """Ask any broker for the coordinator. It is another one each time, because a broker that is cut off names an old coordinator."""
-        cluster = self._cluster
-        if not cluster.brokers or cluster.stale.is_set():
-            await cluster.refresh()
-            cluster.stale.clear()
-        first = random.choice(sorted(cluster.brokers.values()))  # noqa: S311  # no secret
-        responder, (_, answer) = await cluster.ask_any([first], FIND_COORDINATOR, FindCoordinatorRequest(group))
-        if responder != first:
-            cluster.stale.set()
-        if answer.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
-            raise GroupAuthorizationFailedError(group)
-        if answer.error_code:
-            cluster.stale.set()
-            raise _error(answer.error_code, f"the coordinator of the group {group} was not found")
-        cluster.brokers[answer.node_id] = Address(answer.host, answer.port)
-        return int(answer.node_id)
+        return await find_coordinator(self._cluster, group)
 
     async def committed(
         self, group: str, partitions: Collection[TopicPartition]
@@ -87,18 +67,6 @@ class Admin:
             raise AnswerError(f"the coordinator of the group {group} answers with an error instead of its offsets")
         return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
 
-    async def static_member(self, group: str, instance_id: str) -> str | None:
-        """The id of the member that has this instance id. None if no member has it, or if the cluster does not tell."""
-        try:
-            coordinator = await self.find_coordinator(group)
-            _, answer = await self._cluster.ask(coordinator, DESCRIBE_STATIC_MEMBERS, DescribeGroupsRequest([group]))
-        except (UnsupportedError, GroupAuthorizationFailedError):
-            return None
-        (described,) = answer.groups
-        if described.error_code in NO_COORDINATOR:
-            raise _error(described.error_code, f"the coordinator of the group {group} is not ready")
-        return next((member.member_id for member in described.members if member.group_instance_id == instance_id), None)
-
     async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str]) -> None:
         """Create a topic with the cluster's default replication factor, if it does not exist."""
         if self._throttled_seconds:  # the broker reads no request from this client until then
@@ -109,20 +77,32 @@ class Admin:
             raise NoAnswerError("the cluster has no controller")
         wanted = CreatableTopic(name, partitions, -1, configs=[CreatableTopicConfig(*one) for one in configs.items()])
         request = CreateTopicsRequest([wanted], int(cluster.settings["request_timeout_ms"]))
-        _, answer = await cluster.ask(cluster.controller, CREATE_WITHOUT_REFUSAL, request, CONTROLLER_SECONDS)
+        _, answer = await cluster.ask(cluster.controller, CREATE_WITHOUT_REFUSAL, request, GRACE_SECONDS)
         self._throttled_until = asyncio.get_running_loop().time() + answer.throttle_time_ms / 1000
         for result in answer.topics:
             if result.error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED:
                 raise ThrottledError(name, self._throttled_seconds)
             if result.error_code not in {ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS}:
-                raise _error(result.error_code, result.error_message)
+                raise error_of(result.error_code, result.error_message)
 
     @property
     def _throttled_seconds(self) -> float:
         return max(0.0, self._throttled_until - asyncio.get_running_loop().time())
 
 
-def _error(code: int, text: str | None) -> KafkaError:
-    """The exception of aiokafka for an error code, so that one `except` serves both aiokafka's clients and these requests."""
-    kind = for_code(code)
-    return kind(text) if issubclass(kind, KafkaError) else KafkaError(name_of_code(code))
+async def find_coordinator(cluster: KnownCluster, group: str) -> int:
+    """Ask any broker for the coordinator. It is another one each time, because a broker that is cut off names an old coordinator."""
+    if not cluster.brokers or cluster.stale.is_set():
+        await cluster.refresh()
+        cluster.stale.clear()
+    first = random.choice(sorted(cluster.brokers.values()))  # noqa: S311  # no secret
+    responder, (_, answer) = await cluster.ask_any([first], FIND_COORDINATOR, FindCoordinatorRequest(group))
+    if responder != first:
+        cluster.stale.set()
+    if answer.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
+        raise GroupAuthorizationFailedError(group)
+    if answer.error_code:
+        cluster.stale.set()
+        raise error_of(answer.error_code, f"the coordinator of the group {group} was not found")
+    cluster.brokers[answer.node_id] = Address(answer.host, answer.port)
+    return int(answer.node_id)

@@ -1,6 +1,6 @@
 """What a worker knows of its cluster: the brokers, and the ids and leaders of its topics.
 
-No request here creates a topic. An error in an answer is never read as a fact: a topic is missing only if a broker says exactly
+Only `is_created_for_producers` creates a topic. An error in an answer is never read as a fact: a topic is missing only if a broker says exactly
 that, and an offset exists only without an error. A broker that is behind the others cannot bring back an old leader or an old topic.
 """
 
@@ -32,7 +32,11 @@ log = logging.getLogger("tautolog.worker")
 RELIABLE_IDS = 12
 """The first version of Metadata whose topic ids are used. Stores have the names of the topics of older brokers."""
 ASK_SECONDS = 10.0
-"""The longest wait for an answer without records."""
+"""By default, the longest wait for an answer without records."""
+GRACE_SECONDS = 1.0
+"""The response to a request in which the broker waits for `request_timeout_ms` may take this much longer."""
+CREATE_SECONDS = 3.0
+"""A broker that creates topics has done so within this time."""
 SILENT_SECONDS = 1.0
 """A fenced broker counts as silent if it neither responds nor refuses the connection in this time."""
 WARN_SECONDS = 60.0
@@ -65,12 +69,16 @@ class KnownCluster:
         topics: The topics that exist.
         missing: The topics that do not exist.
         errors: The error for each topic that the last answer did not describe. Such a topic stays where it was.
+        answering: The address that the next `refresh` asks first, if there is one.
         stale: Set by a caller that wants a `refresh` soon.
 
     """
 
-    def __init__(self, bootstrap: str, settings: Mapping[str, Any], names: Iterable[str]) -> None:
+    def __init__(
+        self, bootstrap: str, settings: Mapping[str, Any], names: Iterable[str], ask_seconds: float = ASK_SECONDS
+    ) -> None:
         self.settings = settings
+        self._ask_seconds = ask_seconds
         self.id = ""
         self.controller = -1
         self.topics: dict[str, Topic] = {}
@@ -78,14 +86,11 @@ class KnownCluster:
         self.errors: dict[str, int] = {}
         self.stale = asyncio.Event()
         self.brokers: dict[int, Address] = {}
-        self._names = list(names)
-        self._request = MetadataRequest(
-            [MetadataRequestTopic(name=name) for name in self._names], allow_auto_topic_creation=False
-        )
+        self._names = dict.fromkeys(names)
         self._hedged: dict[asyncio.Task[Any], None] = {}
         parts = (address.strip().rpartition(":") for address in bootstrap.split(","))
         self._bootstrap = [Address(host.strip("[]"), int(port)) for host, _, port in parts]
-        self._answering: list[Address] = []
+        self.answering: list[Address] = []
         self._deleted: set[bytes] = set()
         self._connections: dict[tuple[Address, int], BrokerConnection] = {}
         self._occupied: set[tuple[Address, int]] = set()  # by a request that waits at the broker
@@ -97,16 +102,30 @@ class KnownCluster:
         for connection in self._connections.values():
             connection.close()
 
+    def follow(self, name: str) -> None:
+        """Add a topic to `names`."""
+        self._names[name] = None
+
+    def unfollow(self, name: str) -> None:
+        """Forget a topic that does not exist."""
+        del self._names[name]
+        self.missing.discard(name)
+
     def leader(self, partition: TopicPartition) -> Leader:
         topic = self.topics.get(partition.topic)
         return topic.leaders.get(partition.partition, Leader()) if topic else Leader()
 
-    async def ask(self, node: int, api: Api, request: Message, wait_seconds: float | None = None) -> tuple[int, Any]:
-        """Return the version and the answer. A request that waits at the broker has its own connection, and delays no other."""
+    async def ask(
+        self, node: int, api: Api, request: Message, wait_seconds: float | None = None, *, is_long_poll: bool = True
+    ) -> tuple[int, Any]:
+        """Return the version and the answer. A request that waits at the broker has its own connection, and delays no other.
+
+        Such a request may take `wait_seconds` longer than `request_timeout_ms`. A long poll is not overdue before `wait_seconds`.
+        """
         try:
             if node not in self.brokers:
                 raise NoAnswerError("a partition has no leader" if node < 0 else f"the broker {node} is not known")
-            async with until_fenced(lambda: self._if_fenced(node), wait_seconds or 0.0):
+            async with until_fenced(lambda: self._if_fenced(node), (wait_seconds or 0.0) * is_long_poll):
                 return await self._ask(self.brokers[node], api, request, wait_seconds)
         except KafkaError:
             self.stale.set()
@@ -140,18 +159,32 @@ class KnownCluster:
         if node not in self.brokers:
             await self.refresh_from_any()
         if node is not None:
-            self._learn(*await self.ask(node, METADATA, self._request))
+            self._learn(*await self.ask(node, METADATA, _metadata_request(self._names)))
 
     async def refresh_from_any(self) -> Address:
         """Ask about the topics, and return the address that has responded first."""
-        address, response = await self.ask_any(self._answering, METADATA, self._request)
+        address, response = await self.ask_any(self.answering, METADATA, _metadata_request(self._names))
         self._learn(*response)
-        self._answering = [address]
+        self.answering = [address]
         return address
+
+    async def is_created_for_producers(self, name: str) -> bool:
+        """Let a broker that creates topics for producers do so. Return whether this missing topic then exists."""
+        now = asyncio.get_running_loop().time
+        until = now() + CREATE_SECONDS
+        while True:
+            await self.ask_any(self.answering, METADATA, _metadata_request([name], may_create=True))
+            await self.refresh()
+            if name not in self.missing:
+                return True
+            self.ask_another_broker_next()
+            if now() >= until:
+                return False
+            await asyncio.sleep(CREATE_SECONDS / 15)
 
     async def fenced_and_silent(self, brokers: Mapping[int, Address]) -> int | None:
         """Return one of these brokers that has left the cluster and is silent. A client notices any other departure by itself."""
-        for node in sorted(brokers.keys() - await self._live_brokers(self._answering)):
+        for node in sorted(brokers.keys() - await self._live_brokers(self.answering)):
             with contextlib.closing(BrokerConnection(brokers[node], self.settings)) as connection:
                 try:
                     async with asyncio.timeout(SILENT_SECONDS):
@@ -165,10 +198,10 @@ class KnownCluster:
     def ask_another_broker_next(self) -> None:
         """A broker that is cut off from the controller still answers, with old facts. Let the next `refresh` ask the one after it."""
         addresses = [address for _, address in sorted(self.brokers.items())]
-        if self._answering and self._answering[0] in addresses:
-            self._answering = [addresses[(addresses.index(self._answering[0]) + 1) % len(addresses)]]
+        if self.answering and self.answering[0] in addresses:
+            self.answering = [addresses[(addresses.index(self.answering[0]) + 1) % len(addresses)]]
         else:
-            self._answering = []
+            self.answering = []
 
     async def offsets(
         self, partitions: Collection[TopicPartition], which: int, *, committed: bool = False
@@ -218,7 +251,7 @@ class KnownCluster:
             self._occupied.add(key)
         try:
             return await self._connections[key].ask(
-                api, request, min(seconds, ASK_SECONDS) if wait is None else seconds + wait
+                api, request, min(seconds, self._ask_seconds) if wait is None else seconds + wait
             )
         finally:
             self._occupied.discard(key)
@@ -281,6 +314,15 @@ class KnownCluster:
         printed = name if uuid == ZERO_UUID else base64.urlsafe_b64encode(uuid).decode().rstrip("=")
         self.topics[name] = Topic(printed, uuid, leaders)
         self.missing.discard(name)
+
+
+def backoff_seconds(settings: Mapping[str, Any]) -> float:
+    """The delay before a failed request is repeated."""
+    return max(float(settings["retry_backoff_ms"]), 10.0) / 1000
+
+
+def _metadata_request(names: Iterable[str], *, may_create: bool = False) -> MetadataRequest:
+    return MetadataRequest([MetadataRequestTopic(name=name) for name in names], allow_auto_topic_creation=may_create)
 
 
 def _check_brokers(metadata: Any) -> None:

@@ -1,17 +1,14 @@
-"""The clients of a worker that come from aiokafka: a consumer for the group and its commits, and producers.
-
-The consumer fetches nothing: `reading.py` does that, for the reasons in `__init__.py`.
-"""
+"""The transactional producers of a worker, which come from aiokafka, and the settings in the form that aiokafka takes."""
 
 from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from typing import Any
 
-from aiokafka import AIOKafkaClient, AIOKafkaConsumer, AIOKafkaProducer
+from aiokafka import AIOKafkaClient, AIOKafkaProducer
 from aiokafka.abc import AbstractTokenProvider
 from aiokafka.errors import KafkaConnectionError, KafkaError, NodeNotReadyError
 
@@ -24,8 +21,6 @@ from tautolog.worker.message import NULL
 NEVER_MS = 2**31 - 1
 UNLIMITED = {"connections_max_idle_ms", "max_poll_records", "metadata_max_age_ms"}
 """No broker sees these settings, so programs give any large number for "never"."""
-ALL_TOPICS_MS = 300_000
-"""The consumer asks for the metadata of all topics, which is much on a large cluster. The worker tells it when to ask earlier."""
 LEAVE_SECONDS = 5.0
 MAX_REQUEST_BYTES = 2**30
 """This is larger than any record, so that only the broker limits the size of a dead letter."""
@@ -33,69 +28,8 @@ TRANSACTION_APIS = {0, 24, 25, 26, 28}
 """Produce, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and TxnOffsetCommit."""
 
 
-class _Bootstrap:
-    """The `bootstrap_servers` of one client. aiokafka tries them in random order, and waits `request_timeout_ms` for a silent one.
-
-    It reads the list when the client starts. If a later version copies it earlier, all servers remain, and `test_silent_brokers.py` fails.
-    """
-
-    def __init__(self, bootstrap: str, settings: Mapping[str, Any]) -> None:
-        self.servers = bootstrap.split(",")
-        defaults = {name: parameter.default for name, parameter in inspect.signature(AIOKafkaClient).parameters.items()}
-        self._settings = {**defaults, **settings}
-
-    @asynccontextmanager
-    async def narrowed(self) -> AsyncIterator[KnownCluster]:
-        """Keep only the server that responds first. If none does, all remain, because aiokafka waits longer for a slow one."""
-        with closing(KnownCluster(",".join(self.servers), self._settings, ())) as cluster:
-            if len(self.servers) > 1:
-                with suppress(KafkaError):
-                    self.servers[:] = [str(await cluster.refresh_from_any())]
-            yield cluster
-
-
-class Consumer(AIOKafkaConsumer):  # type: ignore[misc]  # aiokafka has no types
-    """A consumer that starts with a broker that responds."""
-
-    def __init__(self, bootstrap_servers: str, **settings: Any) -> None:
-        self.bootstrap = _Bootstrap(bootstrap_servers, settings)
-        super().__init__(bootstrap_servers=self.bootstrap.servers, **settings)
-
-    async def start(self) -> None:
-        async with self.bootstrap.narrowed():
-            await super().start()
-
-
-class Producer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka has no types
-    """A producer that starts with a broker that responds."""
-
-    def __init__(self, bootstrap_servers: str, **settings: Any) -> None:
-        self.bootstrap = _Bootstrap(bootstrap_servers, settings)
-        super().__init__(bootstrap_servers=self.bootstrap.servers, **settings)
-        self._seen_brokers: dict[int, Address] = {}
-
-    async def start(self) -> None:
-        """Raises `BrokerFencedError` if a new producer would be ready sooner: aiokafka asks a random broker for the producer id."""
-        async with (
-            self.bootstrap.narrowed() as cluster,
-            until_fenced(lambda: cluster.fenced_and_silent(self.brokers())),
-        ):
-            await super().start()
-        self._seen_brokers = self.brokers()
-
-    def brokers(self) -> dict[int, Address]:
-        """The brokers that this producer may wait for. Newer metadata end no request, so those of its start count, too."""
-        current = {broker.nodeId: Address(broker.host, broker.port) for broker in self.client.cluster.brokers()}
-        return self._seen_brokers | current
-
-    def refresh_if_outdated(self, live_brokers: Collection[int]) -> None:
-        """Look for the new leaders while a request waits. After its timeout, the search could cost a second timeout."""
-        if any(broker.nodeId not in live_brokers for broker in self.client.cluster.brokers()):
-            self.client.force_metadata_update()
-
-
-class TransactionalProducer(Producer):
-    """A producer that knows when it must not begin another transaction.
+class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka has no types
+    """A producer that starts with a broker that responds, and knows when it must not begin another transaction.
 
     aiokafka silently repeats a request that got no response, and keeps its epoch. The first copy may still arrive, and the broker takes
     it for a part of the transaction that is open then: a late EndTxn commits half of it (KAFKA-17754). Only a new epoch fences that copy.
@@ -103,8 +37,13 @@ class TransactionalProducer(Producer):
 
     needs_new_epoch = False
 
-    def __init__(self, **settings: Any) -> None:
-        super().__init__(**settings)
+    def __init__(self, bootstrap_servers: str, **settings: Any) -> None:
+        # aiokafka reads this list when it starts. If a later version copies it earlier, `test_silent_brokers.py` fails.
+        self._servers = bootstrap_servers.split(",")
+        super().__init__(bootstrap_servers=self._servers, **settings)
+        defaults = {name: parameter.default for name, parameter in inspect.signature(AIOKafkaClient).parameters.items()}
+        self._all_settings = {**defaults, **settings}
+        self._seen_brokers: dict[int, Address] = {}
         send = self.client.send
 
         async def send_and_note(node_id: int, request: Any, **options: Any) -> Any:
@@ -117,6 +56,25 @@ class TransactionalProducer(Producer):
                 raise
 
         self.client.send = send_and_note
+
+    async def start(self) -> None:
+        """Raises `BrokerFencedError` if a new producer would be ready sooner: aiokafka asks a random broker for its coordinator.
+
+        It would also wait `request_timeout_ms` for a silent bootstrap server, so it gets only the one that responds first. If none does,
+        all remain, because it waits longer for a slow one.
+        """
+        with closing(KnownCluster(",".join(self._servers), self._all_settings, ())) as cluster:
+            if len(self._servers) > 1:
+                with suppress(KafkaError):
+                    self._servers[:] = [str(await cluster.refresh_from_any())]
+            async with until_fenced(lambda: cluster.fenced_and_silent(self.brokers())):
+                await super().start()
+        self._seen_brokers = self.brokers()
+
+    def brokers(self) -> dict[int, Address]:
+        """The brokers that this producer may wait for. Newer metadata end no request, so those of its start count, too."""
+        current = {broker.nodeId: Address(broker.host, broker.port) for broker in self.client.cluster.brokers()}
+        return self._seen_brokers | current
 
 
 @contextmanager
@@ -134,29 +92,13 @@ def check_security(bootstrap: str, settings: Mapping[str, Any]) -> None:
         AIOKafkaClient(bootstrap_servers=bootstrap, **_accepted(AIOKafkaClient, settings))
 
 
-def consumer(bootstrap: str, group: str, settings: Mapping[str, Any]) -> AIOKafkaConsumer:
-    """Create the consumer of a worker. It stays in the group even if the handlers are slow."""
-    own = {
-        "bootstrap_servers": bootstrap,
-        "group_id": group,
-        "enable_auto_commit": False,
-        "exclude_internal_topics": False,
-        "max_poll_interval_ms": NEVER_MS,
-        "metadata_max_age_ms": ALL_TOPICS_MS,
-        "consumer_timeout_ms": ALL_TOPICS_MS,
-    }
-    with refused_settings():
-        return Consumer(**_accepted(AIOKafkaConsumer, settings) | own)
-
-
-def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str | None = None) -> AIOKafkaProducer:
-    """Create a producer. It is idempotent, and waits for all in-sync replicas."""
+def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str) -> AIOKafkaProducer:
+    """Create a transactional producer. It waits for all in-sync replicas."""
     settings = _accepted(AIOKafkaProducer, more)
     settings |= {"acks": "all", "enable_idempotence": True, "max_request_size": MAX_REQUEST_BYTES}
     settings["value_serializer"] = lambda value: None if value is NULL else value
-    kind = Producer if transactional_id is None else TransactionalProducer
     with refused_settings():
-        return kind(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
+        return TransactionalProducer(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
 
 
 async def started(new: AIOKafkaProducer) -> AIOKafkaProducer:

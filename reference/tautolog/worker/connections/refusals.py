@@ -13,6 +13,7 @@ from aiokafka.errors import (
     KafkaError,
     TopicAuthorizationFailedError,
     TransactionalIdAuthorizationFailed,
+    for_code,
 )
 
 from tautolog.client.protocol import name_of_code
@@ -29,6 +30,15 @@ _NEEDED = {
 }
 DENIED = tuple(_NEEDED)
 """The errors for a missing permission."""
+OF_RECORD = {
+    ErrorCode.CORRUPT_MESSAGE,
+    ErrorCode.INVALID_RECORD,
+    ErrorCode.INVALID_TIMESTAMP,
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.POLICY_VIOLATION,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+}
+"""The errors whose cause may be one record of a batch."""
 
 
 class AnswerError(KafkaError):  # type: ignore[misc]  # aiokafka has no types
@@ -52,6 +62,25 @@ class ThrottledError(AnswerError):
 
 class NoAnswerError(AnswerError, KafkaConnectionError):  # type: ignore[misc]  # same
     """A broker cannot be reached, or does not answer."""
+
+
+class MissingTopicError(AnswerError):
+    """A topic does not exist, and the broker does not create it."""
+
+
+class RecordRefusedError(AnswerError):
+    """Kafka will never accept this record."""
+
+    def __init__(self, topic: str, size: int, why: str) -> None:
+        super().__init__(f"topic {topic} refuses a record of {size} bytes: {why}")
+
+
+def error_of(code: int, text: str | None = None) -> KafkaError:
+    """The exception of aiokafka for an error code, so that one `except` serves both aiokafka's clients and our requests."""
+    kind = for_code(code)
+    if not issubclass(kind, KafkaError) or kind.errno != code:
+        return KafkaError(name_of_code(code))
+    return kind(text) if text else kind()
 
 
 def topic_error(code: int, topic: str) -> KafkaError:

@@ -15,6 +15,7 @@ from tautolog.history.operations import Operations
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster
+from tautolog.worker.connections.producer import Producer
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.intake import Intake
 from tautolog.worker.delay.mover import Mover
@@ -58,6 +59,7 @@ class Delays:
             **{one.due: options.subscriptions[one.source] for one in self._all},
         }
         self._options = options
+        self._settings = settings
         self._cluster = KnownCluster(
             options.bootstrap, {**settings, **OWN_SETTINGS}, [n for one in self._all for n in one]
         )
@@ -108,7 +110,7 @@ class Delays:
         """Do the work that belongs to the assigned partitions of due topics, until this is cancelled."""
         for names in self._all:
             if TopicPartition(names.due, 0) in assigned:
-                start = partial(fencing.start, self._new_producer, TopicPartition(names.wait, 0))
+                start = partial(fencing.start, self._new_transactional_producer, TopicPartition(names.wait, 0))
                 self._movers[names.source] = Mover(
                     names, self._cluster, start, self._counters, self._leave, self._refresh
                 )
@@ -134,13 +136,17 @@ class Delays:
             assert isinstance(error, WorkerError)
             self._leave(error)
 
-    def _new_producer(self, transactional_id: str | None = None) -> AIOKafkaProducer:
-        settings = {
-            **self._options.kafka,
-            "max_batch_size": self._batch_bytes,
-            "linger_ms": 0,
-        }  # it writes whole batches
-        return kafka.producer(self._options.bootstrap, settings, transactional_id)
+    def _new_producer(self) -> Producer:
+        return Producer(self._options.bootstrap, {**self._settings, **self._batch_settings})
+
+    def _new_transactional_producer(self, transactional_id: str) -> AIOKafkaProducer:
+        return kafka.producer(
+            self._options.bootstrap, {**self._options.kafka, **self._batch_settings}, transactional_id
+        )
+
+    @property
+    def _batch_settings(self) -> dict[str, int]:
+        return {"max_batch_size": self._batch_bytes, "linger_ms": 0}  # they write whole batches
 
     async def _refresh(self) -> None:
         await self._cluster.refresh(await self._admin.find_coordinator(self._options.group))

@@ -11,16 +11,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from aiokafka import AIOKafkaProducer, TopicPartition
-
 from tautolog.history.operations import Operations
-from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import KnownCluster
+from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay import envelope
 from tautolog.worker.delay.schedule import next_wait
 from tautolog.worker.delay.topics import SIZE, Names
-from tautolog.worker.delay.writing import write
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.handling import times
@@ -47,7 +44,7 @@ class Intake:
         names: Names,
         most_bytes: int,
         cluster: KnownCluster,
-        new_producer: Callable[[], AIOKafkaProducer] | None,
+        new_producer: Callable[[], Producer] | None,
         history: Operations | None,
     ) -> None:
         self._group = group
@@ -56,7 +53,6 @@ class Intake:
         self._cluster = cluster
         self._new_producer = new_producer
         self._history = history
-        self._producer: AIOKafkaProducer | None = None
         self._unwritten: dict[Assigned, Taken] = {}
         self._arrived = asyncio.Event()
 
@@ -89,19 +85,21 @@ class Intake:
 
     async def run(self) -> None:
         """Write the taken messages until this is cancelled. Raises `WorkerError` if a permission is missing."""
+        if self._new_producer is None:
+            return
+        producer = self._new_producer()
         try:
             while True:
                 await self._arrived.wait()
                 self._arrived.clear()
                 unwritten, self._unwritten = self._unwritten, {}
                 while unwritten := {partition: its for partition, its in unwritten.items() if not partition.revoked}:
-                    if await self._try(unwritten):
+                    if await self._try(producer, unwritten):
                         break
-                    await self._close()  # its sequence numbers may have a gap
                     await asyncio.sleep(RETRY_SECONDS)
                 await asyncio.sleep(PAUSE_SECONDS)
         finally:
-            await self._close()
+            await producer.close()
 
     def _wrap(self, partition: Assigned, message: Message, now: int) -> bytes | None:
         if (pending := partition.pending.get(message.offset)) and pending.letter:
@@ -122,12 +120,12 @@ class Intake:
             return None
         return wrapped
 
-    async def _try(self, unwritten: dict[Assigned, Taken]) -> bool:
+    async def _try(self, producer: Producer, unwritten: dict[Assigned, Taken]) -> bool:
         for partition in unwritten:
             partition.jobs.begin()  # a rebalance waits for the write, or the next owner would repeat it
         try:
             async with asyncio.timeout(TRANSACTION_SECONDS):
-                await self._write([one for taken in unwritten.values() for one in taken])
+                await producer.write(self._records([entry for taken in unwritten.values() for entry in taken]))
             for partition, taken in unwritten.items():
                 self._finish(partition, taken)
         except DENIED as error:
@@ -140,19 +138,14 @@ class Intake:
                 partition.jobs.end()
         return True
 
-    async def _write(self, taken: Taken) -> None:
-        if self._producer is None:
-            assert self._new_producer is not None
-            self._producer = self._new_producer()
-            await self._producer.start()
-        now = times.now_ms()
-        levels: dict[int, list[tuple[bytes, bytes | None]]] = {}
+    def _records(self, taken: Taken) -> list[Record]:
+        now, records = times.now_ms(), []
         for _, wrapped, value in taken:
             level, key = _addressed(wrapped, now)
-            levels.setdefault(level, []).append((key, value))
-        await write(
-            self._producer, {TopicPartition(self._names.wait, level): its for level, its in levels.items()}, now
-        )
+            records.append(
+                Record(self._names.wait, {"key": key, "value": value, "partition": level, "timestamp_ms": now})
+            )
+        return records
 
     def _finish(self, partition: Assigned, taken: Taken) -> None:
         offsets = [offset for offset, _, _ in taken]
@@ -160,11 +153,6 @@ class Intake:
         if self._history:  # for the checker, this is all that the message needs in this partition
             for offset in offsets:
                 self._history.note("process", [str(partition), offset])
-
-    async def _close(self) -> None:
-        producer, self._producer = self._producer, None
-        if producer is not None:
-            await kafka.close(producer.stop)
 
 
 def _addressed(wrapped: bytes, now: int) -> tuple[int, bytes]:

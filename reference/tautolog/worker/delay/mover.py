@@ -23,6 +23,7 @@ from tautolog.client.watchdog import Watchdog
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import KnownCluster, Topic
 from tautolog.worker.connections.epochs import OffsetAndEpoch
+from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.connections.refusals import DENIED, AnswerError, describe
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.levels import (
@@ -166,7 +167,7 @@ class Mover:
 
     async def _load(self, producer: AIOKafkaProducer, topic: Topic) -> dict[int, LevelOffsets]:
         """Read the last positions. A record of its own tells the mover where they end: a deposed leader would name an old end."""
-        end = (await _commit(producer, {self._positions: [(BEGUN, None)]}))[self._positions][0].stop
+        end = (await self._commit(producer, {self._positions: [(BEGUN, None)]}))[self._positions][0].stop
         if not (start := await self._cluster.offsets([self._positions], EARLIEST)):
             raise AnswerError(f"the leader of {self._names.wait}-{POSITIONS} does not answer")
         source = source_at(Place(self._positions, OffsetAndEpoch(0)), topic, start[self._positions])
@@ -198,7 +199,7 @@ class Mover:
             return
         positions = {level.number: level.position for level in levels}
         stored = _stored(positions, topic.id)
-        written = await _commit(producer, {**self._addressed(taken), self._positions: [(SAVED, stored)]})
+        written = await self._commit(producer, {**self._addressed(taken), self._positions: [(SAVED, stored)]})
         if not self._outdated:
             self._ends.clear()
         for level in levels:
@@ -260,17 +261,19 @@ class Mover:
             raise KafkaError(f"topic {name} was not found")
         return self._cluster.topics[name]
 
-
-async def _commit(
-    producer: AIOKafkaProducer, records: Mapping[TopicPartition, Records]
-) -> dict[TopicPartition, list[range]]:
-    if producer.needs_new_epoch:
-        raise KafkaError("a request of the last transaction got no response")
-    async with asyncio.timeout(TRANSACTION_SECONDS):
-        await producer.begin_transaction()
-        written = await write(producer, records, times.now_ms())
-        await producer.commit_transaction()
-    return written
+    async def _commit(
+        self, producer: AIOKafkaProducer, records: Mapping[TopicPartition, Records]
+    ) -> dict[TopicPartition, list[range]]:
+        if producer.needs_new_epoch:
+            raise KafkaError("a request of the last transaction got no response")
+        async with (
+            asyncio.timeout(TRANSACTION_SECONDS),
+            until_fenced(lambda: self._cluster.fenced_and_silent(producer.brokers())),
+        ):
+            await producer.begin_transaction()
+            written = await write(producer, records, times.now_ms())
+            await producer.commit_transaction()
+        return written
 
 
 def _stored(positions: Mapping[int, LevelOffsets], topic_id: str) -> bytes:

@@ -15,9 +15,8 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Any
 
-from aiokafka import ConsumerRebalanceListener, TopicPartition
+from aiokafka import TopicPartition
 from aiokafka.errors import (
-    BrokerResponseError,
     InconsistentGroupProtocolError,
     InvalidGroupIdError,
     InvalidSessionTimeoutError,
@@ -26,11 +25,11 @@ from aiokafka.errors import (
 
 from tautolog.client.watchdog import Watchdog
 from tautolog.history.operations import Operations
-from tautolog.protocol.errors import ErrorCode
 from tautolog.worker import settings
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster
+from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay.delays import Delays
 from tautolog.worker.delay.topics import Names
@@ -38,8 +37,8 @@ from tautolog.worker.errors import CutOff, WorkerError
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.group.handovers import Handovers
-from tautolog.worker.group.instance import GroupInstance
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
+from tautolog.worker.group.member import Identity, Member
 from tautolog.worker.group.opening import Opener
 from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied, Owned
 from tautolog.worker.group.pauses import PauseChecks
@@ -74,13 +73,12 @@ HANDOVER_SECONDS = 5.0
 ASK_SECONDS, ANSWER_SECONDS = 1.0, 2.0
 """How often a worker with a long job asks its coordinator, and how long it waits for the answer. The sum of the two
 times is shorter than a session."""
-NO_PARTITION = TopicPartition("", 0)
 
 FATAL = (*DENIED, InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError)
 """Errors for which a retry does not help."""
 
 
-class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka has no types
+class Membership:
     """A worker in its group.
 
     Attributes:
@@ -102,7 +100,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         unbatched: set[str],
         occupied: Occupied,
         health: Health,
-        instance: GroupInstance,
+        identity: Identity,
     ) -> None:
         self.joined, self.left = asyncio.Event(), asyncio.Event()
         self.cut_off: CutOff | None = None
@@ -120,21 +118,18 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         fences = options.guarantee.in_kafka or any(one.delayed for one in subscriptions.values())
         unique = uuid.uuid4().hex[:8]
         self._handovers = Handovers(int(unique, 16), needs_leases=options.guarantee.excludes_by_lease)
-        self._instance = instance
-        announced = self._handovers.announced(instance.guarded(all_settings, self._is_closed))
-        self._consumer = kafka.consumer(
-            options.bootstrap, options.group, self._fencing.announced(announced) if fences else announced
-        )
-        self._topics = Topics(subscriptions, self._cluster, self._consumer, self)
-        new_producer = partial(kafka.producer, options.bootstrap, options.kafka)
-        self._dead_letters = DeadLetters(new_producer, options.group)
+        announced = self._handovers.announced(all_settings)
+        announced = self._fencing.announced(announced) if fences else announced
+        self._member = Member(options.bootstrap, options.group, subscriptions, announced, identity)
+        self._topics = Topics(subscriptions, self._cluster, self._member)
+        self._producer = Producer(options.bootstrap, settings.of_producer(options, self._name))
         retrying = self._retrying = RetryingStore(store)
         owner = f"{self._name}-{unique}"  # a restarted worker is another owner of leases
         self._leases = Leases(retrying, owner)
         self._transactions = (
             Transactions(
                 options.group,
-                partial(self._fencing.start, new_producer),
+                partial(self._fencing.start, partial(kafka.producer, options.bootstrap, options.kafka)),
                 retrying,
                 self._fail,
                 self._refused,
@@ -151,18 +146,18 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             subscriptions,
             self._cluster,
             self._admin,
-            self._consumer,
+            self._member,
             retrying,
             self._leases,
             self._transactions,
         )
         self._fetcher = Fetcher(self._cluster, counters, Reactions(self.leave, self._truncated, self._opener.refresh))
-        saver = Saver(retrying, self._consumer, self._transactions, history, self._lose)
+        saver = Saver(retrying, self._member, self._transactions, history, self._lose)
         self._runners = Runners(options.concurrency, retrying.available, options.subscriptions.values())
         self._processor = Processor(
             store=retrying,
             ids=Ids(retrying, self._leases if options.guarantee.leases else None),
-            dead_letters=self._dead_letters,
+            dead_letters=DeadLetters(self._producer, options.group),
             group=options.group,
             outgoing=options.outgoing,
             guarantee=options.guarantee,
@@ -182,7 +177,6 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._reading: list[asyncio.Task[None]] = []
         self._routines: dict[asyncio.Task[None], None] = {}
         self._of_group: list[asyncio.Task[None]] = []
-        self._consumer_stop: asyncio.Future[None] | None = None
         self._rebalancing = False
         self._reassigned = False  # after it has begun to leave
         self._had_new_ids = False
@@ -211,21 +205,16 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         if self._failure and not self.cut_off:
             raise self._failure
 
-    async def on_partitions_revoked(self, revoked: Collection[TopicPartition]) -> None:  # noqa: ARG002  # always all of them
-        """Prepare all partitions for any assignment. aiokafka sends heartbeats until this returns."""
+    async def before_join(self) -> None:
+        """Prepare all partitions for any assignment."""
         self._assigned, self._rebalancing = [], True
         await self._hand_over()
-        if await self._instance.is_taken(self._admin, self._is_closed):
-            self.leave(self._instance.fence())
         busy = [one.topic_partition for one in self._owned.all if one.jobs.running or not one.lost]
         self._handovers.busy = busy if self._handovers.agreed else ()  # or else they have had their time
 
-    def on_partitions_assigned(self, assigned: Collection[TopicPartition]) -> None:
-        """Start reading. aiokafka sends no heartbeats until this returns, so it does not wait for the store."""
-        self._consumer.pause(*assigned)
+    def assigned(self, assigned: Collection[TopicPartition]) -> None:
+        """Start reading."""
         self._reported = sorted(assigned)
-        for partition in assigned:
-            self._consumer.seek(partition, 0)  # without a position, the consumer would ask for one
         if self._had_new_ids and not self._fencing.agreed:  # a worker has joined that would not fence these producers
             for one in self._owned.all if self._transactions else ():
                 one.lost = True
@@ -245,12 +234,11 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 "assigned", [f"{partition.topic}-{partition.partition}" for partition in sorted(assigned)]
             )
         self._assigned = sorted(assigned)
-        self._begin(self._instance.learn_member_id(self._admin))
         self._start_reading()
 
     async def _work(self) -> None:
         self._runners.start(self._tasks, self._processor.process)
-        of_group = self._watch_partitions(), self._watch_group(), self._watch_topics(), self._open_again()
+        of_group = self._watch_partitions(), self._watch_topics(), self._open_again()
         of_lag = self._unread.follow_kafka(), self._unread.follow_store()
         self._of_group = list(map(self._begin, (*of_group, *of_lag, self._watch_coordinator())))
         of_handlers = self._save(), self._renew_leases(), self._watch_handlers(), self._delays.run()
@@ -259,7 +247,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         try:
             identified = self._begin(self._handovers.identify(self._retrying, self._options.store))
             await asyncio.wait([identified], timeout=HANDOVER_SECONDS)
-            self._topics.subscribe()
+            self._of_group.append(self._begin(self._stay_in_group()))
             await self._leaving.wait()
             if isinstance(self._failure, CutOff):  # the next membership begins while long handlers run on
                 await self._leave_group()
@@ -302,7 +290,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         """End the work on the partitions that the leader has left here for that, and let the group assign them anew."""
         await self._hand_over()
         if not self._leaving.is_set():
-            self._topics.rebalance()
+            self._member.join_again()
 
     async def _leave_group(self) -> None:
         """Let the other workers have the partitions. If they can wait for long handlers, this does not."""
@@ -312,16 +300,9 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             routine.cancel()
         self._reporter.leave()
         self._begin(self._opener.release_unopened())
-        await kafka.close(self._stop_consumer)
+        await asyncio.wait(self._of_group)
+        await self._member.leave()
         self._note_left()
-
-    async def _stop_consumer(self) -> None:
-        """A second call waits for the first one, which aiokafka's own method does not."""
-        self._consumer_stop = self._consumer_stop or asyncio.ensure_future(self._consumer.stop())
-        await self._consumer_stop
-
-    def _is_closed(self) -> bool:
-        return self._consumer_stop is not None
 
     def _begin(self, routine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task that is cancelled at the end of the membership."""
@@ -338,15 +319,14 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         clients.callback(self._cluster.close)
         clients.callback(self._delays.close)
         clients.callback(self._admin.close)
-        clients.push_async_callback(kafka.close, self._dead_letters.stop)
-        clients.push_async_callback(kafka.close, self._stop_consumer)
+        clients.push_async_callback(self._producer.close)
+        clients.push_async_callback(self._member.leave)
         try:
-            await self._cluster.refresh()  # first, because aiokafka does not say why it cannot connect
+            await self._cluster.refresh()
             await self._opener.note_partitions()
-            if await self._delays.prepare():  # before the consumer looks for the topics
+            if await self._delays.prepare():
                 await self._cluster.refresh()
-            await self._dead_letters.start()
-            await self._consumer.start()
+            await self._producer.start()
         except FATAL as error:
             raise WorkerError(f"this worker cannot start: {describe(error)}") from error
         except KafkaError as error:
@@ -497,19 +477,15 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             return any(report.worker != self._name for report in await self._store.workers())
         return False
 
-    async def _watch_group(self) -> None:
-        """Leave if the group refuses this worker. aiokafka reports this only in `getmany`, and does nothing until then."""
-        while True:
-            await asyncio.sleep(REPORT_SECONDS)
-            try:
-                await self._consumer.getmany(NO_PARTITION, timeout_ms=0)
-            except FATAL as error:
-                self.leave(WorkerError(f"group {self._options.group} refuses this worker: {describe(error)}"))
-            except KafkaError as error:
-                if isinstance(error, BrokerResponseError) and error.errno == ErrorCode.FENCED_INSTANCE_ID:
-                    self.leave(self._instance.fence())
-                else:
-                    self.leave(CutOff(f"this worker is not in the group {self._options.group}: {error}"))
+    async def _stay_in_group(self) -> None:
+        try:
+            await self._member.run(self)
+        except FATAL as error:
+            self.leave(WorkerError(f"group {self._options.group} refuses this worker: {describe(error)}"))
+        except KafkaError as error:
+            self.leave(CutOff(f"this worker is not in the group {self._options.group}: {error}"))
+        except WorkerError as error:
+            self.leave(error)
 
     async def _watch_coordinator(self) -> None:
         """Keep the partitions of long jobs while the group may expel this worker. It would learn of that too late."""

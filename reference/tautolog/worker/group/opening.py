@@ -17,7 +17,7 @@ import logging
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from aiokafka import AIOKafkaConsumer, TopicPartition
+from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.client.protocol import EARLIEST, LATEST
@@ -29,6 +29,7 @@ from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.commit_metadata import CommitFormat, is_of_worker, mark_of
 from tautolog.worker.group.leases import Leases, handover_of
+from tautolog.worker.group.member import Member
 from tautolog.worker.group.validation import validate
 from tautolog.worker.guarantees import Guarantee
 from tautolog.worker.sending.transactions import Transactions
@@ -73,7 +74,7 @@ class Opener:
         subscriptions: Mapping[str, Subscription],
         cluster: KnownCluster,
         admin: Admin,
-        consumer: AIOKafkaConsumer,
+        member: Member,
         store: RetryingStore,
         leases: Leases,
         transactions: Transactions | None,
@@ -86,7 +87,7 @@ class Opener:
         self._subscriptions = subscriptions
         self._cluster = cluster
         self._admin = admin
-        self._consumer = consumer
+        self._member = member
         self._store = store
         self._leases = leases
         self._transactions = transactions
@@ -189,7 +190,7 @@ class Opener:
             for name, offset in starts.items()
             if resumed[name].needs_commit
         }:
-            await self._consumer.commit(commits)
+            await self._member.commit(commits)
         self._first_commits |= committed | commits
         if noted := {note: [range(1)] for topic_partition in starts for note in notes.get(topic_partition, ())}:
             await self._store.save(Progress(finished=noted), {})  # only now, because the old commit is replaced

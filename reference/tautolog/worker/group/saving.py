@@ -10,11 +10,11 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping
 
-from aiokafka import AIOKafkaConsumer
-from aiokafka.errors import CommitFailedError, IllegalStateError, KafkaError
+from aiokafka.errors import CommitFailedError, KafkaError
 
 from tautolog.history.operations import Operations
 from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.member import Member
 from tautolog.worker.sending.transactions import Transactions
 from tautolog.worker.store import LeaseLost, Progress
 from tautolog.worker.store.retrying import RetryingStore
@@ -34,13 +34,13 @@ class Saver:
     def __init__(
         self,
         store: RetryingStore,
-        consumer: AIOKafkaConsumer,
+        member: Member,
         transactions: Transactions | None,
         history: Operations | None,
         lost: Callable[[Assigned], None],
     ) -> None:
         self._store = store
-        self._consumer = consumer
+        self._member = member
         self._transactions = transactions
         self._history = history
         self._lost = lost
@@ -105,8 +105,8 @@ class Saver:
         """Return the outcome for the history."""
         try:
             async with asyncio.timeout(COMMIT_SECONDS):
-                await self._consumer.commit({p.topic_partition: p.commit_of(offset) for p, offset in offsets.items()})
-        except (CommitFailedError, IllegalStateError):
+                await self._member.commit({p.topic_partition: p.commit_of(offset) for p, offset in offsets.items()})
+        except CommitFailedError:
             log.info("a rebalance came before offsets were committed: finished messages are fetched again and skipped")
             return "fail"
         except (KafkaError, TimeoutError) as error:

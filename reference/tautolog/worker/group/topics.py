@@ -1,8 +1,7 @@
 """Follows the topics of a worker: they may be missing, get more partitions, or be deleted and created again.
 
-aiokafka's consumer would create a missing topic, because it asks for each topic that it subscribes to by name. With a pattern it
-asks for all topics, which creates none. That answer can be large, so the consumer asks rarely, and whenever the worker's own small
-requests show something else. This also repairs its view after an error in an answer, which it takes for a missing topic.
+The member of the group asks its coordinator about them only when it joins, and whenever the worker's other requests show something else.
+This also repairs its view after an error in a response, which it takes for a missing topic.
 """
 
 from __future__ import annotations
@@ -10,53 +9,36 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import re
 from collections.abc import Callable, Collection
 
-from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener
 from aiokafka.errors import KafkaError
 
 from tautolog.protocol.errors import ErrorCode
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import describe, topic_error
 from tautolog.worker.errors import UsageError, WorkerError
+from tautolog.worker.group.member import Member
 
 log = logging.getLogger("tautolog.worker")
 
 LOOK_SECONDS = 1.0
-"""The time between two requests while a topic is missing, or while the consumer has another view."""
+"""The time between two requests while a topic is missing, or while the member has another view."""
 LEAST_SECONDS = 0.05
 
 
 class Topics:
-    """Subscribes the consumer to the topics `names`, for `listener`. `unreachable` says whether the last refresh has failed."""
+    """Tells `member` of changes in the topics `names`. `unreachable` says whether the last refresh has failed."""
 
-    def __init__(
-        self,
-        names: Collection[str],
-        cluster: KnownCluster,
-        consumer: AIOKafkaConsumer,
-        listener: ConsumerRebalanceListener,
-    ) -> None:
+    def __init__(self, names: Collection[str], cluster: KnownCluster, member: Member) -> None:
         self.unreachable = False
         self._names = names
         self._cluster = cluster
-        self._consumer = consumer
-        self._listener = listener
-
-    def subscribe(self) -> None:
-        """Subscribe. A later call lets the consumer get new metadata, and causes a rebalance only if they differ."""
-        self._consumer.subscribe(pattern=rf"(?:{'|'.join(map(re.escape, self._names))})\Z", listener=self._listener)
-
-    def rebalance(self) -> None:
-        """Cause a rebalance. The consumer can commit nothing until its end."""
-        self._consumer.unsubscribe()
-        self.subscribe()
+        self._member = member
 
     async def follow(self, refreshed: Callable[[], None]) -> None:
         """Keep the metadata current, and call `refreshed` after each answer. Raises `WorkerError` if a topic is refused."""
         cluster, now = self._cluster, asyncio.get_running_loop().time
-        asked = subscribed = now()
+        asked = told = now()
         while True:
             await asyncio.sleep(max(LEAST_SECONDS, cluster.settings["retry_backoff_ms"] / 1000))
             with contextlib.suppress(TimeoutError):
@@ -79,13 +61,12 @@ class Topics:
             for name in sorted(cluster.missing - missing):
                 cluster.warn(f"topic {name} does not exist any more: the worker waits for it")
             refreshed()
-            if not self._agree() and now() - subscribed >= LOOK_SECONDS:
-                subscribed = now()
-                self.subscribe()
+            if not self._agree() and now() - told >= LOOK_SECONDS:
+                told = now()
+                self._member.look_at_topics()
 
     def _agree(self) -> bool:
-        theirs = {name: len(self._consumer.partitions_for_topic(name) or ()) for name in self._consumer.subscription()}
-        return theirs == {name: len(topic.leaders) for name, topic in self._cluster.topics.items()}
+        return self._member.sizes == {name: len(topic.leaders) for name, topic in self._cluster.topics.items()}
 
 
 def check(cluster: KnownCluster, names: Collection[str]) -> None:

@@ -6,26 +6,13 @@ If Kafka refuses it, for example because it is too large, a smaller form is writ
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import logging
-from collections.abc import Callable
 from typing import Any
 
-from aiokafka import AIOKafkaProducer
-from aiokafka.errors import (
-    CorruptRecordException,
-    InvalidTimestampError,
-    InvalidTopicError,
-    KafkaError,
-    MessageSizeTooLargeError,
-    PolicyViolationError,
-    RecordListTooLargeError,
-    UnknownError,
-)
-
 from tautolog.common.text import escaped
-from tautolog.worker.connections import kafka
+from tautolog.worker.connections.producer import Producer
+from tautolog.worker.connections.refusals import RecordRefusedError
 from tautolog.worker.errors import all_of
 from tautolog.worker.message import (
     DELIVER_AT,
@@ -61,22 +48,6 @@ OMITTED_HEADER = "tautolog.omitted"
 that are left out."""
 PREFIX = "__dlq.errors."
 LONGEST_REASON, SHORT_TEXT = 1000, 100
-INVALID_RECORD = 87
-REFUSED = (
-    CorruptRecordException,
-    InvalidTimestampError,
-    InvalidTopicError,
-    MessageSizeTooLargeError,
-    PolicyViolationError,
-    RecordListTooLargeError,
-)
-UNKNOWN_TRIES, UNKNOWN_SECONDS = 3, 0.3
-"""aiokafka raises `UnknownError` for INVALID_RECORD, and also for a passing failure of a broker. Only the first one repeats."""
-
-
-def may_be_refusal(error: BaseException) -> bool:
-    """Whether this error can mean that Kafka will never accept a record."""
-    return isinstance(error, (*REFUSED, UnknownError)) or getattr(error, "errno", None) == INVALID_RECORD
 
 
 def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
@@ -173,29 +144,15 @@ def one_line(text: str) -> str:
 
 
 class DeadLetters:
-    """Writes dead letters, with producers from `new_producer`.
+    """Writes the dead letters of a group."""
 
-    An idempotent producer has counted a record that fails, so Kafka refuses all its later records for this partition. That is why a
-    producer is replaced after any error.
-    """
-
-    def __init__(self, new_producer: Callable[[], AIOKafkaProducer], group: str) -> None:
-        self._new_producer = new_producer
+    def __init__(self, producer: Producer, group: str) -> None:
+        self._producer = producer
         self._group = group
-        self._producer: AIOKafkaProducer | None = None
-        self._starting = asyncio.Lock()
-
-    async def start(self) -> None:
-        await self._shared()
-
-    async def stop(self) -> None:
-        producer, self._producer = self._producer, None
-        if producer is not None:
-            await producer.stop()
 
     async def record(self, message: Message, letter: DeadLetter) -> Record:
         """Return the record of a dead letter. Raises `KafkaError` if its topic is not available."""
-        partitions = await (await self._shared()).partitions_for(letter.topic)
+        partitions = await self._producer.partitions(letter.topic)
         key, value = message.key, message.value
         if letter.form != Form.WHOLE:
             place = f"{message.topic}:{message.partition}:{message.original_offset}"
@@ -205,46 +162,19 @@ class DeadLetters:
             "key": key,
             "value": b"" if key is None and value is None else value,  # aiokafka sends no record without both
             "headers": list(headers(message, letter, self._group)),
-            "partition": message.partition % len(partitions),
+            "partition": message.partition % partitions,
         }
         return Record(letter.topic, fields, letter=letter)
 
     async def send(self, message: Message, letter: DeadLetter) -> None:
         """Write one dead letter, in the largest form that Kafka accepts. Raises `KafkaError` if it accepts none now."""
-        record = await self.record(message, letter)
-        producer = await self._shared()
-        try:
-            await producer.send_and_wait(record.topic, **record.fields)
-        except KafkaError:  # the cause may be another dead letter, before this one or in its batch
-            if producer is self._producer:
-                await kafka.close(self.stop)
-            await self._send_alone(message, letter)
-
-    async def _send_alone(self, message: Message, letter: DeadLetter) -> None:
-        unknown = 0
         while True:
-            record = await self.record(message, letter)
-            producer = await self._started()
             try:
-                await producer.send_and_wait(record.topic, **record.fields)
-            except KafkaError as error:
-                if not may_be_refusal(error) or letter.form == Form.PLACE_ONLY:
+                await self._producer.write([await self.record(message, letter)])
+            except RecordRefusedError as error:
+                if letter.form == Form.PLACE_ONLY:
                     raise
-                if isinstance(error, UnknownError) and (unknown := unknown + 1) < UNKNOWN_TRIES:
-                    await asyncio.sleep(UNKNOWN_SECONDS)
-                    continue
-                log.warning("the dead letter of %s is made smaller: %s", names([message]), reason(error))
+                log.warning("the dead letter of %s is made smaller: %s", names([message]), error)
                 letter = letter.smaller()
             else:
                 return
-            finally:
-                await kafka.close(producer.stop)
-
-    async def _shared(self) -> AIOKafkaProducer:
-        async with self._starting:
-            if self._producer is None:
-                self._producer = await self._started()
-            return self._producer
-
-    async def _started(self) -> AIOKafkaProducer:
-        return await kafka.started(self._new_producer())

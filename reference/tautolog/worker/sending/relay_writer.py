@@ -1,7 +1,7 @@
 """Writes rows of the outbox to their topic, with one batch under way for each partition.
 
-Kafka takes a batch whole or not at all, so a record never overtakes an earlier one of its key. A producer of aiokafka could not promise
-this after a refusal, and would go on repeating its batches when the relay has lost its lease.
+Kafka takes a batch whole or not at all, so a record never overtakes an earlier one of its key. The worker's `Producer` would write
+later records of that key after a refusal, and would go on repeating its batches when the relay has lost its lease.
 """
 
 from __future__ import annotations
@@ -9,47 +9,31 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 from typing import Protocol
 
 from aiokafka.errors import KafkaError
-from aiokafka.partitioner import DefaultPartitioner
 from attrs import Factory, define
 
-from tautolog.client.protocol import METADATA, Api, name_of_code
+from tautolog.client.protocol import name_of_code
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import api_keys
-from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records import batch, codecs, record
+from tautolog.worker.connections.batches import partition_of_key
 from tautolog.worker.connections.cluster import ASK_SECONDS, KnownCluster
-from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, describe, topic_error
+from tautolog.worker.connections.producer import PRODUCE
+from tautolog.worker.connections.refusals import OF_RECORD, AnswerError, NoAnswerError, describe, topic_error
 from tautolog.worker.handling.times import now_ms
 from tautolog.worker.store.outbox import Row
 
-PRODUCE = Api(api_keys.PRODUCE, 3, 11)
-"""The versions of Produce that the relay uses. Later versions name a topic by its id, or belong to another protocol for
-transactions."""
 BATCH_BYTES = 512 << 10
 RECORD_BYTES = 16
 """About what a record needs in a batch besides its content."""
-OF_RECORD = {
-    ErrorCode.CORRUPT_MESSAGE,
-    ErrorCode.INVALID_RECORD,
-    ErrorCode.INVALID_TIMESTAMP,
-    ErrorCode.MESSAGE_TOO_LARGE,
-    ErrorCode.POLICY_VIOLATION,
-    ErrorCode.RECORD_LIST_TOO_LARGE,
-}
-"""The errors whose cause may be one record of a batch."""
 OF_TOPIC = {
     ErrorCode.INVALID_TOPIC_EXCEPTION,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
     ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT,
 }
-CREATE_SECONDS = 3.0
-"""A broker that creates topics has done so within this time."""
 LARGE_BYTES = 1 << 20
 """The timeout of a request grows by one second for each such number of bytes in the request."""
 SMALL_BYTES = 16 << 10
@@ -125,7 +109,7 @@ class RelayWriter:
         """The partition that the sender or the key has chosen, or None if any will do."""
         if (chosen := row.partition) is not None or row.key is None:
             return chosen
-        return _partition(row.key, len(self.leaders))
+        return partition_of_key(row.key, len(self.leaders))
 
     def any_of(self, partitions: Sequence[int]) -> int:
         """Take turns."""
@@ -143,8 +127,8 @@ class RelayWriter:
         if another_broker:
             cluster.ask_another_broker_next()
         await cluster.refresh()
-        if self.topic in cluster.missing:
-            await self._create()
+        if self.topic in cluster.missing and not await cluster.is_created_for_producers(self.topic):
+            raise TopicRefused(f"topic {self.topic} does not exist")
         if (code := cluster.errors.get(self.topic)) in OF_TOPIC:
             raise TopicRefused(describe(topic_error(code or 0, self.topic)))
         if self.topic not in cluster.topics or not cluster.topics[self.topic].leaders:
@@ -203,22 +187,6 @@ class RelayWriter:
             queues[number].refuse(why, outcomes)
         return True
 
-    async def _create(self) -> None:
-        """Let a broker that creates topics for producers do so."""
-        cluster, now = self._cluster, asyncio.get_running_loop().time
-        request = MetadataRequest([MetadataRequestTopic(name=self.topic)], True)  # noqa: FBT003  # it may create
-        self._turn += 1
-        await cluster.ask(list(cluster.brokers)[self._turn % len(cluster.brokers)], METADATA, request)
-        until = now() + CREATE_SECONDS
-        while True:
-            await cluster.refresh()
-            if self.topic not in cluster.missing:
-                return
-            if now() >= until:
-                cluster.ask_another_broker_next()
-                raise TopicRefused(f"topic {self.topic} does not exist")
-            await asyncio.sleep(CREATE_SECONDS / 15)
-
     async def _request(
         self, node: int, queues: dict[int, RowQueue], batches: dict[int, list[Row]], outcomes: Outcomes, *, apart: bool
     ) -> None:
@@ -261,12 +229,6 @@ class RelayWriter:
             records.append(record.Record(0, timestamp, row.key, row.value, headers))
         built = record.build(records)
         return bytes(codecs.packed(built, batch.parse(built), self._codec)[0])
-
-
-@lru_cache(4096)
-def _partition(key: bytes, partitions: int) -> int:
-    """As in Kafka's Java client."""
-    return int(DefaultPartitioner()(key, range(partitions), ()))
 
 
 def _size(row: Row) -> int:

@@ -251,7 +251,7 @@ class _InLoop:
                 await asyncio.wait(self.writing)
             await self.sender.close()
             if self._open:
-                self.sender = new_sender()  # the tasks of the old producers were cancelled, too
+                self.sender = new_sender()  # the tasks of the old producer were cancelled, too
                 for burst in list(self._open):
                     self._begin(burst)
                 await asyncio.wait(self.writing)

@@ -31,13 +31,14 @@ from aiokafka.errors import (
 )
 
 from tautolog.common import descriptors
+from tautolog.protocol.errors import ErrorCode
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.failover import until_fenced
-from tautolog.worker.connections.refusals import DENIED, describe
+from tautolog.worker.connections.refusals import DENIED, OF_RECORD, describe
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.pauses import FIRST_DELAY, LONGEST_DELAY, Pause, PauseChecks
-from tautolog.worker.handling.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal, one_line
+from tautolog.worker.handling.dead_letters import one_line
 from tautolog.worker.message import Record
 from tautolog.worker.store import DeadLetter, Form, Progress
 from tautolog.worker.store.retrying import RetryingStore
@@ -54,6 +55,9 @@ SLOW_SECONDS = 1.0
 """How long a save waits for a transaction."""
 ANSWER_SECONDS = 2.0
 """How long a failed transaction waits for the answers to its other records."""
+UNKNOWN_TRIES, UNKNOWN_SECONDS = 3, 0.3
+"""aiokafka raises `UnknownError` for INVALID_RECORD, and also for a passing failure of a broker. Only the first one repeats."""
+REFUSALS = {*OF_RECORD, ErrorCode.INVALID_TOPIC_EXCEPTION, ErrorCode.UNKNOWN_SERVER_ERROR}
 
 Records = Sequence[tuple[int, Record]]
 """The records of a transaction, with the offsets of their messages."""
@@ -231,9 +235,9 @@ class Transactions:
     ) -> None:
         """End the work on a partition whose transaction has failed. `outcomes` belong to the first records."""
         # A denied or refused record also makes others fail, with errors that name no cause.
-        causes = [one for one in (error, *outcomes) if one and (isinstance(one, DENIED) or may_be_refusal(one))]
+        causes = [one for one in (error, *outcomes) if one and (isinstance(one, DENIED) or _may_be_refusal(one))]
         cause = next((one for one in causes if isinstance(one, DENIED)), causes[0] if causes else error)
-        if may_be_refusal(cause):
+        if _may_be_refusal(cause):
             decided: set[int] = set()
             with contextlib.suppress(*FAILED):  # then the next transaction finds the record
                 async with asyncio.timeout(TRANSACTION_SECONDS):
@@ -274,7 +278,7 @@ class Transactions:
         for (last, record), outcome in zip(records, chain(outcomes, repeat(TimeoutError())), strict=False):
             kind, size = (record.topic, record.fields.get("key") is None), record.size
             offset = record.batch[0] if len(record.batch) == 1 else last
-            if offset in decided or (outcome and not may_be_refusal(outcome) and size <= largest.get(kind, -1)):
+            if offset in decided or (outcome and not _may_be_refusal(outcome) and size <= largest.get(kind, -1)):
                 continue
             error = None
             for tries in range(1, UNKNOWN_TRIES + 1 if outcome else 0):
@@ -315,6 +319,11 @@ class Transactions:
         return self._producers[partition]
 
 
+def _may_be_refusal(error: BaseException) -> bool:
+    """Whether this error can mean that Kafka will never accept a record."""
+    return isinstance(error, KafkaError) and getattr(error, "errno", None) in REFUSALS
+
+
 async def _outcomes(sent: Sequence[asyncio.Future[object]]) -> list[BaseException | None]:
     """The error of each sent record, or None if Kafka has taken it."""
     if waiting := [answer for answer in sent if not answer.done()]:
@@ -326,7 +335,7 @@ async def _refusal(producer: AIOKafkaProducer, record: Record) -> KafkaError | N
     try:
         await producer.send_and_wait(record.topic, **record.fields)
     except KafkaError as error:
-        if not may_be_refusal(error):
+        if not _may_be_refusal(error):
             raise
         return error
     return None

@@ -1,0 +1,200 @@
+"""The records that a producer has for one partition, and their sequence numbers. This module does no I/O.
+
+A partition has one batch under way, which is repeated unchanged until Kafka acknowledges or refuses it. So any leader recognizes a
+repetition, and no record overtakes another. If a batch is given up, the next one has a higher producer epoch (KIP-360). Otherwise Kafka
+could take it for a repetition of the old one, or accept a late copy of the old one after it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from functools import lru_cache
+from typing import NamedTuple
+
+from aiokafka.partitioner import DefaultPartitioner
+
+from tautolog.protocol.records import batch, codecs, record
+from tautolog.worker.connections.refusals import RecordRefusedError
+from tautolog.worker.message import NULL, Record
+
+SEQUENCES, EPOCHS = 2**31, 2**15
+RECORD_BYTES, HEADER_BYTES = 21, 5
+"""The most that a record and a header of usual size need in a batch, besides their content."""
+
+OnWritten = Callable[[Record, int, int], None]
+"""Gets an acknowledged record with its partition and its offset."""
+OnRefused = Callable[[Record, RecordRefusedError], None]
+
+
+class ProducerId(NamedTuple):
+    """The response to InitProducerId."""
+
+    id: int
+    epoch: int
+
+
+class Delivery:
+    """The records of one call. Once `result` is done or cancelled, those that have not been sent yet are dropped."""
+
+    def __init__(self, count: int, written: OnWritten | None, refused: OnRefused | None) -> None:
+        self.result: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._left = count
+        self._written = written
+        self._refused = refused
+
+    def acknowledge(self, acknowledged: Record, partition: int, offset: int) -> None:
+        if self._written:
+            self._written(acknowledged, partition, offset)
+        self._count()
+
+    def refuse(self, refused: Record, error: RecordRefusedError) -> None:
+        if self._refused:
+            self._refused(refused, error)
+            self._count()
+        else:
+            self.fail(error)
+
+    def fail(self, error: Exception) -> None:
+        if not self.result.done():
+            self.result.set_exception(error)
+
+    def _count(self) -> None:
+        self._left -= 1
+        if not self._left and not self.result.done():
+            self.result.set_result(None)
+
+
+class Entry(NamedTuple):
+    """A record in a queue. `due` is the time of the event loop at which `linger_ms` ends."""
+
+    record: Record
+    delivery: Delivery
+    size: int
+    due: float
+
+
+class PartitionQueue:
+    """The unacknowledged records of one partition.
+
+    Attributes:
+        is_busy: A request has its batch, or it waits for new metadata.
+        unknown_errors: How often Kafka has answered the current batch with UNKNOWN_SERVER_ERROR.
+
+    """
+
+    def __init__(self, topic: str, number: int, batch_bytes: int) -> None:
+        self.topic, self.number = topic, number
+        self.is_busy = False
+        self.unknown_errors = 0
+        self._room = batch_bytes - batch.HEADER_SIZE
+        self._waiting: deque[Entry] = deque()
+        self._waiting_bytes = 0
+        self._sent: list[Entry] = []
+        self._encoded = b""
+        self._most_records = SEQUENCES
+        self._producer: ProducerId | None = None
+        self._epoch = self._sequence = 0
+
+    def has_used_up(self, producer: ProducerId) -> bool:
+        """Whether this producer id has no epoch left for the next batch."""
+        return producer == self._producer and self._epoch >= EPOCHS
+
+    def add(self, entry: Entry) -> None:
+        self._waiting.append(entry)
+        self._waiting_bytes += entry.size
+
+    def due(self) -> float | None:
+        """The time from which the next batch may be sent, or None if there is none."""
+        while self._waiting and self._waiting[0].delivery.result.done():
+            self._waiting_bytes -= self._waiting.popleft().size
+        if self._sent or self._waiting_bytes >= max(self._room, 1):
+            return 0.0
+        return self._waiting[0].due if self._waiting else None
+
+    def next_batch(self, producer: ProducerId, codec: codecs.Codec, now_ms: int) -> bytes:
+        """The batch to send. Call this only if one is due."""
+        if self._sent:
+            return self._encoded
+        if producer != self._producer:
+            self._producer, self._epoch, self._sequence = producer, producer.epoch, 0
+        room, waiting, sent = self._room, self._waiting, self._sent
+        while waiting and len(sent) < self._most_records and (not sent or waiting[0].size <= room):
+            entry = waiting.popleft()
+            self._waiting_bytes -= entry.size
+            if not entry.delivery.result.done():
+                sent.append(entry)
+                room -= entry.size
+        built = record.build(
+            [_on_the_wire(entry.record, now_ms) for entry in sent],
+            producer_id=producer.id,
+            producer_epoch=self._epoch,
+            base_sequence=self._sequence,
+        )
+        self._encoded = bytes(codecs.packed(built, batch.parse(built), codec)[0] if codec else built)
+        return self._encoded
+
+    def acknowledge(self, base_offset: int) -> None:
+        sent = self._end_batch()
+        self._sequence = (self._sequence + len(sent)) % SEQUENCES
+        self._most_records = max(self._most_records, 2 * len(sent))
+        for offset, entry in enumerate(sent, base_offset):
+            entry.delivery.acknowledge(entry.record, self.number, offset)
+
+    def refuse(self, why: str) -> None:
+        """Kafka refuses a batch as a whole, so it is halved until the record that is the cause is alone."""
+        if len(self._sent) > 1:
+            self._most_records = len(self._sent) // 2
+            self.start_new_epoch()
+        else:
+            (entry,) = self._give_up_batch()
+            entry.delivery.refuse(entry.record, RecordRefusedError(self.topic, entry.record.size, why))
+
+    def start_new_epoch(self) -> None:
+        """Put the records of the current batch into new batches."""
+        sent = self._give_up_batch()
+        self._waiting.extendleft(reversed(sent))
+        self._waiting_bytes += sum(entry.size for entry in sent)
+
+    def take_all(self) -> list[Entry]:
+        entries = [*self._give_up_batch(), *self._waiting]
+        self._waiting.clear()
+        self._waiting_bytes = 0
+        return entries
+
+    def _give_up_batch(self) -> list[Entry]:
+        if self._sent:
+            self._epoch, self._sequence = self._epoch + 1, 0
+        return self._end_batch()
+
+    def _end_batch(self) -> list[Entry]:
+        sent, self._sent, self._encoded, self.unknown_errors = self._sent, [], b"", 0
+        return sent
+
+
+def size_in_batch(sent: Record) -> int:
+    """An upper bound for the bytes of a record, before compression."""
+    fields = sent.fields
+    size = RECORD_BYTES + len(fields["key"] or b"") + len(fields["value"] or b"")
+    for name, content in fields.get("headers") or ():
+        size += HEADER_BYTES + len(name.encode()) + len(content or b"")
+    return size
+
+
+@lru_cache(4096)
+def partition_of_key(key: bytes, partitions: int) -> int:
+    """As in Kafka's Java client."""
+    return int(DefaultPartitioner()(key, range(partitions), ()))
+
+
+def _on_the_wire(sent: Record, now_ms: int) -> record.Record:
+    fields = sent.fields
+    timestamp, value = fields.get("timestamp_ms"), fields["value"]
+    return record.Record(
+        0,
+        now_ms if timestamp is None else timestamp,
+        fields["key"],
+        None if value is NULL else value,
+        fields.get("headers") or [],
+    )

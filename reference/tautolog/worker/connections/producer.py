@@ -1,0 +1,369 @@
+"""An idempotent producer on the worker's own connections, for all records outside of transactions and of the outbox.
+
+It stops waiting for a leader that the cluster has fenced, and repeats the same batch at the next leader, which recognizes it if it has
+it already (`batches.py`). aiokafka's producer cannot be told to do that, and a new producer could write the records twice.
+
+| Kafka | `write` |
+|---|---|
+| does not respond, has no leader, or has an error that passes | waits without a limit, and warns |
+| has no such topic, and does not create it | raises `MissingTopicError` |
+| denies the permission | raises one of `DENIED` |
+| refuses a record when it is alone in its batch | raises `RecordRefusedError` |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import random
+import time
+from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextvars import Context
+from typing import Any
+
+from aiokafka.errors import KafkaError
+
+from tautolog.client.protocol import Api
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.codecs import Codec
+from tautolog.worker.connections.batches import (
+    Delivery,
+    Entry,
+    OnRefused,
+    OnWritten,
+    PartitionQueue,
+    ProducerId,
+    partition_of_key,
+    size_in_batch,
+)
+from tautolog.worker.connections.cluster import GRACE_SECONDS, WARN_SECONDS, KnownCluster, backoff_seconds
+from tautolog.worker.connections.refusals import (
+    DENIED,
+    OF_RECORD,
+    MissingTopicError,
+    RecordRefusedError,
+    describe,
+    error_of,
+    topic_error,
+)
+from tautolog.worker.message import Record
+
+log = logging.getLogger("tautolog.worker")
+
+PRODUCE = Api(api_keys.PRODUCE, 3, 11)
+"""Later versions name a topic by its id, or belong to another protocol for transactions."""
+INIT_PRODUCER_ID = Api(api_keys.INIT_PRODUCER_ID, 0, 4)
+FORGOTTEN = {ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.UNKNOWN_PRODUCER_ID, ErrorCode.INVALID_PRODUCER_EPOCH}
+"""The leader has neither this batch nor the one before it, as after a truncation."""
+UNKNOWN_TRIES = 6
+"""UNKNOWN_SERVER_ERROR usually passes. If it does not, a record may be its cause."""
+SLOW_SECONDS = 3.0
+"""Records that have waited this long cause a warning."""
+LONGEST_DELAY = 2.0
+
+
+class Producer:
+    """Writes to all in-sync replicas. `settings` has all settings of the worker. It connects when it is needed.
+
+    Attributes:
+        problem: The last reason for which records had to wait.
+
+    """
+
+    def __init__(self, bootstrap: str, settings: Mapping[str, Any]) -> None:
+        self.bootstrap = bootstrap
+        self.problem = "no answer"
+        self._settings = settings
+        self._cluster = KnownCluster(bootstrap, settings, (), ask_seconds=math.inf)
+        self._codec = Codec[settings["compression_type"] or "uncompressed"]
+        self._loop = asyncio.get_running_loop()
+        self._id: ProducerId | None = None
+        self._asking_for_id = asyncio.Lock()
+        self._fresh_until: dict[str, float] = {}  # for the metadata of each topic
+        self._lookups: dict[str, asyncio.Task[KafkaError | None]] = {}
+        self._queues: dict[tuple[str, int], PartitionQueue] = {}
+        self._unfinished: dict[PartitionQueue, None] = {}
+        self._busy_nodes: set[int] = set()
+        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_woken = False
+        self._calls = 0
+        self._is_closed = False
+        self._quiet_until = 0.0
+
+    async def start(self) -> None:
+        """Find out at once whether this client may write. Raises `KafkaError`."""
+        try:
+            await self._get_id()
+        except KafkaError as error:
+            if not error.retriable:
+                raise
+
+    async def close(self) -> None:
+        """Close the connections, as soon as no call waits any more."""
+        self._is_closed = True
+        if not self._calls:
+            self._disconnect()
+            if self._tasks:
+                await asyncio.wait(self._tasks)
+
+    async def partitions(self, topic: str) -> int:
+        """Return the number of partitions. It waits and fails as `write` does."""
+        with self._call([topic]):
+            await self._learn(self._begin_lookups({topic: 0}))
+            return len(self._cluster.topics[topic].leaders)
+
+    async def write(
+        self,
+        records: Sequence[Record],
+        turn: asyncio.Lock | None = None,
+        written: OnWritten | None = None,
+        refused: OnRefused | None = None,
+    ) -> None:
+        """Write the records in this order. Calls with the same `turn` keep their order, too.
+
+        With `refused`, a record that Kafka refuses does not stop the others. If a topic is missing, no record is written.
+        """
+        highest: dict[str, int] = {}
+        for record in records:
+            highest[record.topic] = max(highest.get(record.topic, 0), record.fields.get("partition") or 0)
+        with self._call(highest):
+            lookups = self._begin_lookups(highest)
+            async with turn or contextlib.nullcontext():
+                await self._learn(lookups)
+                delivery = Delivery(len(records), written, refused)
+                due = self._loop.time() + self._settings["linger_ms"] / 1000
+                self._enqueue(Entry(record, delivery, size_in_batch(record), due) for record in records)
+            if records:
+                await delivery.result
+
+    @contextlib.contextmanager
+    def _call(self, topics: Iterable[str]) -> Iterator[None]:
+        timer: asyncio.TimerHandle
+
+        def warn() -> None:
+            nonlocal timer
+            timer = self._loop.call_later(WARN_SECONDS, warn)
+            if self._loop.time() >= self._quiet_until:
+                self._quiet_until = self._loop.time() + WARN_SECONDS
+                log.warning("records for %s wait for Kafka: %s", ", ".join(topics), self.problem)
+
+        timer = self._loop.call_later(SLOW_SECONDS, warn)
+        self._calls += 1
+        try:
+            yield
+        finally:
+            timer.cancel()
+            self._calls -= 1
+            if self._is_closed and not self._calls:
+                self._disconnect()
+
+    def _disconnect(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        if self._timer:
+            self._timer.cancel()
+        for queue in self._unfinished:
+            queue.take_all()
+        self._cluster.close()
+
+    def _begin(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        task = self._loop.create_task(work, context=Context())  # it serves all callers
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+        return task
+
+    def _begin_lookups(self, highest: Mapping[str, int]) -> list[asyncio.Task[KafkaError | None]]:
+        """Ask about the topics whose metadata are old, or lack the highest partition that the caller needs."""
+        now, known = self._loop.time(), self._cluster.topics
+        return [
+            self._lookup(topic)
+            for topic, number in highest.items()
+            if now >= self._fresh_until.get(topic, 0.0) or topic not in known or number not in known[topic].leaders
+        ]
+
+    def _lookup(self, topic: str, *, after_failure: bool = False) -> asyncio.Task[KafkaError | None]:
+        if topic not in self._lookups or self._lookups[topic].done():
+            self._lookups[topic] = self._begin(self._look_up(topic, after_failure=after_failure))
+        return self._lookups[topic]
+
+    async def _learn(self, lookups: Sequence[asyncio.Task[KafkaError | None]]) -> None:
+        for lookup in lookups:
+            if error := await asyncio.shield(lookup):
+                raise error.with_traceback(None)
+
+    async def _look_up(self, topic: str, *, after_failure: bool) -> KafkaError | None:
+        """Wait until the producer has its id and new metadata of the topic. Return the error if it never will."""
+        cluster, delay = self._cluster, backoff_seconds(self._settings)
+        cluster.follow(topic)
+        if after_failure:
+            cluster.ask_another_broker_next()
+        while True:
+            try:
+                await cluster.refresh()
+                if topic in cluster.missing and not await cluster.is_created_for_producers(topic):
+                    cluster.unfollow(topic)
+                    return MissingTopicError(f"topic {topic} does not exist")
+                if (code := cluster.errors.get(topic)) == ErrorCode.INVALID_TOPIC_EXCEPTION:
+                    return MissingTopicError(f"topic {topic} does not exist, and its name is not valid")
+                if code or topic not in cluster.topics or not cluster.topics[topic].leaders:
+                    raise topic_error(code or ErrorCode.LEADER_NOT_AVAILABLE, topic)
+                await self._get_id()
+            except DENIED as error:
+                return error
+            except KafkaError as error:
+                self.problem = describe(error)
+                cluster.ask_another_broker_next()
+                await asyncio.sleep(delay)
+                delay = min(2 * delay, LONGEST_DELAY)
+            else:
+                self._fresh_until[topic] = self._loop.time() + self._settings["metadata_max_age_ms"] / 1000
+                return None
+
+    async def _get_id(self) -> None:
+        async with self._asking_for_id:
+            if self._id is not None:
+                return
+            request = InitProducerIdRequest(None, 2**31 - 1)
+            _, (_, response) = await self._cluster.ask_any(self._cluster.answering, INIT_PRODUCER_ID, request)
+            if response.error_code:
+                raise error_of(response.error_code)
+            self._id = ProducerId(response.producer_id, response.producer_epoch)
+
+    def _enqueue(self, entries: Iterable[Entry]) -> None:
+        topics, available = self._cluster.topics, dict[str, list[int]]()
+        for entry in entries:
+            name, fields = entry.record.topic, entry.record.fields
+            if name not in topics:  # it was deleted after its lookup
+                entry.delivery.fail(MissingTopicError(f"topic {name} does not exist"))
+                continue
+            leaders, number = topics[name].leaders, fields.get("partition")
+            if number is None and fields["key"] is not None:
+                number = partition_of_key(fields["key"], len(leaders))
+            elif number is None:
+                if name not in available:
+                    available[name] = [index for index, leader in leaders.items() if leader.node >= 0] or [*leaders]
+                number = random.choice(available[name])  # noqa: S311  # no secret
+            elif number not in leaders:
+                error = RecordRefusedError(name, entry.record.size, f"it has no partition {number}")
+                entry.delivery.refuse(entry.record, error)
+                continue
+            if (queue := self._queues.get((name, number))) is None:
+                queue = self._queues[name, number] = PartitionQueue(name, number, self._settings["max_batch_size"])
+            queue.add(entry)
+            self._unfinished[queue] = None
+        self._wake()
+
+    def _wake(self) -> None:
+        """Dispatch in the next pass of the event loop, so that the calls of this pass share their batches."""
+        if not self._is_woken:
+            self._is_woken = True
+            self._loop.call_soon(self._dispatch)
+
+    def _dispatch(self) -> None:
+        """Send one request to each leader that has none, with the next batch of each of its partitions."""
+        self._is_woken = False
+        now, later, ready = self._loop.time(), math.inf, dict[int, list[PartitionQueue]]()
+        for queue in list(self._unfinished):
+            due = queue.due()
+            if queue.is_busy:
+                continue
+            if due is None:
+                del self._unfinished[queue]
+            elif due > now:
+                later = min(later, due)
+            elif (node := self._leader(queue)) not in self._busy_nodes:
+                ready.setdefault(node, []).append(queue)
+        for node, queues in ready.items():
+            self._busy_nodes.add(node)
+            for queue in queues:
+                queue.is_busy = True
+            self._begin(self._send(node, queues))
+        if self._timer:
+            self._timer.cancel()
+        self._timer = self._loop.call_at(later + 1e-6, self._wake) if later < math.inf else None
+
+    def _leader(self, queue: PartitionQueue) -> int:
+        topic = self._cluster.topics.get(queue.topic)
+        return topic.leaders[queue.number].node if topic and queue.number in topic.leaders else -1
+
+    async def _send(self, node: int, queues: list[PartitionQueue]) -> None:
+        try:
+            failed = await self._produce(node, [queue for queue in queues if queue.due() is not None])
+        except KafkaError as error:
+            self.problem, failed = describe(error), queues
+        except Exception as error:  # noqa: BLE001  # the callers get it, who would otherwise wait for ever
+            failed = []
+            for queue in queues:
+                _fail(queue, error)
+        finally:
+            self._busy_nodes.discard(node)
+            for queue in queues:
+                queue.is_busy = False
+        for queue in failed:
+            queue.is_busy = True
+            self._begin(self._recover(queue))
+        self._wake()
+
+    async def _produce(self, node: int, queues: list[PartitionQueue]) -> list[PartitionQueue]:
+        """Send one request, and return the queues that must repeat their batches."""
+        if self._id and any(queue.has_used_up(self._id) for queue in queues):
+            self._id = None
+        if self._id is None or not queues:
+            return queues
+        now_ms, topics = int(time.time() * 1000), dict[str, list[PartitionProduceData]]()
+        for queue in queues:
+            batch = queue.next_batch(self._id, self._codec, now_ms)
+            topics.setdefault(queue.topic, []).append(PartitionProduceData(queue.number, batch))
+        data = [TopicProduceData(name, partition_data=batches) for name, batches in topics.items()]
+        request = ProduceRequest(None, -1, int(self._settings["request_timeout_ms"]), data)
+        _, response = await self._cluster.ask(node, PRODUCE, request, GRACE_SECONDS, is_long_poll=False)
+        results = {(topic.name, part.index): part for topic in response.responses for part in topic.partition_responses}
+        failed = []
+        for queue in queues:
+            result = results.get((queue.topic, queue.number))
+            if result is None or not self._settle(queue, result.error_code, result.base_offset):
+                failed.append(queue)
+        return failed
+
+    def _settle(self, queue: PartitionQueue, code: int, base_offset: int) -> bool:
+        """Act on the response to a batch. Return whether the next batch may follow at once."""
+        queue.unknown_errors += code == ErrorCode.UNKNOWN_SERVER_ERROR
+        if code in {ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER}:
+            queue.acknowledge(base_offset)
+        elif code in OF_RECORD or code == ErrorCode.INVALID_TOPIC_EXCEPTION or queue.unknown_errors >= UNKNOWN_TRIES:
+            queue.refuse(describe(error_of(code)))
+        elif code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            _fail(queue, topic_error(code, queue.topic))
+        elif code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            _fail(queue, error_of(code))
+        else:
+            self.problem = describe(topic_error(code, queue.topic))
+            if code in FORGOTTEN:
+                queue.start_new_epoch()
+            return False
+        return True
+
+    async def _recover(self, queue: PartitionQueue) -> None:
+        """Let a queue continue after a failure, with new metadata."""
+        try:
+            await asyncio.sleep(backoff_seconds(self._settings))
+            error = await asyncio.shield(self._lookup(queue.topic, after_failure=True))
+        finally:
+            queue.is_busy = False
+        topic = self._cluster.topics.get(queue.topic)
+        if error:
+            _fail(queue, error)
+        elif topic and queue.number not in topic.leaders:  # the topic was created again with fewer partitions
+            self._enqueue(queue.take_all())
+        self._wake()
+
+
+def _fail(queue: PartitionQueue, error: Exception) -> None:
+    for entry in queue.take_all():
+        entry.delivery.fail(error)

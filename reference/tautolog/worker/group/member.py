@@ -1,0 +1,355 @@
+"""A member of a consumer group in Kafka's classic protocol, on the worker's own connections. It joins, sends heartbeats and commits.
+
+It stops waiting for a coordinator that the cluster has fenced, and continues at the next one in the same generation. aiokafka's consumer
+cannot be told to do that, so its session would expire. The assignors are those of aiokafka, and so workers of all releases form one group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple, Protocol
+
+from aiokafka import TopicPartition
+from aiokafka.cluster import ClusterMetadata
+from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment, ConsumerProtocolMemberMetadata
+from aiokafka.errors import CommitFailedError, KafkaError
+from aiokafka.protocol.metadata import MetadataResponse_v1
+from aiokafka.structs import OffsetAndMetadata
+from attrs import define
+
+from tautolog.client.protocol import METADATA, Api, name_of_code
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
+from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from tautolog.protocol.messages.leave_group import LeaveGroupRequest
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.protocol.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.worker.connections.admin import NO_COORDINATOR, find_coordinator
+from tautolog.worker.connections.cluster import GRACE_SECONDS, KnownCluster, backoff_seconds, by_topic
+from tautolog.worker.connections.connection import UnsupportedError
+from tautolog.worker.connections.kafka import LEAVE_SECONDS
+from tautolog.worker.connections.refusals import DENIED, NoAnswerError, describe, error_of, topic_error
+from tautolog.worker.errors import WorkerError, first_of
+
+log = logging.getLogger("tautolog.worker")
+
+JOIN_GROUP = Api(api_keys.JOIN_GROUP, 2, 9)
+JOIN_WITH_INSTANCE_ID = JOIN_GROUP._replace(lowest=5)
+SYNC_GROUP = Api(api_keys.SYNC_GROUP, 1, 4)
+HEARTBEAT = Api(api_keys.HEARTBEAT, 1, 4)
+OFFSET_COMMIT = Api(api_keys.OFFSET_COMMIT, 2, 8)
+LEAVE_GROUP = Api(api_keys.LEAVE_GROUP, 0, 2)
+MUST_JOIN = ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID
+PASSING = (*NO_COORDINATOR, ErrorCode.REQUEST_TIMED_OUT)
+OTHER_TOPICS_SECONDS = 300.0
+"""How often the leader looks for new partitions in the topics that only other members read."""
+
+
+class Listener(Protocol):
+    """Hears of rebalances. In each of them, a member gives up all its partitions."""
+
+    async def before_join(self) -> None:
+        """The heartbeats continue until this returns, and commits are still possible."""
+
+    def assigned(self, partitions: Collection[TopicPartition], /) -> None:
+        """The member has joined."""
+
+
+@define
+class Identity:
+    """The member id, which is empty before the first join.
+
+    It outlasts a membership, because a static member that was cut off must not take its instance id back from a successor (KIP-345).
+    """
+
+    member_id: str = ""
+
+
+class _Generation(NamedTuple):
+    number: int
+    member_id: str
+    partitions: frozenset[TopicPartition]
+
+
+class Member:
+    """One member of `group`. It subscribes to those of the topics `names` that exist, and creates none.
+
+    Attributes:
+        sizes: The number of partitions of each of these topics that exists.
+
+    """
+
+    def __init__(
+        self, bootstrap: str, group: str, names: Collection[str], settings: Mapping[str, Any], identity: Identity
+    ) -> None:
+        self.sizes: dict[str, int] = {}
+        self._group = group
+        self._names = sorted(names)
+        self._settings = settings
+        self._instance_id = settings["group_instance_id"]
+        self._identity = Identity() if self._instance_id is None else identity
+        self._assignors = {assignor.name: assignor for assignor in settings["partition_assignment_strategy"]}
+        self._cluster = KnownCluster(bootstrap, settings, ())
+        self._coordinator: int | None = None
+        self._generation: _Generation | None = None
+        self._subscription: list[str] = []
+        self._assigned_sizes: dict[str, int] = {}  # of the topics of all members; empty unless this one is the leader
+        self._must_join, self._must_look = asyncio.Event(), asyncio.Event()
+        self._committing: asyncio.Task[Any] | None = None
+
+    async def run(self, listener: Listener) -> None:
+        """Stay in the group until this is cancelled. Raises `KafkaError` if the group refuses, and `WorkerError` if it is fenced."""
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._send_heartbeats())
+                tasks.create_task(self._follow_topics())
+                tasks.create_task(self._take_part_in_rebalances(listener))
+        except BaseExceptionGroup as group:
+            first = first_of(group)
+            raise first from first.__cause__
+
+    def join_again(self) -> None:
+        """Join again. The group has a rebalance if the assignors announce something new."""
+        self._must_join.set()
+
+    def look_at_topics(self) -> None:
+        """Renew `sizes` soon, and cause a rebalance if that is necessary."""
+        self._must_look.set()
+
+    async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
+        """Commit in the current generation. Raises `KafkaError`, which is `CommitFailedError` only if nothing was committed."""
+        generation, is_in_doubt = self._generation, False
+        parts = by_topic(
+            (name, OffsetCommitRequestPartition(name.partition, commit.offset, -1, commit.metadata))
+            for name, commit in offsets.items()
+        )
+        topics = [OffsetCommitRequestTopic(name, partitions=partitions) for name, partitions in parts.items()]
+        while generation and generation is self._generation and generation.partitions.issuperset(offsets):
+            if (
+                self._committing and not self._committing.done()
+            ):  # or else it could arrive later, and rewind the offsets
+                await asyncio.wait([self._committing])
+                continue
+            request = OffsetCommitRequest(
+                self._group, generation.number, generation.member_id, self._instance_id, topics=topics
+            )
+            self._committing = asyncio.create_task(self._try_commit(request))
+            self._committing.add_done_callback(lambda task: task.cancelled() or task.exception())
+            code = await asyncio.shield(self._committing)
+            if not code:
+                return
+            if code not in PASSING:
+                self._lose(generation, code)
+                break
+            is_in_doubt = True
+            await self._back_off()
+        raise (KafkaError if is_in_doubt else CommitFailedError)("the group has had a rebalance")
+
+    async def leave(self) -> None:
+        """Leave the group after `run` has ended, and close the connections. A static member keeps its place."""
+        self._generation = None
+        try:
+            if self._identity.member_id and self._instance_id is None:
+                request, self._identity.member_id = LeaveGroupRequest(self._group, self._identity.member_id), ""
+                with contextlib.suppress(KafkaError, TimeoutError):  # then its session expires
+                    async with asyncio.timeout(LEAVE_SECONDS):
+                        await self._ask(LEAVE_GROUP, request)
+        finally:
+            if self._committing:
+                self._committing.cancel()
+            self._cluster.close()
+
+    async def _take_part_in_rebalances(self, listener: Listener) -> None:
+        while True:
+            await listener.before_join()
+            self._generation = None
+            while (generation := await self._try_join()) is None:
+                await self._back_off()
+            self._generation = generation
+            listener.assigned(generation.partitions)
+            await self._must_join.wait()
+
+    async def _try_join(self) -> _Generation | None:
+        self._assigned_sizes = {}
+        try:
+            self._note_topics(await self._describe(self._names))
+            self._subscription = list(self.sizes)
+            self._must_join.clear()
+            joined = await self._join()
+            if not self._is_accepted(joined.error_code):
+                return None
+            assignor = self._assignors[joined.protocol_name]
+            assignments = await self._assign(assignor, joined) if joined.leader == joined.member_id else []
+            request = SyncGroupRequest(
+                self._group, joined.generation_id, joined.member_id, self._instance_id, assignments=assignments
+            )
+            synced = await self._ask(SYNC_GROUP, request, self._rebalance_timeout_ms / 1000)
+        except NoAnswerError:
+            return None
+        if not self._is_accepted(synced.error_code):
+            return None
+        assignment = ConsumerProtocolMemberAssignment(0, [], b"")
+        if synced.assignment:
+            assignment = ConsumerProtocolMemberAssignment.decode(bytes(synced.assignment))
+        assignor.on_assignment(assignment)
+        return _Generation(joined.generation_id, joined.member_id, frozenset(assignment.partitions()))
+
+    async def _join(self) -> Any:
+        protocols = [
+            JoinGroupRequestProtocol(name, _encoded(assignor.metadata(self._subscription)))
+            for name, assignor in self._assignors.items()
+        ]
+        timeouts = int(self._settings["session_timeout_ms"]), self._rebalance_timeout_ms
+        api = JOIN_GROUP if self._instance_id is None else JOIN_WITH_INSTANCE_ID
+        while True:
+            member_id = self._identity.member_id
+            request = JoinGroupRequest(self._group, *timeouts, member_id, self._instance_id, "consumer", protocols)
+            response = await self._ask(api, request, self._rebalance_timeout_ms / 1000)
+            if response.error_code in {ErrorCode.NONE, ErrorCode.MEMBER_ID_REQUIRED}:
+                self._identity.member_id = response.member_id
+            if response.error_code != ErrorCode.MEMBER_ID_REQUIRED:
+                return response
+
+    async def _assign(self, assignor: Any, joined: Any) -> list[SyncGroupRequestAssignment]:
+        members = {
+            member.member_id: ConsumerProtocolMemberMetadata.decode(bytes(member.metadata)) for member in joined.members
+        }
+        names = sorted({name for member in members.values() for name in member.subscription})
+        metadata = await self._describe(names)
+        self._assigned_sizes = dict.fromkeys(names, 0) | _sizes(metadata)
+        if joined.skip_assignment:  # a static leader has returned to a stable group (KIP-814)
+            return []
+        try:
+            assignments = assignor.assign(_for_assignors(metadata), members)
+        except Exception as error:  # the assignor may be code of the user
+            raise KafkaError(f"the assignor {assignor.name} has failed: {error!r}") from error
+        return [SyncGroupRequestAssignment(member, _encoded(assignment)) for member, assignment in assignments.items()]
+
+    async def _send_heartbeats(self) -> None:
+        interval = self._settings["heartbeat_interval_ms"] / 1000
+        while True:
+            await asyncio.sleep(interval)
+            while generation := self._generation:
+                request = HeartbeatRequest(self._group, generation.number, generation.member_id, self._instance_id)
+                with contextlib.suppress(NoAnswerError):
+                    code = (await self._ask(HEARTBEAT, request)).error_code
+                    if code in MUST_JOIN:
+                        self._lose(generation, code)
+                    if code in MUST_JOIN or generation is not self._generation or self._is_accepted(code):
+                        break
+                await self._back_off()
+
+    async def _follow_topics(self) -> None:
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(OTHER_TOPICS_SECONDS):
+                    await self._must_look.wait()
+            self._must_look.clear()
+            if generation := self._generation:
+                with contextlib.suppress(NoAnswerError):
+                    metadata = await self._describe(sorted({*self._names, *self._assigned_sizes}))
+                    if generation is self._generation:
+                        self._note_topics(metadata)
+
+    def _note_topics(self, metadata: Any) -> None:
+        sizes = _sizes(metadata)
+        self.sizes = {name: sizes[name] for name in self._names if name in sizes}
+        is_resized = any(sizes.get(name, 0) != size for name, size in self._assigned_sizes.items())
+        if is_resized or list(self.sizes) != self._subscription:
+            self._must_join.set()
+
+    async def _describe(self, names: list[str]) -> Any:
+        """Ask the coordinator, because any other broker may be cut off from the cluster."""
+        topics = [MetadataRequestTopic(name=name) for name in names]
+        return await self._ask(METADATA, MetadataRequest(topics, allow_auto_topic_creation=False))
+
+    async def _try_commit(self, request: OffsetCommitRequest) -> int:
+        """Return the error code if another attempt or another generation may help."""
+        try:
+            response = await self._ask(OFFSET_COMMIT, request)
+        except NoAnswerError:
+            return ErrorCode.REQUEST_TIMED_OUT
+        for topic in response.topics:
+            for code in (int(partition.error_code) for partition in topic.partitions):
+                if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                    raise topic_error(code, topic.name)
+                if code in MUST_JOIN or code == ErrorCode.FENCED_INSTANCE_ID or not self._is_accepted(code):
+                    return code
+        return ErrorCode.NONE
+
+    def _lose(self, generation: _Generation, code: int) -> None:
+        """Begin to join again. An error about an earlier generation means nothing."""
+        if generation is self._generation:
+            self._must_join.set()
+            if code != ErrorCode.REBALANCE_IN_PROGRESS:
+                log.warning("group %s has gone on without this worker: %s", self._group, name_of_code(code))
+                self._generation = None
+
+    def _is_accepted(self, code: int) -> bool:
+        """Return False if another attempt may succeed, and raise any other error."""
+        if code in PASSING:
+            self._coordinator = None
+        elif code == ErrorCode.UNKNOWN_MEMBER_ID:
+            self._identity.member_id = ""
+        elif code == ErrorCode.FENCED_INSTANCE_ID:
+            raise WorkerError(
+                f"another worker has joined the group {self._group} with the same group_instance_id "
+                f"{self._instance_id!r}, so this one stops (FENCED_INSTANCE_ID): give each worker an id of its own, or none"
+            )
+        elif code and code not in MUST_JOIN:
+            raise error_of(code, self._group)
+        return not code
+
+    async def _ask(self, api: Api, request: Message, wait_seconds: float = 0.0) -> Any:
+        """Ask the coordinator. Raises `NoAnswerError` for each failure that may pass."""
+        try:
+            if (node := self._coordinator) is None:
+                node = self._coordinator = await find_coordinator(self._cluster, self._group)
+            _, response = await self._cluster.ask(node, api, request, wait_seconds + GRACE_SECONDS, is_long_poll=False)
+        except (*DENIED, UnsupportedError):
+            raise
+        except KafkaError as error:
+            self._coordinator = None
+            self._cluster.report(error)
+            raise NoAnswerError(describe(error)) from error
+        return response
+
+    async def _back_off(self) -> None:
+        await asyncio.sleep(backoff_seconds(self._settings))
+
+    @property
+    def _rebalance_timeout_ms(self) -> int:
+        return int(self._settings["rebalance_timeout_ms"] or self._settings["session_timeout_ms"])
+
+
+def _sizes(metadata: Any) -> dict[str, int]:
+    return {topic.name: len(topic.partitions) for topic in metadata.topics if not topic.error_code}
+
+
+def _encoded(message: Any) -> bytes:
+    return message if isinstance(message, bytes) else bytes(message.encode())
+
+
+def _for_assignors(metadata: Any) -> ClusterMetadata:
+    def partition(part: Any) -> tuple[Any, ...]:
+        return part.error_code, part.partition_index, part.leader_id, part.replica_nodes, part.isr_nodes
+
+    brokers = [(broker.node_id, broker.host, broker.port, broker.rack) for broker in metadata.brokers]
+    topics = [
+        (0, topic.name, False, list(map(partition, topic.partitions)))  # the worker also reads internal topics
+        for topic in metadata.topics
+        if not topic.error_code
+    ]
+    cluster = ClusterMetadata()
+    cluster.update_metadata(MetadataResponse_v1(brokers, metadata.controller_id, topics))
+    return cluster

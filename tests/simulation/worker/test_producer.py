@@ -1,0 +1,141 @@
+"""The worker's own producer writes each record once and in order, whatever becomes of its requests."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from aiokafka import AIOKafkaConsumer
+from aiokafka.partitioner import DefaultPartitioner
+
+from support.sizes import seeds
+from tautolog.protocol.messages.api_keys import INIT_PRODUCER_ID, PRODUCE
+from tautolog.protocol.records import codecs
+from tautolog.testing import assert_holds, simulated
+from tautolog.worker import SendError, Worker
+from tautolog.worker.connections import batches
+
+pytestmark = pytest.mark.slow
+calm = simulated(seeds=1, faults=())
+
+
+async def read(cluster):
+    async with AIOKafkaConsumer(
+        "orders", bootstrap_servers=cluster.bootstrap, auto_offset_reset="earliest"
+    ) as consumer:
+        found = []
+        while polled := await consumer.getmany(timeout_ms=2000):
+            found += [record for records in polled.values() for record in records]
+        return found
+
+
+async def numbers(cluster):
+    return [int(record.value) for record in await read(cluster)]
+
+
+def requests_of_test(world):
+    """A list that gets the API key of each later request from this host."""
+    keys = []
+
+    def note(pipe, data):
+        if pipe.link.source == "test":
+            keys.append(int.from_bytes(data[4:6]))
+
+    world._world.network.observers.append(note)
+    return keys
+
+
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_next_leader_recognizes_a_batch_whose_response_was_lost(world):
+    cluster = await world.kafka(3, {"orders": 1})
+    web, leader = Worker("web", bootstrap=cluster.bootstrap), cluster.leader("orders")
+    await web.send("orders", 0)
+
+    def hold_responses(pipe, _):
+        pipe.stalled |= (pipe.link.source, pipe.link.target) == (leader.name, "test")
+
+    world._world.network.observers.append(hold_responses)
+    requests, calls = requests_of_test(world), [web.send("orders", 1), web.send("orders", 2)]
+    await asyncio.sleep(1)
+    calls.append(web.send("orders", 3))
+    leader.pause()
+    await asyncio.gather(*calls)
+    assert requests.count(PRODUCE) >= 3
+    world._world.network.observers.remove(hold_responses)
+    leader.kill()
+    assert await numbers(cluster) == [0, 1, 2, 3]
+
+
+@calm
+async def test_slow_broker_gets_each_request_once(world):
+    cluster = await world.kafka(1, {"orders": 1})
+    web, requests = Worker("web", bootstrap=cluster.bootstrap), requests_of_test(world)
+    for number in range(2):  # before the connections exist, and afterwards
+        cluster.brokers[0].pause()
+        call = web.send("orders", number)
+        await asyncio.sleep(30)
+        cluster.brokers[0].resume()
+        await call
+    assert (requests.count(INIT_PRODUCER_ID), requests.count(PRODUCE)) == (1, 2)
+    assert await numbers(cluster) == [0, 1]
+
+
+@pytest.mark.parametrize("epochs", [batches.EPOCHS, 2])
+@calm
+async def test_refused_records_take_no_others_with_them(world, epochs):
+    pytest.MonkeyPatch().setattr(batches, "EPOCHS", epochs)
+    cluster = await world.kafka(1, {})
+    await cluster.create_topic("orders", 1, {"cleanup.policy": "compact"})
+    web, requests, keyless = Worker("web", bootstrap=cluster.bootstrap), requests_of_test(world), {0, 7, 8, 19}
+    calls = [web.send("orders", number, key=None if number in keyless else str(number)) for number in range(20)]
+    errors = await asyncio.gather(*calls, return_exceptions=True)
+    assert {number for number, error in enumerate(errors) if error} == keyless
+    assert "INVALID_RECORD" in str(errors[0])
+    assert (requests.count(INIT_PRODUCER_ID) > 1) == (epochs == 2)
+    assert await numbers(cluster) == sorted(set(range(20)) - keyless)
+
+
+@calm
+async def test_record_that_was_never_sent_is_dropped_with_its_call(world):
+    """Or else a web server would collect records for as long as an outage lasts."""
+    cluster = await world.kafka(1, {"orders": 1})
+    web = Worker("web", bootstrap=cluster.bootstrap, kafka={"request_timeout_ms": 2000})
+    await web.send("orders", 0)
+    cluster.brokers[0].pause()
+    for number in (1, 2):
+        with pytest.raises(SendError, match="may still be written"):
+            await web.send("orders", number)
+    cluster.brokers[0].resume()
+    await web.send("orders", 3)
+    assert await numbers(cluster) == [0, 1, 3]
+
+
+@pytest.mark.parametrize("codec", ["gzip", "lz4", "snappy", "zstd"])
+@calm
+async def test_settings_keep_the_meaning_that_they_have_in_aiokafka(world, codec):
+    cluster = await world.kafka(1, {"orders": 5})
+    settings = {"compression_type": codec, "linger_ms": 3000, "max_batch_size": 1000}
+    web, keys, began = Worker("web", bootstrap=cluster.bootstrap, kafka=settings), b"abcdefgh", world.now
+    await asyncio.gather(*(web.send("orders", b"1", key=bytes([key])) for key in keys))
+    assert 3 <= world.now - began < 4
+    began, calls = world.now, [web.send("orders", b"1" * 400, partition=0) for _ in range(5)]
+    await calls[3]
+    assert world.now - began < 1
+    await calls[4]
+    partitions = {record.key: record.partition for record in await read(cluster) if record.key}
+    assert partitions == {key: DefaultPartitioner()(key, range(5), ()) for key in (bytes([key]) for key in keys)}
+    log = cluster._cluster.serving("orders", 0).node.replicas.get("orders", 0).log
+    stored = [header for header, _ in log.reader.batches(0)][-3:]
+    assert [(header.record_count, header.compression) for header in stored] == [
+        (count, codecs.Codec[codec]) for count in (2, 2, 1)
+    ]
+
+
+@calm
+async def test_history_has_the_sends_of_a_worker(world):
+    cluster = await world.kafka(1, {"orders": 1})
+    history = cluster.history()
+    await Worker("web", bootstrap=cluster.bootstrap).send("orders", b"1")
+    (record,) = await read(cluster)
+    assert [name for name, _ in record.headers] == ["tautolog-record"]
+    assert_holds(history)
