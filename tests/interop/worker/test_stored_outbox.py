@@ -24,7 +24,7 @@ from tautolog.cli.workers.work_status import show
 from tautolog.local.ports import free_port
 from tautolog.worker import Reject, SendError, TestClient, Worker, settings
 from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.sending import relay, relay_topic, relay_writer
+from tautolog.worker.sending import relay, relay_topic
 from tautolog.worker.sending.own_stores import has_stranded_records
 from tautolog.worker.store import Partition, Progress, WorkerStatus, open_store, outbox
 from tautolog.worker.store import redis as redis_store

@@ -52,7 +52,9 @@ class Shop:
         assert await self._world.until(lambda: len(set(self.handled)) == self.count, 120)
         names = [TopicPartition("orders", partition) for partition in PARTITIONS]
         with admin_of(self._cluster) as admin:
-            while sum(commit.offset for commit in (await admin.committed("shop", names)).values()) < self.count:
+            while True:
+                if sum(commit.offset for commit in (await admin.committed("shop", names)).values()) == self.count:
+                    return
                 await asyncio.sleep(0.5)
 
     async def results(self):
@@ -103,7 +105,6 @@ async def test_no_client_waits_for_its_timeout(world, guarantee, role, delay, fa
     if role == "first address":
         shop.start()
     await shop.order(rounds=3)
-    print("SECONDS", guarantee, role, delay, fault, world.now - began)
     assert world.now - began < (39 if guarantee == "transactional" or delay else 25)
     silent.kill()  # aiokafka would wait for it
     silent.restart()

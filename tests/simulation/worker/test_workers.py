@@ -10,7 +10,6 @@ from contextlib import asynccontextmanager
 
 import pytest
 from aiokafka import AIOKafkaProducer
-from aiokafka.consumer import fetcher, group_coordinator, subscription_state
 from aiokafka.producer import message_accumulator
 
 from support.clusters.sim_lab import BROKER, Lab
@@ -64,8 +63,9 @@ class Shop:
         self.handler_seconds = seconds
         self.lab = Lab(1, {"group.min.session.timeout.ms": "1000"}, seed=seed, partitions=4)
         clock = types.SimpleNamespace(time=self.seconds, monotonic=lambda: self.lab.now_ms / 1000)
-        for module in (fetcher, group_coordinator, subscription_state, message_accumulator):
-            monkeypatch.setattr(module, "time", clock)  # aiokafka also reads other clocks than the event loop's
+        monkeypatch.setattr(
+            message_accumulator, "time", clock
+        )  # aiokafka also reads other clocks than the event loop's
         self.store = Store(self.seconds)
         monkeypatch.setattr(worker_running, "open_store", lambda url, group: self.store)
         add = self.lab.world.add_application

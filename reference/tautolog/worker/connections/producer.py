@@ -116,6 +116,8 @@ class Producer:
         """Return the number of partitions. It waits and fails as `write` does."""
         with self._call([topic]):
             await self._learn(self._begin_lookups({topic: 0}))
+            if topic not in self._cluster.topics:  # it was deleted after its lookup
+                raise MissingTopicError(topic)
             return len(self._cluster.topics[topic].leaders)
 
     async def write(
@@ -208,9 +210,9 @@ class Producer:
                 await cluster.refresh()
                 if topic in cluster.missing and not await cluster.is_created_for_producers(topic):
                     cluster.unfollow(topic)
-                    return MissingTopicError(f"topic {topic} does not exist")
+                    return MissingTopicError(topic)
                 if (code := cluster.errors.get(topic)) == ErrorCode.INVALID_TOPIC_EXCEPTION:
-                    return MissingTopicError(f"topic {topic} does not exist, and its name is not valid")
+                    return MissingTopicError(topic)
                 if code or topic not in cluster.topics or not cluster.topics[topic].leaders:
                     raise topic_error(code or ErrorCode.LEADER_NOT_AVAILABLE, topic)
                 await self._get_id()
@@ -240,7 +242,7 @@ class Producer:
         for entry in entries:
             name, fields = entry.record.topic, entry.record.fields
             if name not in topics:  # it was deleted after its lookup
-                entry.delivery.fail(MissingTopicError(f"topic {name} does not exist"))
+                entry.delivery.fail(MissingTopicError(name))
                 continue
             leaders, number = topics[name].leaders, fields.get("partition")
             if number is None and fields["key"] is not None:

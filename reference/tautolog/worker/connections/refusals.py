@@ -67,6 +67,9 @@ class NoAnswerError(AnswerError, KafkaConnectionError):  # type: ignore[misc]  #
 class MissingTopicError(AnswerError):
     """A topic does not exist, and the broker does not create it."""
 
+    def __init__(self, topic: str) -> None:
+        super().__init__(f"topic {topic} does not exist")
+
 
 class RecordRefusedError(AnswerError):
     """Kafka will never accept this record."""

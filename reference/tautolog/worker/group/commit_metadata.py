@@ -3,7 +3,7 @@
 The first three words are the *mark*. A commit names its topic, and not the topic's id, so the commit of a worker that has stalled can
 reach a new topic with the same name. A commit with another id counts as no offset. If the broker has no topic ids, the mark is `tautolog`.
 
-The last word has the leader epoch, because aiokafka cannot send Kafka's own field for it. It names its offset and its cluster, because
+The last word has the leader epoch, because aiokafka's transactions cannot send Kafka's own field for it. It names its offset and its cluster, because
 tools that move or mirror an offset may keep the metadata.
 
 With the guarantee "inbox", the metadata is only `tautolog`, and the store has the id and the epoch. A worker of an earlier release takes

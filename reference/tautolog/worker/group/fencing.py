@@ -48,7 +48,7 @@ class Fencing:
         self._warned = False
 
     def announced(self, settings: Mapping[str, Any]) -> dict[str, Any]:
-        """The settings for the consumer, with assignors that carry `MARK`."""
+        """The settings for the member, with assignors that carry `MARK`."""
         assignors = [_FencingAssignor(one, self) for one in settings["partition_assignment_strategy"]]
         return {**settings, "partition_assignment_strategy": assignors}
 

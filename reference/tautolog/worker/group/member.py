@@ -143,9 +143,10 @@ class Member:
             request = OffsetCommitRequest(
                 self._group, generation.number, generation.member_id, self._instance_id, topics=topics
             )
-            self._committing = asyncio.create_task(self._try_commit(request))
-            self._committing.add_done_callback(lambda task: task.cancelled() or task.exception())
-            code = await asyncio.shield(self._committing)
+            task = self._committing = asyncio.create_task(self._try_commit(request))
+            task.add_done_callback(lambda done: done.cancelled() or done.exception())  # the caller may have given up
+            await asyncio.wait([task])
+            code = ErrorCode.REQUEST_TIMED_OUT if task.cancelled() else task.result()
             if not code:
                 return
             if code not in PASSING:
@@ -225,8 +226,10 @@ class Member:
             member.member_id: ConsumerProtocolMemberMetadata.decode(bytes(member.metadata)) for member in joined.members
         }
         names = sorted({name for member in members.values() for name in member.subscription})
-        metadata = await self._describe(names)
-        self._assigned_sizes = dict.fromkeys(names, 0) | _sizes(metadata)
+        metadata = await self._describe(sorted({*names, *self._names}))
+        sizes = _sizes(metadata)
+        self._assigned_sizes = {name: sizes.get(name, 0) for name in names}
+        self._note_topics(metadata)
         if joined.skip_assignment:  # a static leader has returned to a stable group (KIP-814)
             return []
         try:

@@ -1,6 +1,6 @@
 """The partitions of a membership through a rebalance, and until their last handler has ended.
 
-aiokafka revokes all partitions before each rebalance, and only the assignment says which of them come back. A worker that waited
+A member gives up all partitions before each rebalance, and only the assignment says which of them come back. A worker that waited
 there for a job of minutes would halt its whole group. So it waits only for a moment, and then treats each partition by itself:
 
 | the partition | before the rebalance | if it comes back | if it moves |
