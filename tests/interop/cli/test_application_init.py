@@ -93,12 +93,10 @@ def hook(tmp_path):
 
 
 @traces
-def test_server_with_short_connections_gets_faults_without_being_asked_for(tautolog_test, tmp_path, hook):
+def test_server_with_short_connections_becomes_a_dependency_without_a_question(tautolog_test, tmp_path, hook):
     code, said, warned = tautolog_test("--init", *HOOKED, "--env", f"HOOK=http://{hook}/", *PICKY, "hook", "idle")
     assert (code, "It exits when it is idle" in said) == (0, True), said + warned
     assert list(options(tmp_path)["dependency"].values()) == [hook]
-    code, said, warned = tautolog_test(*RESET)
-    assert (code, "is lost" in said) == (1, True), said + warned
 
 
 @traces

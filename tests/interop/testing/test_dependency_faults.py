@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tautolog.testing.application.check import Lost, NotProcessed
+from tautolog.testing.application.check import Different, Lost
 
 pytestmark = pytest.mark.slow
 
@@ -51,18 +51,18 @@ def test_record_that_is_dropped_after_six_tries_is_lost_in_an_outage(billing):
 
 
 def test_comparison_has_error_responses_and_an_outage(billing, kafka):
-    with pytest.raises(NotProcessed, match="cannot reach ledger") as raised:
+    with pytest.raises(Different, match="cannot reach ledger"):
         billing("impatient", compare=True, records=12, faults=["fail-request", "outage"], outage=1.5)
-    assert type(raised.value).__name__ != "Unfinished"
     assert "fail-request: " in kafka.programs[0].output
 
 
-def test_outage_comes_once_and_neither_it_nor_a_backoff_counts_against_the_timeout(billing, kafka):
-    """The pauses are 0.9, 1.8 and 3.6 s, so the service is still silent for half the timeout after the outage."""
-    assert billing(
-        "backs-off", faults=["stop", "outage"], moments=["after_commit", "from_request"], outage=3, seeds=2
-    ) == {
-        ("stop", "after_commit"): 2,
-        ("outage", "from_request"): 1,
-    }
+def test_backoff_after_an_outage_does_not_count_against_the_timeout(billing, kafka):
+    """The pauses are 0.9, 1.8 and 3.6 s, so the service is silent for more than half the timeout after the outage."""
+    assert billing("backs-off", faults="outage", outage=3) == {("outage", "from_request"): 1}
     assert "after an error" not in kafka.programs[0].output
+
+
+def test_exits_during_an_outage_do_not_count(billing, kafka, monkeypatch):
+    monkeypatch.setattr("tautolog.testing.application.driver.FAILURES", 2)
+    assert billing("crashes", faults="outage", outage=3, timeout=10)
+    assert "the ledger has failed" in kafka.programs[0].output

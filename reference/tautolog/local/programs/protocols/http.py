@@ -12,8 +12,8 @@ import h11
 
 from tautolog.local.programs.protocols.parser import Parser
 
-_SENT: Final = (h11.DONE, h11.MIGHT_SWITCH_PROTOCOL)
-"""The states after a whole request. Java's client offers an upgrade to HTTP/2 with each request, which most servers ignore."""
+_SENDING: Final = (h11.IDLE, h11.SEND_BODY)
+"""The states before the end of a request. It does not end as DONE if it offers an upgrade, as each one of Java's client does."""
 
 
 class HttpParser(Parser):
@@ -32,7 +32,9 @@ class HttpParser(Parser):
         self.can_refuse = False
         if self._has_refused:
             return b""
-        is_idle = self._is_new or (self._requests.their_state in _SENT and self._responses.their_state is h11.DONE)
+        is_idle = self._is_new or (
+            self._requests.their_state not in _SENDING and self._responses.their_state is h11.DONE
+        )
         if is_idle and not self._has_given_up:
             self._requests, self._responses = h11.Connection(h11.SERVER), h11.Connection(h11.CLIENT)
         self._is_new = False
