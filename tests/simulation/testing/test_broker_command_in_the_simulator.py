@@ -6,13 +6,11 @@ import pytest
 
 from support.command import command
 from tautolog.testing import Cluster, SimulatedKafka
-from tautolog.testing.stateful.report import examples
 
 
 @pytest.mark.slow
 def test_address_in_the_environment_is_not_used(tmp_path, monkeypatch):
     monkeypatch.setenv("TAUTOLOG_BOOTSTRAP", "127.0.0.1:1")
-    monkeypatch.setattr(examples, "STEPS", 1)
     code, text = command("test-broker", "--minutes", "1ms", "--seed", 0, "--out", tmp_path, "--json")
     verdicts = {row["name"]: row["verdict"] for row in json.loads(text)["guarantees"]}
     assert (code, verdicts["broker-failed"], verdicts["lost-record"]) == (0, "holds", "holds")

@@ -25,7 +25,7 @@ from tautolog.testing.stateful.background import PREFIX
 from tautolog.testing.stateful.clients import HeldRequest, SendCall
 from tautolog.testing.stateful.features import FOR_CLEANING, api_name
 from tautolog.testing.stateful.history import key_of
-from tautolog.testing.stateful.model.late_requests import FLAW, FLAW_NAME
+from tautolog.testing.stateful.model.late_requests import API_OF, FLAW, FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES, Sighting, Violation, guarantee_name
 from tautolog.testing.stateful.real.excerpt import excerpt
 from tautolog.testing.stateful.real.transport import SocketTransport
@@ -158,15 +158,14 @@ class Findings:
         return [*(line for _, line in lines), f"   at last  all faults end, and a new consumer reads -> {last_read}"]
 
     def _guilty_holds(self) -> list[HeldRequest]:
+        """The held requests that have arrived during a transaction of the finding; if possible, only those that would explain it."""
         violations = (self._blame.of_brokers or self._blame.of_protocol)[:1]
-        transactions = {number for violation in violations for number, _ in violation.suspicions}
-        return [hold for hold in self.session.around.held_requests if hold.arrived_in in transactions]
+        suspected = {(number, API_OF[kind]) for violation in violations for number, kind in violation.suspicions}
+        holds = [hold for hold in self.session.around.held_requests if hold.arrived_in in dict(suspected)]
+        return [hold for hold in holds if (hold.arrived_in, hold.api) in suspected] or holds
 
     def _held_requests(self, named: Collection[int]) -> list[tuple[int, str]]:
-        """The held requests that were delivered during a transaction of the finding.
-
-        Otherwise those of the workload around the named records, or else all those of the workload.
-        """
+        """The guilty requests. Otherwise those that the workload has held around the named records, or else all that it has held."""
         holds, sends = self.session.around.held_requests, self.session.around.sends
         calls = [sends[number] for number in named if number in sends]
         guilty = self._guilty_holds()

@@ -129,18 +129,18 @@ class Run:
 
         with self._supervised():
             self._introduce()
-            end = time.monotonic() + seconds
+            end = time.time() + seconds  # the workers may be on other machines
             self._state = "example 1"
             try:
                 with executor.workers(jobs, dask) as run_all:
-                    run = partial(run_example, end=end, on_turn=self._on_turn) if is_real else run_example
+                    run = partial(run_example, end=end, on_turn=self._on_turn if is_real else None)
                     for example in run_all(run, tasks()):
                         kind = example.failure and example.failure.kind
                         suspects.add(example.used, None if kind == FLAW_NAME else kind)
                         if (finding := totals.add(example)) is not None:
                             saved[finding.name] = self._save(finding.name, finding.failure)
                             printing.above_status(f"found {in_options(finding.failure.finding)}")
-                        if time.monotonic() >= end:
+                        if time.time() >= end:
                             break
                         self._state = _progress(totals)
                         self._on_turn()

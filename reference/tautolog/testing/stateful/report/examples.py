@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import cache
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import attrs
 from hypothesis.stateful import invariant
@@ -79,13 +79,13 @@ class _Machine(KafkaMachine):
         self.background_workload = Workload(compacted=False if "compaction" in task.left_out else None)
 
     def _new_cluster(self) -> Cluster:
-        return Trial(self._target_of_example(), self._seed, self._on_turn)
+        return Trial(cast("Target", self._target_of_example()), self._seed, self._on_turn)
 
     @invariant()
     def _end_at_a_failure_or_in_time(self) -> None:
         if self._has_stock_clients:
             self._end_if_failed()
-            if time.monotonic() >= self._end:
+            if time.time() >= self._end:
                 self.cluster.assert_holds()
                 raise _Ended
 
@@ -96,7 +96,7 @@ def _without(rules: frozenset[str]) -> type[Any]:
 
 
 def run_example(task: Task, end: float = inf, on_turn: Callable[[], None] | None = None) -> Example:
-    """Run rules until the first finding, or until `time.monotonic()` is `end`, and check the run. Raises `UnusableKafkaError`."""
+    """Run rules until the first finding, or until `time.time()` is `end`, and check the run. Raises `UnusableKafkaError`."""
     machine = _without(frozenset(rule for feature in task.left_out for rule in _RULES.get(feature, ())))
     ended: list[Any] = []
     with warnings.catch_warnings():
