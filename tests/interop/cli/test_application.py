@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -45,7 +46,10 @@ def test_printed_line_finds_the_loss_again_without_a_cleanup(tmp_path):
     first = run(tmp_path, "test", *options, "--", *BILLING, "commit-first")
     assert first.returncode == 1, first.stderr
     assert "is lost" in first.stdout
-    assert "#1 starts" in first.stderr
+    assert first.stdout.startswith("violated: ")
+    assert "#1 starts" in Path(first.stderr.rpartition("output is in ")[2].strip()).read_text(encoding="utf-8")
+    report, history = re.match(r"(?s)(.*)Picture:.*History: +(\S+)", first.stdout).groups()
+    assert command("check", history) == (1, report)
     again = shlex.split(first.stdout.rpartition("Run it again:")[2])
     assert again[:4] == ["tautolog", "test", "--seed", "0"]
     second = run(tmp_path, *again[1:])
@@ -99,7 +103,7 @@ def test_file_of_options_finds_a_difference_and_the_reports_have_it(tmp_path):
     done = run(tmp_path, "test", "--config", "test.toml", "--json", "--junit-xml", "reports/test.xml")
     assert done.returncode == 1, done.stdout + done.stderr
     document = json.loads(done.stdout)
-    assert "the results differ after kill@after_produce" in document["failure"]
+    assert "differ when the service is killed between a produce and its answer" in document["failure"]
     assert 'too many in lines: {"order": ' in document["failure"]
     assert "tautolog test --seed 0 --config test.toml --json" in document["failure"]
     assert (document["faults"] > 0, "#2 starts" in document["output"]) == (True, True)
@@ -173,5 +177,7 @@ def test_lines_reach_the_broker_of_the_test_and_reports_have_no_passwords(tmp_pa
     for name in ("reset", "results", "letters"):
         assert set((tmp_path / f"of-{name}").read_text().split()) == {address}
     report = (tmp_path / "report.xml").read_text()
-    assert "-secret" not in report + done.stdout + done.stderr
+    history = Path(json.loads(done.stdout)["history"]).read_text(encoding="utf-8")
+    assert "unnamed" not in history
+    assert "-secret" not in history + report + done.stdout + done.stderr
     assert ("*** ***" in report, "unnamed" in report, "the same command with --seed" in report) == (True, False, True)

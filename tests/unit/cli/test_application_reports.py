@@ -1,5 +1,6 @@
 """The reports of `tautolog test` have no passwords, and no old one survives a failed start."""
 
+import json
 from unittest.mock import Mock
 from xml.etree import ElementTree as ET
 
@@ -48,7 +49,7 @@ def test_password_of_the_environment_is_hidden():
     "text",
     [
         "record '7' is lost (key 'key-1', offset 3 of partition 0 of orders)",
-        "the results differ after kill@before_request:db#2",
+        "the results differ when the service is killed (kill at before_request of db)",
         "PGPASSWORD=$SECRET psql http://127.0.0.1:8080/users/a@b",
         "2 passed, sasl.jaas.config = null, ssl.key.password = null",
         '{"cert_auth": false, "token": null}',
@@ -108,3 +109,27 @@ def test_announcements_go_to_standard_error_at_once_and_without_passwords(capsys
     program = Mock(assert_survives=assert_survives)
     options = application.test.make_context("test", ["--json", "--env", "PASSWORD=s3cret", "true"]).params
     assert application._run(program, Mock(), 1, options, list).code == 0
+
+
+HUNG = "the service hung after reset at before_request of db"
+
+
+def test_verdict_and_reports_say_that_the_service_has_not_recovered(tmp_path, monkeypatch):
+    monkeypatch.setattr(application, "_test", lambda _: application.Verdict("billing", not_recovered=[HUNG]))
+    options = "test", "--results", "done", "--junit-xml", tmp_path / "report.xml"
+    code, text = command(*options, "true")
+    assert (code, text.startswith("holds"), text.splitlines()[0].endswith(f"; but {HUNG}")) == (0, True, True)
+    assert json.loads(command(*options, "--json", "true")[1])["not_recovered"] == [HUNG]
+    assert ET.parse(tmp_path / "report.xml").find("testsuite/testcase/skipped").get("message") == HUNG
+    assert command(*options, "--require", "speed", "true")[0] == 64
+
+
+@pytest.mark.parametrize(("code", "shows_output"), [(1, False), (2, True)])
+def test_report_begins_with_the_verdict(monkeypatch, code, shows_output):
+    verdict = application.Verdict(
+        "billing", code, failure="why", warnings=["beware"], output="started", log="output.log"
+    )
+    monkeypatch.setattr(application, "_test", lambda _: verdict)
+    text = command("test", "--results", "done", "true")[1]
+    assert text.splitlines()[0].endswith(": why")
+    assert ("beware" in text, "output.log" in text, "started" in text) == (True, True, shows_output)

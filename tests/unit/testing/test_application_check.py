@@ -116,11 +116,9 @@ def test_loss_needs_evidence(results, events, backlog, expected):
     assert verdict(SAME_KEY, list(results), events, "reordering", backlog=lambda _: backlog)[0] is expected
 
 
-@pytest.mark.parametrize(
-    ("results", "evidence"), [("ac", "a later record of its key"), ("ab", "only the time.*waited 30 s")]
-)
+@pytest.mark.parametrize(("results", "evidence"), [("ac", "A later record of its key"), ("ab", "has waited 30 s")])
 def test_loss_names_its_evidence(results, evidence):
-    fails(Lost, f"Evidence: {evidence}", SAME_KEY, list(results), [GOT, commit(3), ENDED])
+    fails(Lost, evidence, SAME_KEY, list(results), [GOT, commit(3), ENDED])
 
 
 @pytest.mark.parametrize(
@@ -148,7 +146,7 @@ def test_record_that_has_vanished_from_its_topic_needs_no_result():
 def test_results_that_match_no_record_before_any_fault_are_no_violation(how, results, fault_s, failure, words):
     records = topic(None, None, values=[f'{{"size": 7, "user": "u{n}", "order": {n}}}' for n in (7, 8)])
     fault = Event(fault_s, "run 1", "fault", "is killed")
-    fails(failure, words, records, results, [fault], how=how, generates_load=True)
+    fails(failure, words, records, results, [fault], how=how, injects_faults=True)
 
 
 @pytest.mark.parametrize("group", ["billing", "billing-7f3a"])
@@ -250,6 +248,11 @@ def test_ids_come_from_a_field_or_a_function():
     assert verdict(records, [(7,)], how="id")[0] == "passes"
     assert verdict(records, records, how="id")[0] == "passes"
     assert verdict(records, [b"0", "1"], how=lambda record: record.offset)[0] == "passes"
+    nested = topic(None, values=['{"order": {"id": 7}}'])
+    assert verdict(nested, [7], how="order.id")[0] == "passes"
+    fails(Unfinished, "use --id order.id", nested, [7], injects_faults=True)
+    with pytest.raises(ValueError, match="is no JSON object with this field"):
+        verdict(nested, [], how="order.id.part")
     with pytest.raises(ValueError, match="is no JSON object with this field"):
         verdict(records, [], how="order")
 

@@ -173,7 +173,7 @@ def test_correct_program_holds_with_four_runs(results):
 @pytest.mark.parametrize(("moment", "times"), [("after_commit", 0), ("before_commit", 2)])
 def test_difference_is_shrunk_to_one_fault_and_few_records(moment, times):
     program = Imitated(total, at(moment, times))
-    with pytest.raises(Different, match=rf"differ after kill@{moment}~[\d.]+, with 2 records"):
+    with pytest.raises(Different, match=rf"of 2 records differ when .*\(kill at {moment}\)"):
         program.check()
     assert next(task for task in program.tasks if task.faults).patience_s == 30
 
@@ -213,7 +213,7 @@ def test_search_for_a_smaller_input_ends_in_the_middle_of_a_run(monkeypatch):
         return total(numbers, outcome)
 
     program = Imitated(results, at("after_commit", 0))
-    with pytest.raises(Different, match="with 37 records"):
+    with pytest.raises(Different, match="of 37 records"):
         program.check()
     assert sum(slept) == 26
 
@@ -231,25 +231,25 @@ def kinds(numbers, _outcome):
 def test_equal_results_are_needed_as_often_as_without_faults():
     [warning] = Imitated(kinds, lambda _: 2).check(allow=["duplicates"]).coverage.warnings(state())
     assert "a duplicate of one could hide the loss of another" in warning
-    with pytest.raises(Different, match=r"(?s)missing in out: sold.*Evidence: only the time"):
+    with pytest.raises(Different, match=r"(?s)missing in out: sold.*The test has waited"):
         Imitated(kinds, at("after_commit", 0)).check(allow=["duplicates"])
 
 
 def test_overcount_of_a_last_value_is_not_blamed_on_the_time():
     program = Imitated(lambda numbers, _: [("sold", len(numbers))], at("before_commit", 2))
-    with pytest.raises(Different, match="Evidence: another last value") as caught:
+    with pytest.raises(Different, match="the last ones differ") as caught:
         program.check((), ["out:1"])
-    assert "only the time" not in str(caught.value)
+    assert "no work left" not in str(caught.value)
 
 
 def test_key_without_any_last_value_may_only_be_late():
     program = Imitated(lambda numbers, _: [(number, "sold") for number in numbers], at("after_commit", 0))
-    with pytest.raises(Different, match="Evidence: only the time"):
+    with pytest.raises(Different, match="The test has waited"):
         program.check((), ["out:1"])
 
 
 def test_duplicate_of_one_fault_does_not_fill_the_gap_of_another():
-    with pytest.raises(Different, match="after kill@after_commit"):
+    with pytest.raises(Different, match="kill at after_commit"):
         Imitated(kinds, lambda fault: 2 * (fault.moment != "after_commit")).check(allow=["duplicates"])
 
 

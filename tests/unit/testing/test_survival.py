@@ -199,6 +199,6 @@ class Loser(Member):
 def test_no_further_fault_delays_the_verdict_on_a_record_that_kafka_will_not_deliver_again(monkeypatch, late_s, kills):
     member = Loser(late_s)
     seeds = begin(monkeypatch, member, allow=["reordering"])[1]
-    with pytest.raises(Lost, match="only the time") if late_s > 30 else nullcontext():
+    with pytest.raises(Lost, match="has waited 30 s") if late_s > 30 else nullcontext():
         seeds.run(0, ["kill"], ["after_fetch"])
     assert member.steps.count("kill") == kills

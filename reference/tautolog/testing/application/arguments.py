@@ -14,9 +14,11 @@ from tautolog.testing.application import check
 from tautolog.testing.application.check import LATE_START, chosen, require_seconds
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.places import Places, Results
+from tautolog.testing.application.recovery import RECOVERY
 
 VALUE: Final = "{n}"
 ALLOWED: Final = (*check.ALLOWED, LATE_START)
+REQUIRED: Final = (RECOVERY,)
 START_TIMEOUT_S: Final = 60.0
 """The default of the time for a start, unless the timeout is longer."""
 KNOWN_ERRORS: Final = (
@@ -43,6 +45,7 @@ class Arguments:
     headers: Mapping[str, Any]
     how: Id
     allow: list[str] = attrs.field(converter=_listed)
+    require: list[str] = attrs.field(converter=_listed)
     faults: str | Iterable[str] | None
     moments: str | Iterable[str] | None
     exclude_faults: list[str] = attrs.field(converter=_listed)
@@ -61,6 +64,7 @@ class Arguments:
     def __attrs_post_init__(self) -> None:
         __tracebackhide__ = True
         chosen(self.allow, ALLOWED, "allow")
+        chosen(self.require, REQUIRED, "require")
         require_seconds("timeout", self.timeout_s)
         require_seconds("start_timeout", self.start_s)
         require_seconds("deadline", self.deadline_s)

@@ -47,6 +47,14 @@ class Circling(NotProcessed):
     """A record comes again and again, and never gets a result."""
 
 
+class Blocked(Circling):
+    """The application fetches one offset again and again, so its partition does not get on."""
+
+
+class NotRecovered(NotProcessed):
+    """After a fault, the application hangs or gives up healthy inputs."""
+
+
 class Different(NotProcessed):
     """The results with faults are not those without faults."""
 

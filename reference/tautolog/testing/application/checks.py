@@ -117,9 +117,10 @@ class Setting(NamedTuple):
             start_timeout_s=arguments.start_s,
             settle_s=min(SETTLE_S, arguments.timeout_s),
             allow=arguments.allow,
+            require=arguments.require,
             places=[*arguments.places, *arguments.results_topics],
             view=view,
-            generates_load=not (arguments.load or arguments.load_command),
+            injects_faults=True,
             knows_dead_letters=bool(arguments.dead_letters),
             tolerates_doubts=arguments.faults is None and not has_dependencies,
         )
@@ -271,7 +272,7 @@ def _experiment(setup: Setup, setting: Setting, announce: Callable[[ProgramState
         return outcome
 
     runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run())
-    check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow)
+    check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow, arguments.require)
     experiment = Experiment(check, arguments.records, setup.driver.deadline, setting.forecast.outages)
     try:
         experiment.begin(setup.places)

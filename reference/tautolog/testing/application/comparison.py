@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from tautolog.testing.fixtures.last_read import Record
 
 Id = Callable[[Record], object] | str | None
-"""A function that returns the id of a record, or the name of a field in its JSON value. None means the whole value."""
+"""A function that returns the id of a record, or the path of a field in its JSON value. None means the whole value."""
 
 
 class Input(Protocol):
@@ -76,15 +76,32 @@ def id_of(record: Record, how: Id) -> str | None:
 @lru_cache(1 << 14)
 def _field(value: bytes, name: str) -> str | None:
     """Each look of a check asks for all records again."""
-    found = json.loads(value)[name]
+    found = _at(json.loads(value), name)
     return None if found is None else as_text(found)
+
+
+def _at(document: Any, path: str) -> Any:
+    """A dot leads into an object, unless a field has that dot in its name.
+
+    >>> _at({"order": {"id": 7}}, "order.id"), _at({"order.id": 8, "order": {"id": 7}}, "order.id")
+    (7, 8)
+    """
+    name, _, rest = path.partition(".")
+    return document[path] if path in document or not rest else _at(document[name], rest)
+
+
+def paths_in(document: Any) -> list[str]:
+    """Return the fields of a JSON object, and then those of the objects inside of it."""
+    if not isinstance(document, dict):
+        return []
+    return [*document, *(f"{name}.{path}" for name, value in document.items() for path in paths_in(value))]
 
 
 def id_fields(records: Sequence[Input], ids: Iterable[str]) -> list[str]:
     """Return the JSON fields that tell these records apart, and that have all these ids."""
     try:
         documents = [json.loads(record.value or b"") for record in records]
-        values = {name: {as_text(document[name]) for document in documents} for name in dict(documents[0])}
+        values = {path: {as_text(_at(document, path)) for document in documents} for path in paths_in(documents[0])}
     except (ValueError, LookupError, TypeError):
         return []
     return [name for name, texts in values.items() if len(texts) == len(records) and texts.issuperset(ids)]

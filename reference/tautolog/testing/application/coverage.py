@@ -50,11 +50,11 @@ class Coverage:
             self.warn(f"records without a result were taken for dead letters, because the topic {topic} has them")
 
     def require_faults(self, since: int, kinds: Sequence[str], moments: Sequence[str]) -> None:
-        """Raise `Interrupted` if no fault has struck since the seed began."""
+        """Raise `Interrupted` if no fault was injected since the seed began."""
         __tracebackhide__ = True
         if len(self.faults) == since:
             raise Interrupted(
-                f"no fault has struck, because the program had none of the moments {', '.join(moments)} "
+                f"no fault was injected, because the program had none of the moments {', '.join(moments)} "
                 f"at which {NAMES.listed(kinds)} can strike"
             )
 
@@ -64,17 +64,17 @@ class Coverage:
         reached = {_place(fault) for fault in self.faults} | {_place(fault._replace(topic="")) for fault in self.faults}
         if missed := {_place(fault): wait for fault, wait in self._missed.items() if _place(fault) not in reached}:
             found.append(
-                f"{', '.join(sorted(missed))} did not come {next(iter(missed.values()))}, so no fault has struck there. If that is "
+                f"{', '.join(sorted(missed))} did not come {next(iter(missed.values()))}, so no fault was injected there. If that is "
                 "rare in this program, choose a longer timeout or more records. If it never happens, choose the other moments."
             )
         for dependency, count in self._requests.items():
             if not count:
-                found.append(f"no record has caused a request to {dependency}, so no fault has struck there")
+                found.append(f"no record has caused a request to {dependency}, so no fault was injected there")
             elif count >= MOST_REQUESTS:
                 found.append(f"only the first {MOST_REQUESTS} requests of a record to {dependency} have had faults")
         for name, command in state.commands.items():
             if not any(fault.is_for(name) for fault in self.faults):
-                found.append(f"no fault has struck {name}, because it has none of the chosen moments")
+                found.append(f"no fault was injected into {name}, because it has none of the chosen moments")
             if command.unused:
                 found.append(
                     f"{command.unused} of the instances of {name} never had a connection to Kafka beside the others. "

@@ -36,12 +36,13 @@ class Settings:
     settle_s: float = SETTLE_S
     """How long a verdict that rests on a missing result or on a missing commit must stay the same."""
     allow: Sequence[str] = ()
+    require: Sequence[str] = ()
     places: Sequence[str] = ()
     """The names of the places of results."""
     view: View | None = None
     """What the comparison compares. The check by ids has none."""
-    generates_load: bool = False
-    """Whether the records are the test's own, so that none of them is aborted."""
+    injects_faults: bool = False
+    """Whether the test sends the input and injects the faults itself. Then no record is aborted, and the history has each fault."""
     knows_dead_letters: bool = True
     """False if the service may have dead letters in a place that the test does not name."""
     tolerates_doubts: bool = False

@@ -14,6 +14,7 @@ _configs: list[pytest.Config] = []
 """The configurations of the running sessions. A test can run pytest in its own process."""
 _not_tried: dict[str, list[str]] = {}
 """For each test, what its `assert_survives` calls have passed without trying."""
+_not_recovered: list[str] = []
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -34,14 +35,20 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(_configs.pop)  # type: ignore[arg-type]  # pytest ignores the result
 
 
-def note_not_tried(texts: list[str]) -> None:
+def note_passed(not_recovered: list[str], not_tried: list[str]) -> None:
     """Keep these sentences for the summary of the session."""
     if _configs:
-        _not_tried[os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]] = texts
+        test = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
+        _not_tried[test] = not_tried
+        _not_recovered.extend(f"{test}: {text}" for text in not_recovered)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Say what the tests that have passed do not prove."""
+    if _not_recovered:
+        terminalreporter.section("passed without recovery, which require='recovery' would refuse")
+        terminalreporter.line("\n".join(_not_recovered))
+    _not_recovered.clear()
     if _not_tried and terminalreporter.verbosity >= 0:
         terminalreporter.section("not tried by assert_survives")
         for test, texts in _not_tried.items():

@@ -110,6 +110,8 @@ class Program:
         self.name = "+".join(self._commands)
         self.not_tried: list[str] = []
         """The faults that the last `assert_survives` has not tried, each with advice on how to try it."""
+        self.not_recovered: list[str] = []
+        """The faults from which the program has not recovered by itself in the last `assert_survives`, each as a sentence."""
         self._kafka = kafka
         self._ask = ask
         self._log = log
@@ -226,6 +228,7 @@ class Program:
         start_timeout: float | None = None,
         exclude_faults: str | Iterable[str] = (),
         outage: float | None = None,
+        require: str | Iterable[str] = (),
     ) -> dict[tuple[str, str], int]:
         """Send records, inject faults into the program, and assert that it has processed each record once and in order.
 
@@ -267,12 +270,15 @@ class Program:
             start_timeout: the program's startup timeout, in seconds. By default 60, or `timeout` if that is longer.
             exclude_faults: the faults to leave out, such as `outage`.
             outage: how long each dependency is down in its outage, in seconds. By default 30.
+            require: `recovery` fails the test if the program hangs after a fault, or gives up healthy inputs. Otherwise that is only
+                named, in `not_recovered`.
 
         """
         __tracebackhide__ = True
         from tautolog.testing.application import checks, history_file  # noqa: PLC0415  # other tests need not load it
         from tautolog.testing.application.arguments import Arguments  # noqa: PLC0415  # same
         from tautolog.testing.application.forecast import Forecast  # noqa: PLC0415  # same
+        from tautolog.testing.application.recovery import sentences  # noqa: PLC0415  # same
         from tautolog.testing.application.schedule import outages  # noqa: PLC0415  # same
         from tautolog.testing.application.servers import SHORT_CONNECTIONS  # noqa: PLC0415  # same
 
@@ -294,6 +300,7 @@ class Program:
             headers=headers or {},
             how=id,
             allow=allow,
+            require=require,
             faults=faults,
             moments=moments,
             exclude_faults=excluded,
@@ -342,13 +349,15 @@ class Program:
         except NotProcessed as error:
             history_file.add_files(error, driver.check.history, self._passwords, self._folder, *again)
             raise
+        finally:
+            self.not_recovered = sentences(driver.check.setbacks)
         check.conclude()
         for text in coverage.warnings(driver.state):
             warnings.warn(text, stacklevel=2)
         self.not_tried = [server.not_tried for server in self._servers_without_faults()]
         self.not_tried += arguments.not_tried(coverage.faults, self._instances, self._dependencies)
         self.not_tried += [SHORT_CONNECTIONS] * (not self._control("servers")[1]) + coverage.undecided
-        options.note_not_tried(self.not_tried)
+        options.note_passed(self.not_recovered, self.not_tried)
         return dict(coverage.struck)
 
     # for the fixtures and the command

@@ -13,10 +13,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from tautolog.client.backlog import Place, Standing
 from tautolog.history.consumption import Event
+from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import Skip
 from tautolog.testing.application.changelogs import Changelogs
 from tautolog.testing.application.history import (
@@ -36,6 +37,19 @@ from tautolog.testing.application.history import (
 MOST_STEPS: Final = 6
 
 
+class Struck(NamedTuple):
+    """A fault that has struck."""
+
+    fault: Fault
+    armed_at: float
+    ended_at: float
+
+    @property
+    def excuses_until(self) -> float:
+        """The time until which the service may back off."""
+        return self.ended_at + self.fault.lasts_s
+
+
 class Progress:
     """How far a service is after some entries. A run of the comparison inherits what the `earlier` run has shown of the service."""
 
@@ -53,15 +67,14 @@ class Progress:
         self.grown_at = -math.inf
         """When a partition that the service reads has last got a record."""
         self.started_at = -math.inf
-        self.is_calm = True
-        """Whether no fault has been armed."""
+        self.struck: list[Struck] = []
+        self.armed_at: float | None = None
+        """When the last fault was armed."""
         self._changelogs: Changelogs = earlier._changelogs if earlier else Changelogs(settings)  # noqa: SLF001  # same class
         self._ids: set[str] = set()
         self._first_ends: dict[Place, int] = {}
         """`ends` without the records whose id has come before."""
         self._committed: int | None = None
-        self.backs_off_until = -math.inf
-        """The time until which the last outage excuses the service."""
         self._is_held_up = False
         self._moved_at = -math.inf
         self._starts_since: float | None = None
@@ -86,7 +99,7 @@ class Progress:
                 self.started_at = self._moved_at = entry.seconds
                 self._changelogs.wait_again()
             case FaultArmed():
-                self.is_calm = False
+                self.armed_at = entry.seconds
             case FaultBegan():
                 self._is_held_up = True
             case FaultEnded():
@@ -107,8 +120,10 @@ class Progress:
     def _note_end(self, entry: FaultEnded) -> None:
         if self._is_held_up or entry.has_struck:
             self.moved(entry.seconds)
-        if entry.has_struck and entry.fault.lasts_s:
-            self.backs_off_until = entry.seconds + entry.fault.lasts_s
+        if entry.has_struck:
+            self.struck.append(
+                Struck(entry.fault, entry.seconds if self.armed_at is None else self.armed_at, entry.seconds)
+            )
         self._is_held_up = False
         self._changelogs.wait_again()
 
@@ -136,6 +151,20 @@ class Progress:
             self._rests_since = None
         elif self._rests_since is None:
             self._rests_since = now
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether no fault has been armed."""
+        return self.armed_at is None
+
+    @property
+    def backs_off_until(self) -> float:
+        """The end of the last fault, or the later time until which an outage excuses the service."""
+        return max((struck.excuses_until for struck in self.struck), default=-math.inf)
+
+    def undisturbed_since(self, now: float) -> float:
+        """Return the time from which no fault is an excuse. Repetitions count only from then on."""
+        return now if self._is_held_up else self.backs_off_until
 
     @property
     def is_fetched(self) -> bool:
@@ -208,10 +237,10 @@ class Progress:
         return "No commit shows that it is done with this record."
 
 
-def only_the_time(timeout_s: float) -> str:
+def waited_in_vain(timeout_s: float) -> str:
     """Name the evidence of a loss that only the wait shows."""
     return (
-        f"Evidence: only the time. The service had no work left in Kafka, and the test has waited {timeout_s:g} s for the result. "
+        f"The test has waited {timeout_s:g} s for the result, while the service had no work left in Kafka. "
         "If the service holds work back for longer, as an outbox with a lease or a delayed retry does, raise --timeout above that time."
     )
 

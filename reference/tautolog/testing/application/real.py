@@ -16,6 +16,7 @@ from tautolog.history.consumption import Event
 from tautolog.testing.application.check import Interrupted
 from tautolog.testing.application.history import Entry, GaveUp, History, Position, Settings
 from tautolog.testing.application.progress import Progress
+from tautolog.testing.application.recovery import Setback
 
 POLL_S: Final = 0.08
 QUICK_POLL_S: Final = 0.01
@@ -37,8 +38,12 @@ class Check(Protocol):
     def progress(self) -> Progress:
         """How far the service is after them."""
 
+    @property
+    def setbacks(self) -> list[Setback]:
+        """The faults from which it has not recovered."""
+
     def add(self, entry: Entry) -> None:
-        """Take the next one."""
+        """Take the next entry."""
 
 
 class Deadline:

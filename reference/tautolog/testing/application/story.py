@@ -7,7 +7,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
+from tautolog.common.text import count
 from tautolog.history.consumption import Event
+from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.names import NAMES
 from tautolog.testing.application.comparison import Input
 
 MOST_STEPS: Final = 30
@@ -95,6 +98,27 @@ def _is_end(event: Event) -> bool:
     return event.kind == "ended" or event.text.startswith("is killed")
 
 
+def named(fault: Fault) -> str:
+    """Return a fault with the names that --faults and --moments have.
+
+    >>> named(Fault("cut_off", "after_commit")), named(Fault("reset", "before_request", "db", 2))
+    ('cut-off at after_commit', 'reset at before_request of db')
+    """
+    target = f" of {fault.dependency}" if fault.dependency else f" to {fault.topic}" * bool(fault.topic)
+    return f"{NAMES.name(fault.kind)} at {fault.moment}{target}"
+
+
+def when(faults: Sequence[Fault]) -> str:
+    """Return the clause of a sentence that says which faults have struck.
+
+    >>> when([Fault("kill", "after_commit", share=0.7)])
+    'when the service is killed just after a commit (kill at after_commit)'
+    """
+    if len(set(map(named, faults))) == 1:
+        return f"when {faults[0].command or 'the service'} {faults[0].words} ({named(faults[0])})"
+    return f"after {count(len(faults), 'fault')} ({NAMES.listed(dict.fromkeys(fault.kind for fault in faults))})"
+
+
 def tell(headline: str, records: Sequence[Input], events: Sequence[Event]) -> Story:
     """Return the story of the id that these records have.
 
@@ -168,7 +192,7 @@ def _counted(steps: Sequence[Step]) -> Iterator[Step]:
     for actor in dict.fromkeys(step.event.actor for step in steps):
         events = [step.event for step in steps if step.event.actor == actor]
         counts = Counter(one.kind for one in events)
-        words = ", ".join(f"{count} {ROUTINE[kind][count > 1]}" for kind, count in counts.items())
+        words = ", ".join(f"{times} {ROUTINE[kind][times > 1]}" for kind, times in counts.items())
         yield Step(events[0]._replace(kind="noted", text=""), f"… ({words})")
 
 
@@ -201,7 +225,9 @@ def _steps(record: Input, events: Sequence[Event]) -> Iterator[Step]:
             continue
         elif event.kind == "delivered":
             if event.first <= record.offset < event.end:
-                yield Step(event, f"gets it{' again' * bool(holders)}, in a fetch of {_offsets(event)}")
+                yield Step(
+                    event, f"gets it{' again' * bool(holders)}, in a fetch of {_offsets(event)}", actor in working
+                )
                 holders[actor] = MOST_FAULTS
                 working.add(actor)
             elif event.first > record.offset and actor not in holders and not skipped:

@@ -181,7 +181,10 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     help="Template for a record header, as for --value. Repeatable.",
 )
 @click.option(
-    "--id", "field", metavar="FIELD", help="The JSON field that contains the record's id.  [default: the whole value]"
+    "--id",
+    "field",
+    metavar="FIELD",
+    help="The JSON field that contains the record's id, such as order.id.  [default: the whole value]",
 )
 @click.option(
     "--compare",
@@ -223,6 +226,13 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     callback=_names,
     help="Anomalies to tolerate: loss, duplicates, reordering, or late-start (records that auto.offset.reset=latest "
     "skips before the first commit).",
+)
+@click.option(
+    "--require",
+    metavar="WHAT,…",
+    multiple=True,
+    callback=_names,
+    help="Further guarantees: recovery (after each fault, the program neither hangs nor gives up healthy inputs).",
 )
 @click.option(
     "--seeds",
@@ -311,7 +321,7 @@ def test(**options: Any) -> int:
 
     Exit codes: 0 holds, 1 violated, 2 unknown: the program did not start or did not finish, or its results vary even without faults.
     """
-    from tautolog.testing.application.arguments import ALLOWED
+    from tautolog.testing.application.arguments import ALLOWED, REQUIRED
     from tautolog.testing.application.check import chosen
 
     context = click.get_current_context()
@@ -320,7 +330,7 @@ def test(**options: Any) -> int:
             "say which program to test: begin with tautolog test --init -- COMMAND, or give its command after the options"
         )
     try:
-        for name, known in (("allow", ALLOWED), ("moments", ALL_MOMENTS)):
+        for name, known in (("allow", ALLOWED), ("require", REQUIRED), ("moments", ALL_MOMENTS)):
             chosen(options[name], known, f"--{name}")
         for option in ("faults", "exclude-faults"):
             for name in options[option.replace("-", "_")]:
@@ -337,12 +347,12 @@ def test(**options: Any) -> int:
         raise Usage(str(error).partition(" (log: ")[0]) from None
     if options["junit_xml"] is not None:
         _for_storage(verdict).write_junit(options["junit_xml"])
-    for text in verdict.warnings:
-        printing.problem(text)
     if options["as_json"]:
         printing.show_json(verdict.document())
     else:
         verdict.show()
+    for text in verdict.warnings:
+        printing.problem(text)
     return verdict.code
 
 
@@ -534,21 +544,21 @@ def _run(
                 moments=options["moments"] or None,
                 exclude_faults=options["exclude_faults"],
                 outage=options["outage"],
+                require=options["require"],
                 **{name: options[name] for name in same + of_comparison},
             )
         verdict.moments = [moment for moment in ALL_MOMENTS if any(moment == one for _, one in struck)]
     except NotProcessed as error:
         verdict.code, verdict.failure = UNKNOWN if isinstance(error, Unfinished) else VIOLATED, str(error)
-        verdict.log = str(program.log)
+        verdict.log, verdict.history = str(program.log), error.history_path
         if verdict.code == UNKNOWN and not verdict.faults:
             first, *rest = verdict.failure.split("\n")
             verdict.failure = "\n".join([first, *why_not_served(), *rest])
-        if not options["as_json"]:
-            printing.lines(_passwords(options).hide(program.report()), err=True)
     except CommandFailed:  # the program may have failed before it has created its table
         printing.lines(_passwords(options).hide(program.report()), err=True)
         raise
     verdict.warnings = [str(one.message) for one in caught]
+    verdict.not_recovered = program.not_recovered
     verdict.not_tried, verdict.output, verdict.total_s = program.not_tried, program.output, time.monotonic() - began
     return verdict
 

@@ -35,6 +35,10 @@ PAUSE_S: Final = 5
 TITLE: Final = (
     "# The options of `tautolog test`. To answer a question, which begins with #:, remove the # before its example.\n"
 )
+RECOVERY: Final = Proposal(
+    "After each fault, the program must work again by itself: it must neither hang nor give up healthy inputs.",
+    {"require": ["recovery"]},
+)
 WARNING: Final = (
     "The program gets the address of a new broker in KAFKA_BOOTSTRAP_SERVERS and in the place of {bootstrap}. A program with a fixed "
     "address would reach your real servers: its Kafka, its database, and all else that its settings name."
@@ -56,7 +60,8 @@ def init(
 
     text = read_text(path) if expand(path).exists() else TITLE
     _warn(say, is_first=text is TITLE)
-    text = edited(text, [Proposal("", typed)], keeps_questions=True)
+    recovery = [RECOVERY] * (text is TITLE and "require" not in typed)
+    text = edited(text, [Proposal("", typed), *recovery], keeps_questions=True)
     _write(path, text)  # now, so that neither a failure nor Ctrl-C loses what the user has typed
     survey, folder = Survey(service, sample), Path(tempfile.mkdtemp(prefix="tautolog-"))
     try:

@@ -19,6 +19,8 @@ from tautolog.testing.application.passwords import Passwords
 
 OUTCOMES: Final = {DONE: "holds", VIOLATED: "violated", UNKNOWN: "unknown"}
 OUTPUT_LINES: Final = 200
+SHOWN_LINES: Final = 20
+"""How many lines of the output follow the verdict "unknown", whose reason they often have."""
 
 
 @attrs.define
@@ -34,11 +36,13 @@ class Verdict:
     moments: list[str] = attrs.field(factory=list)
     failure: str | None = None
     warnings: list[str] = attrs.field(factory=list)
+    not_recovered: list[str] = attrs.field(factory=list)
     not_tried: list[str] = attrs.field(factory=list)
     servers: dict[str, tuple[str, str]] = attrs.field(factory=dict)
     """The addresses of the program's servers without a proxy, each with its description and with what to add."""
     output: str = ""
     log: str | None = None
+    history: Path | None = None
 
     def without(self, passwords: Passwords) -> Verdict:
         """Return a copy with stars in the place of the passwords."""
@@ -68,28 +72,40 @@ class Verdict:
             "faults": self.faults,
             "failure": self.failure,
             "warnings": self.warnings,
+            "not_recovered": self.not_recovered,
             "not_tried": self.not_tried,
             "servers_without_faults": [
                 {"address": address, "advice": advice} for address, (_, advice) in self.servers.items()
             ],
             "output": "\n".join(self.last_output),
             "log": self.log,
+            "history": self.history and str(self.history),
         }
 
     def show(self) -> None:
         """Print the verdict for people."""
         if self.failure is not None:
-            for text in self._gaps:
-                printing.problem(text)
-            printing.lines(f"{OUTCOMES[self.code]}: {self.failure}")
+            self._show_failure(self.failure)
             return
-        gaps = f"; but {'; '.join(self._gaps)}" if self.servers else ""
+        gaps = "".join(f"; but {'; '.join(texts)}" for texts in (self.not_recovered, self._gaps) if texts)
         printing.line(f"holds, with faults at these moments: {', '.join(self.moments)}{gaps}")
+        if self.not_recovered:
+            printing.line("With --require recovery, that is a violation, and its report has a timeline.")
         printing.lines("\n  ".join(["not tried:", *self.not_tried]))
+
+    def _show_failure(self, failure: str) -> None:
+        """The verdict comes first, and all else goes to standard error."""
+        printing.lines(f"{OUTCOMES[self.code]}: {failure}")
+        for text in (*(text for text in self.not_recovered if text not in failure), *self._gaps):
+            printing.problem(text)
+        end = self.last_output[-SHOWN_LINES:] if self.code == UNKNOWN else []
+        printing.lines(
+            "\n".join([f"The program's output is in {self.log}{'. It ends with:' * bool(end)}", *end]), err=True
+        )
 
     def write_junit(self, path: Path) -> None:
         """Write a test case for each seed. A violation is a failure, and "unknown" is an error, so neither passes a gate."""
-        suite = ET.Element("testsuite", name="tautolog", time=f"{self.total_s:.3f}", skipped=str(len(self.servers)))
+        suite = ET.Element("testsuite", name="tautolog", time=f"{self.total_s:.3f}")
         for seed, seconds in self.seconds.items():
             self._case(suite, f"seed {seed}", seconds)
         if self.failure is not None:
@@ -100,6 +116,9 @@ class Verdict:
             problem.text = _text(lines)
         for address, text in zip(self.servers, self._gaps, strict=True):
             ET.SubElement(self._case(suite, escaped(f"faults at {address}"), 0), "skipped", message=escaped(text))
+        for text in self.not_recovered:
+            ET.SubElement(self._case(suite, "recovery", 0), "skipped", message=escaped(text))
+        suite.set("skipped", str(len(self.servers) + len(self.not_recovered)))
         suite.set("tests", str(len(suite)))
         suite.set("failures", str(int(self.code == VIOLATED)))
         suite.set("errors", str(int(self.code == UNKNOWN)))

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from tautolog.common.text import count
-from tautolog.local.programs.faults import listed
+from tautolog.testing.application import fixes
 from tautolog.testing.application.check import Different
 from tautolog.testing.application.equality.difference import (
     SHOWN,
@@ -17,8 +17,8 @@ from tautolog.testing.application.equality.difference import (
 from tautolog.testing.application.equality.inputs import Item, Source, marks
 from tautolog.testing.application.equality.lines import KEY, Line, View
 from tautolog.testing.application.equality.task import Outcome, Task
-from tautolog.testing.application.progress import late_start, only_the_time
-from tautolog.testing.application.story import Story, tell, tell_run
+from tautolog.testing.application.progress import late_start, waited_in_vain
+from tautolog.testing.application.story import Story, named, tell, tell_run, when
 
 
 class Found(NamedTuple):
@@ -32,9 +32,9 @@ class Found(NamedTuple):
         """Return the inputs that the differing lines seem to come from. Many inputs share a key, so a number in it says nothing."""
         lines, sent = self.difference.missing + self.difference.extra, self.outcome.sent
         words = {word for line in lines for name, value in line.fields if name != KEY for word in words_of(value)}
-        named = [number for number, own in marks(self.task.items).items() if own & words]
+        numbers = [number for number, own in marks(self.task.items).items() if own & words]
         in_flight = self.outcome.refused & self.task.effects.of(self.task.items).named(*self.outcome.lines)
-        return [sent[number] for number in named or sorted(in_flight) if number in sent]
+        return [sent[number] for number in numbers or sorted(in_flight) if number in sent]
 
 
 def failure(found: Found, source: Source, view: View, reference: Sequence[Line], waited_s: float) -> Different:
@@ -43,7 +43,7 @@ def failure(found: Found, source: Source, view: View, reference: Sequence[Line],
     story = _story(found, source)
     advice = [
         f"{source.noun.capitalize()} {number}{', which was refused,' * (number in outcome.refused)} was sent for the fault "
-        f"{listed([outcome.fed[number]])}."
+        f"{named(outcome.fed[number])}."
         for number, _ in found.suspects()[:SHOWN]
         if number in outcome.fed and len(outcome.struck) > 1
     ]
@@ -68,7 +68,7 @@ def failure(found: Found, source: Source, view: View, reference: Sequence[Line],
         advice.append(late_start(outcome.skips[0], is_allowed=False))
     elif difference.missing and _has_other_last_values(view, difference):
         advice.append(
-            f"Evidence: another last value. These keys have results, but the last ones differ, and the test has waited {waited_s:g} s "
+            f"These keys have results, but the last ones differ, and the test has waited {waited_s:g} s "
             "for a correction. A count that is too high means that work was done twice. One that is too low may also be late: "
             "then raise --timeout."
         )
@@ -77,8 +77,33 @@ def failure(found: Found, source: Source, view: View, reference: Sequence[Line],
             advice.append(
                 "If a count or a sum is too high, work was done twice, which --allow duplicates does not cover."
             )
-        advice.append(only_the_time(waited_s))
+        advice.append(waited_in_vain(waited_s))
+    advice += filter(None, [_fix(found, source)])
     return Different("\n".join([str(story), "Compared with a run without faults:", difference.words(), *advice]), story)
+
+
+def _fix(found: Found, source: Source) -> str:
+    """Return the usual fix, if one fault is known to be the cause."""
+    _, outcome, difference = found
+    if len(set(map(named, outcome.struck))) != 1 or (difference.missing and outcome.skips):
+        return ""
+    fault, suspects = outcome.struck[0], found.suspects()
+    if not source.topics:
+        is_accepted = not difference.extra and outcome.refused.isdisjoint(item.number for item in suspects)
+        return fixes.for_lost_request(is_accepted=is_accepted) if difference.missing or outcome.refused else ""
+    is_redelivered = any(
+        sum(
+            event.kind == "delivered"
+            and (event.topic, event.partition) == record[:2]
+            and event.first <= record.offset < event.end
+            for event in outcome.events
+        )
+        > 1
+        for record in (item.record for item in suspects or outcome.sent.values() if item.record)
+    )
+    if difference.extra:  # a sum that is too high lacks its right value, too
+        return fixes.DUPLICATE if is_redelivered and not (difference.missing and fault.moment == "after_commit") else ""
+    return fixes.for_loss(fault, is_redelivered=is_redelivered)
 
 
 def _has_other_last_values(view: View, difference: Difference) -> bool:
@@ -93,8 +118,7 @@ def _has_other_last_values(view: View, difference: Difference) -> bool:
 
 def _story(found: Found, source: Source) -> Story:
     size = count(len(found.task.items), source.noun)
-    faults = found.outcome.struck
-    headline = f"the results differ after {listed(faults) if len(faults) <= 2 * SHOWN else count(len(faults), 'fault')}, with {size}"
+    headline = f"the results of {size} differ {when(found.outcome.struck)}"
     outcome, events = found.outcome, found.outcome.all_events()
     suspects = [item.record for item in found.suspects() if item.record]
     if len(outcome.struck) > 1 and len(suspects) == 1:

@@ -73,7 +73,7 @@ def _decide(log: Runs) -> None:
     items |= {number: item for run in log.runs for number, item in run.outcome.sent.items()}
     source = Source([items[number] for number in sorted(items)], settings.topics)
     runner = Runner(recorded.baseline, recorded.probe, recorded.run)
-    check = EqualityCheck(runner, source, settings.view or View(), settings.timeout_s, settings.allow)
+    check = EqualityCheck(runner, source, settings.view or View(), settings.timeout_s, settings.allow, settings.require)
     check.begin(settings.places, len(log.runs[0].started.inputs) if log.runs else 0)
     tasks = [
         Task(run.started.name, [items[number] for number in run.started.inputs], run.started.faults)

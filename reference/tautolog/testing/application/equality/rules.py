@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from tautolog.local.programs.faults import Fault, listed
+from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
 from tautolog.testing.application.check import LATE_START, Different, NotProcessed, Unfinished
 from tautolog.testing.application.coverage import Coverage
@@ -42,6 +42,8 @@ from tautolog.testing.application.equality.links import Links
 from tautolog.testing.application.equality.references import References
 from tautolog.testing.application.equality.task import Baseline, Outcome, Task
 from tautolog.testing.application.progress import late_start
+from tautolog.testing.application.recovery import RECOVERY
+from tautolog.testing.application.story import when
 
 BATCHES: Final = 5
 
@@ -57,7 +59,15 @@ class Runner(NamedTuple):
 class EqualityCheck:
     """The verdict on one program."""
 
-    def __init__(self, runner: Runner, source: Source, view: View, timeout_s: float, allow: Collection[str]) -> None:
+    def __init__(
+        self,
+        runner: Runner,
+        source: Source,
+        view: View,
+        timeout_s: float,
+        allow: Collection[str],
+        require: Collection[str] = (),
+    ) -> None:
         self.coverage = Coverage()
         self.can_fail = True
         """False if a run with half of the input has passed."""
@@ -66,7 +76,7 @@ class EqualityCheck:
         self._runner, self.baseline = runner, runner.baseline
         self.source, self._view, self._timeout_s = source, view, timeout_s
         self._allows_loss, self._allows_duplicates = "loss" in allow, "duplicates" in allow
-        self._allows_late_start = LATE_START in allow
+        self._allows_late_start, self._requires_recovery = LATE_START in allow, RECOVERY in require
         self.items: list[Item] = []
         self._references = References(runner.run, runner.baseline, source, view, allow)
         self._delay_seeds = itertools.count(1)
@@ -223,7 +233,14 @@ class EqualityCheck:
             )
 
     def decide(self, found: Found) -> Found | list[Task]:
-        """Return the violation that a run shows, or else the runs that are needed to decide."""
+        """Return the violation that a run shows, or else the runs that are needed to decide. Raises `NotRecovered`."""
+        __tracebackhide__ = True
+        decision = self._decide_difference(found)
+        if self._requires_recovery and found.outcome.setbacks and not isinstance(decision, Found):
+            raise found.outcome.setbacks[0].failure()
+        return decision
+
+    def _decide_difference(self, found: Found) -> Found | list[Task]:
         __tracebackhide__ = True
         (task, _, difference), struck = found, found.outcome.struck
         if not difference:
@@ -233,7 +250,7 @@ class EqualityCheck:
         if difference.is_certain:
             return self._conclude(found)
         self._doubts.append(
-            f"after {listed(struck)}, too much input may or may not have taken effect to say whether "
+            f"{when(struck)}, too much input may or may not have taken effect to say whether "
             f"these results are right:\n{difference.words()}"
         )
         return []
@@ -309,7 +326,7 @@ class EqualityCheck:
             )
         names = {line.place for line in outcome.lines}
         if has_errors and (places := [one for one in outcome.elsewhere if one.rpartition("/")[2] not in names]):
-            return f"results are missing after {listed(outcome.struck)}. {doubt_about(places)}"
+            return f"results are missing {when(outcome.struck)}. {doubt_about(places)}"
         return ""
 
     # after a violation

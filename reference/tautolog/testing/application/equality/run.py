@@ -26,13 +26,15 @@ from tautolog.testing.application.history import (
     Started,
 )
 from tautolog.testing.application.progress import Progress
+from tautolog.testing.application.recovery import Hangs, Setback, dead_letters_after
 from tautolog.testing.fixtures.last_read import as_record
 
 
 class Run:
-    """One run, from its entry `started` on."""
+    """One run, from its entry `started` on. The service has given up the `rejected` inputs even without faults."""
 
-    def __init__(self, started: Started, progress: Progress) -> None:
+    def __init__(self, started: Started, progress: Progress, rejected: set[int]) -> None:
+        self.records: list[Sent] = []
         self.started = started
         self.progress = progress
         self.outcome = Outcome(events=progress.events, skips=progress.skips)
@@ -47,15 +49,21 @@ class Run:
         """The input that circles, if the runner has found one."""
         self.end: Measured | GaveUp | None = None
         self._armed: Fault | None = None
+        self._hangs = Hangs(progress)
+        self._healthy_at: dict[int, float] = {}
+        """When each input was sent that the service has accepted, and does not reject."""
+        self._rejected = rejected
 
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
         outcome = self.outcome
         self.progress.add(entry)
+        self._hangs.add(entry)
         if not isinstance(entry, Event):
             self.now = entry.seconds
         match entry:
             case Sent():
+                self.records.append(entry)
                 record = as_record(entry.topic, entry.partition, -1, entry.offset, -1, 0, entry.key, entry.value, [])
                 self._note_input(Item(entry.number, record))
             case Requested():
@@ -80,6 +88,8 @@ class Run:
         self.outcome.sent[item.number] = item
         if self._armed is not None:
             self.outcome.fed[item.number] = self._armed
+        if item.number not in self._rejected:
+            self._healthy_at[item.number] = self.now
         self.sent_at, self.done_at = self.now, None
         self.progress.moved(self.now)
 
@@ -89,6 +99,7 @@ class Run:
         self.outcome.requests.append(Event(self.now, "load", "noted" if request.is_accepted else "outage", words))
         if not request.is_accepted:
             self.outcome.refused.add(request.number)
+            self._healthy_at.pop(request.number, None)
 
     def _read(self, read: LinesRead) -> None:
         outcome, progress = self.outcome, self.progress
@@ -104,6 +115,14 @@ class Run:
         outcome.lines, outcome.unnamed = lines, list(read.unnamed)
         outcome.given_up = set(read.dead_letters.applied_to(sorted(outcome.given_up)))
         outcome.strangers = read.strangers.applied_to(outcome.strangers)
+        outcome.setbacks = self._hangs.setbacks + self._given_up_after_faults()
+
+    def _given_up_after_faults(self) -> list[Setback]:
+        """The inputs between two faults are meant for the second one, so only those after the last fault are healthy."""
+        since = self.progress.undisturbed_since(self.now)
+        healthy = {number for number, seconds in self._healthy_at.items() if seconds >= since}
+        is_given_up = self.progress.struck and healthy and healthy <= self.outcome.given_up
+        return [dead_letters_after(self.progress, len(healthy))] if is_given_up else []
 
     def _note_look(self, began: float, *, has_changed: bool) -> None:
         if has_changed:
@@ -122,10 +141,17 @@ class Runs:
         self.progress = Progress(settings)
         """How far the service is in the last run."""
 
+    @property
+    def setbacks(self) -> list[Setback]:
+        """The faults from which the service has not recovered."""
+        return [setback for run in self.runs for setback in run.outcome.setbacks]
+
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
         self.history.entries.append(entry)
         if isinstance(entry, Started) or not self.runs:
             self.progress = Progress(self.history.settings, self.progress)
-            self.runs.append(Run(entry if isinstance(entry, Started) else Started(entry.seconds), self.progress))
+            rejected = {number for run in self.runs if not run.started.faults for number in run.outcome.given_up}
+            started = entry if isinstance(entry, Started) else Started(entry.seconds)
+            self.runs.append(Run(started, self.progress, rejected))
         self.runs[-1].add(entry)

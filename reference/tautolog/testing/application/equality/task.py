@@ -16,6 +16,7 @@ from tautolog.testing.application.equality.effects import Effects
 from tautolog.testing.application.equality.inputs import Item
 from tautolog.testing.application.equality.lines import Line, Lines
 from tautolog.testing.application.history import Letter
+from tautolog.testing.application.recovery import Setback
 
 QUIET_S: Final = 0.7
 """How long the results of a program that is done must stay the same, if its results have always come before its commit."""
@@ -91,6 +92,7 @@ class Outcome:
     requests: list[Event] = attrs.field(factory=list)
     """An event for each request of the load."""
     skips: list[Skip] = attrs.field(factory=list)
+    setbacks: list[Setback] = attrs.field(factory=list)
     waited_s: float = 0.0
     """For how long the program has rested at the end."""
 

@@ -11,6 +11,7 @@ from collections import Counter
 from itertools import pairwise
 from typing import Final
 
+from tautolog.testing.application import blocked
 from tautolog.testing.application.check import Circling, NotProcessed, Unfinished
 from tautolog.testing.application.comparison import as_text
 from tautolog.testing.application.equality.lines import Line, Lines, View
@@ -18,7 +19,7 @@ from tautolog.testing.application.equality.run import Run
 from tautolog.testing.application.equality.task import QUIET_S, TIMER_S, Baseline, Task
 from tautolog.testing.application.history import Settings
 from tautolog.testing.application.progress import since_last_commit
-from tautolog.testing.application.story import tell, tell_run
+from tautolog.testing.application.story import named, tell, tell_run
 
 LATE_S: Final = 3.0
 """The least time for which the results must stay the same if they can come after the commit, as with an outbox."""
@@ -63,8 +64,10 @@ class Waiting:
     def failure(self) -> NotProcessed | None:
         """Return the failure of a program that is stuck."""
         run, timeout_s = self._run, self._settings.timeout_s
-        if not run.progress.is_stuck(run.now):
+        if not blocked.is_stuck(run.progress, run.now):
             return None
+        if failure := blocked.failure(run.progress, run.now, run.records):
+            return failure
         events, outcome = run.outcome.all_events(), run.outcome
         if run.copies is not None:
             item = outcome.sent[run.copies.number]
@@ -76,7 +79,7 @@ class Waiting:
                 f"{timeout_s:g} s. Limit the attempts, and then write a dead letter.",
                 story,
             )
-        last = f" The last fault was {outcome.struck[-1]}." if outcome.struck else ""
+        last = f" The last fault was {named(outcome.struck[-1])}." if outcome.struck else ""
         if missing := self.missing()[1]:
             last += (
                 f" It still lacks {len(missing)} of its results, such as {missing[0].text!r:.80} in {missing[0].place}."

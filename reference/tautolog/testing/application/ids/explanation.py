@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tautolog.history.consumption import command_of
+from tautolog.testing.application import blocked, fixes
 from tautolog.testing.application.check import (
     LATE_START,
     ROUNDS,
@@ -20,7 +21,7 @@ from tautolog.testing.application.check import (
 from tautolog.testing.application.comparison import Input, id_fields
 from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.ids.facts import Facts
-from tautolog.testing.application.progress import late_start, only_the_time, since_last_commit
+from tautolog.testing.application.progress import late_start, since_last_commit, waited_in_vain
 from tautolog.testing.application.story import tell
 
 NAMED: Final = 5
@@ -46,7 +47,7 @@ def anomaly(facts: Facts, kind: type[NotProcessed], name: str, others: Sequence[
         return _failure(
             facts, Unfinished, name, "has no result", *lines, _of_new_groups(facts), _of_earlier_runs(facts)
         )
-    if is_early and facts.settings.generates_load:
+    if is_early and facts.settings.injects_faults:
         lines.append(f"No fault had been injected yet. {OTHER_SHAPE}")
     lines.append(_of_new_groups(facts))
     if kind is Lost:
@@ -74,12 +75,26 @@ def _loss_or_doubt(facts: Facts, name: str, lines: list[str]) -> NotProcessed:
 def _lost(facts: Facts, name: str) -> tuple[str, list[str]]:
     if facts.is_overtaken(name) and name not in facts.errors:
         evidence = (
-            "Evidence: a later record of its key has a result, so its own result could only come out of order. "
+            "A later record of its key has a result, so its own result could only come out of order. "
             "If the application retries records later, allow reordering."
         )
     else:
-        evidence = only_the_time(facts.settings.timeout_s)
-    return "is lost", [_why_lost(facts, facts.last_record(name)), evidence]
+        evidence = waited_in_vain(facts.settings.timeout_s)
+    record = facts.last_record(name)
+    return "is lost", [_why_lost(facts, record), evidence, _fix_for_loss(facts, record)]
+
+
+def _fix_for_loss(facts: Facts, record: Input) -> str:
+    """The fault that matters was armed when the record was committed, and has ended after its last delivery."""
+    deliveries, commit = facts.traffic.deliveries(record), next(facts.traffic.commits_past(record), None)
+    if not deliveries or commit is None or _is_before_faults(facts, record):
+        return ""
+    faults = (
+        struck.fault
+        for struck in facts.progress.struck
+        if struck.armed_at <= commit.seconds and struck.excuses_until >= deliveries[-1].seconds
+    )
+    return fixes.for_loss(next(faults, None), is_redelivered=len(deliveries) > 1)
 
 
 def _why_lost(facts: Facts, record: Input) -> str:
@@ -107,7 +122,10 @@ def _duplicated(facts: Facts, name: str) -> tuple[str, list[str]]:
         cause = "The application has no consumer group, so Kafka does not know where it must continue after a restart."
     else:
         cause = "Kafka delivers a record again until a later offset is committed."
-    return f"was processed {_times(facts.comparison.counts[name])}", [f"{cause} If duplicates do no harm, allow them."]
+    return f"was processed {_times(facts.comparison.counts[name])}", [
+        f"{cause} If duplicates do no harm, allow them.",
+        fixes.DUPLICATE,
+    ]
 
 
 def _reordered(facts: Facts, name: str) -> tuple[str, list[str]]:
@@ -134,10 +152,10 @@ def _unexpected(facts: Facts, name: str, seen_at: float) -> NotProcessed:
     example = f", such as {next(iter(found.records))!r:.80}" if found.records else ""
     text = f"the results have {name!r:.80}, which is not among the {len(found.records)} ids of {settings.topics[0]}{example}"
     has_faults = any(event.kind == "fault" and event.seconds < seen_at for event in facts.traffic.events)
-    if has_faults or not settings.generates_load:
+    if has_faults or not settings.injects_faults:
         return Unexpected(
             f"{text}\nEither the application has processed an aborted record, or `id` must say where a record has its id. "
-            f"{OTHER_SHAPE * settings.generates_load}".strip()
+            f"{OTHER_SHAPE * settings.injects_faults}".strip()
         )
     fields = id_fields([records[0] for records in found.records.values()], found.unknown)
     advice = "Each result must be an id and nothing else, and --id must name the field of the records that has it."
@@ -183,6 +201,8 @@ def stuck(facts: Facts, now: float) -> NotProcessed:
     found, timeout_s = facts.comparison, facts.settings.timeout_s
     if not found.records:
         return Unfinished(f"{facts.settings.topics[0]} has no records to process, so the check proves nothing")
+    if failure := blocked.failure(facts.progress, now, facts.sent.values()):
+        return failure
     for name in found.missing[:NAMED]:
         if rounds := _rounds(facts, now, name):
             kind = Circling if found.later_of_partition(found.records[name][0]) else Unfinished
@@ -204,7 +224,10 @@ def _rounds(facts: Facts, now: float, name: str) -> str:
     timeout_s = facts.settings.timeout_s
     times = [event.seconds for event in facts.traffic.deliveries(facts.comparison.records[name][0])]
     lately = now - timeout_s / 2
-    if sum(time > now - timeout_s for time in times) >= ROUNDS and times[-1] > lately:
+    if (
+        sum(time > max(now - timeout_s, facts.progress.undisturbed_since(now)) for time in times) >= ROUNDS
+        and times[-1] > lately
+    ):
         return f"It was delivered {len(times)} times"
     for copies in reversed(facts.copies) if facts.progress.grown_at > lately else ():
         if copies.id == name and copies.count >= ROUNDS:

@@ -23,6 +23,7 @@ from tautolog.testing.application.history import (
     Withdrawn,
 )
 from tautolog.testing.application.progress import Progress
+from tautolog.testing.application.recovery import Hangs
 
 
 class Traffic:
@@ -94,6 +95,7 @@ class Facts:
         self.settings = settings
         self.progress = Progress(settings)
         self.traffic = Traffic(settings.topics[0], self.progress)
+        self.hangs = Hangs(self.progress)
         self.searches = Searches()
         self.comparison = Comparison({}, [])
         self.results: list[list[Result]] = []
@@ -116,6 +118,7 @@ class Facts:
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
         self.progress.add(entry)
+        self.hangs.add(entry)
         match entry:
             case Event():
                 self.traffic.add(entry)
@@ -173,6 +176,8 @@ class Facts:
         results = [change.applied_to(old) for change, old in zip(read.places, before, strict=False)]
         dead_letters = read.dead_letters.applied_to(self.dead_letters)
         if self._is_stale or (results, dead_letters) != (self.results, self.dead_letters):
+            if results != self.results:
+                self.hangs.note_result()
             self.results, self.dead_letters, self._is_stale = results, dead_letters, False
             self._compare()
         commits = [

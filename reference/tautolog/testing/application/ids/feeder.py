@@ -212,6 +212,13 @@ class Feeder:
         self.send(self.round)
         while not facts.outcomes_since(began):
             self.work()
+        check, now = self._watcher.check, self._driver.now
+        while check.awaits_recovery and not facts.progress.has_timed_out(now()):  # it has only dead letters until now
+            if now() < facts.progress.backs_off_until:
+                for _ in self.single_records(1):
+                    pass
+            else:
+                self.work()
 
     # the load during a fault
 

@@ -6,8 +6,8 @@ A record without a result may only be late. It is lost in two cases, and the ver
   not count after an error, because the application may have stored the record to retry it later.
 * The application has gone past the record, and the result is overdue, as `progress` defines it.
 
-A record that comes again and again, while later ones get their results, is `Circling`. In all other cases, the timeout ends the check
-with `Unfinished`, which blames nobody.
+A record that comes again and again, while later ones get their results, is `Circling`. `blocked` and `recovery` have the rules
+that the comparison has too. In all other cases, the timeout ends the check with `Unfinished`, which blames nobody.
 
 To add a rule, write a function that returns the ids which break it, list it in `RULES`, and word its failure in `explanation`.
 """
@@ -17,9 +17,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from tautolog.testing.application import blocked
 from tautolog.testing.application.check import Duplicated, Lost, NotProcessed, Reordered, Unexpected, Unfinished
 from tautolog.testing.application.history import (
     Entry,
+    FaultArmed,
+    FaultEnded,
     GaveUp,
     History,
     IdsRead,
@@ -31,10 +34,13 @@ from tautolog.testing.application.history import (
 from tautolog.testing.application.ids import explanation
 from tautolog.testing.application.ids.facts import Facts
 from tautolog.testing.application.progress import Progress
+from tautolog.testing.application.recovery import RECOVERY, Setback, dead_letters_after
 
 MOST_DEAD_LETTERS: Final = 0.9
 """The share of records in dead letters from which a test gets no verdict. The errors of a seed send a far smaller share
 of its records there."""
+DEAD_LETTERS_IN_A_ROW: Final = 6
+"""If the first records after a fault become this number of dead letters, and none has a result, the service has not recovered."""
 Anomaly = tuple[type[NotProcessed], str]
 """A kind of failure, and the id that has it."""
 
@@ -114,11 +120,21 @@ class IdCheck:
         self._has_load = True
         self._dead_letters = 0
         """How many records of the earlier parts are among the dead letters that the test has named."""
+        self.awaits_recovery = False
+        """Whether a fault is over, and it is not yet known whether new records get results."""
+        self._rejects_records = False
+        """Whether the service had dead letters before the first fault. Then the test does not know which records are healthy."""
+        self._given_up_after: list[Setback] = []
 
     @property
     def progress(self) -> Progress:
         """How far the service is."""
         return self.facts.progress
+
+    @property
+    def setbacks(self) -> list[Setback]:
+        """The faults from which the service has not recovered."""
+        return self.facts.hangs.setbacks + self._given_up_after
 
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
@@ -129,7 +145,11 @@ class IdCheck:
         facts.add(entry)
         match entry:
             case IdsRead():
+                self._follow_recovery()
                 self._decide(entry.seconds)
+            case FaultArmed() | FaultEnded():
+                has_struck = isinstance(entry, FaultEnded) and entry.has_struck
+                self.awaits_recovery = has_struck and not (self._rejects_records or self._given_up_after)
             case PartBegan() | LoadEnded():
                 self._has_load = isinstance(entry, PartBegan)
             case SeedEnded():
@@ -143,6 +163,18 @@ class IdCheck:
         """Return the failure that the history shows."""
         return None if self._explain is None else self._explain()
 
+    def _follow_recovery(self) -> None:
+        facts, progress = self.facts, self.progress
+        if progress.is_calm:
+            self._rejects_records |= bool(facts.dead_letters)
+        elif self.awaits_recovery:
+            with_results = {name for place in facts.ids_by_place() for name in place}
+            if not with_results.isdisjoint(facts.outcomes_since(progress.struck[-1].ended_at)):
+                self.awaits_recovery = False
+            elif len(given_up := facts.outcomes_since(progress.backs_off_until)) >= DEAD_LETTERS_IN_A_ROW:
+                self.awaits_recovery = False
+                self._given_up_after.append(dead_letters_after(progress, len(given_up)))
+
     def _decide(self, now: float) -> None:
         facts = self.facts
         self.is_done, self._explain = False, None
@@ -150,10 +182,12 @@ class IdCheck:
             kind, name = confirmed
             others = [other for other_kind, other in self._suspected if other_kind is kind and other != name]
             self._explain = lambda: explanation.anomaly(facts, kind, name, others, self._suspected[confirmed])
+        elif RECOVERY in facts.settings.require and self.setbacks:
+            self._explain = self.setbacks[0].failure
         elif self._suspected:
             return
         elif not _is_complete(facts, now):
-            if facts.progress.is_stuck(now):
+            if blocked.is_stuck(facts.progress, now):
                 self._explain = lambda: explanation.stuck(facts, now)
         elif self._has_load or not (lacking := facts.lacking_in_one_place()):
             self.is_done = True

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from tautolog.testing.application.comparison import Comparison, id_of, ids_of
+from tautolog.testing.application.comparison import Comparison, id_of, ids_of, paths_in
 from tautolog.testing.application.equality.difference import variation
 from tautolog.testing.application.equality.lines import KEY, Line, View, lines_of, name_of
 from tautolog.testing.application.setup.sampling import COMMAND, Output, Sample, Sampled
@@ -44,8 +44,8 @@ def id_field(sample: Sample, sent: Sequence[Record], outputs: Sequence[Output]) 
     if sample.value is None or len(sample.topics) != 1:
         return None
     fields: list[str] = []
-    with suppress(ValueError, AttributeError):
-        fields = sorted(json.loads(sent[0].value or b"").keys(), key=lambda name: not name.lower().endswith("id"))
+    with suppress(ValueError):
+        fields = sorted(paths_in(json.loads(sent[0].value or b"")), key=lambda name: not name.lower().endswith("id"))
     for field in (*fields, None):
         with suppress(ValueError):  # a result lacks this field
             records = {id_of(record, field) or "": [record] for record in sent}

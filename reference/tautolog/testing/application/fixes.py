@@ -1,0 +1,51 @@
+"""Says in one sentence how the usual bugs are fixed. A history shows no code, so each sentence names only the usual fix."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.local.programs.faults import Fault
+
+_FIX: Final = "Usual fix: "
+HANG: Final = f"{_FIX}exit the process when its consumer fails, so that it is started again, or reconnect and go on."
+DEAD_LETTERS: Final = f"{_FIX}open a new connection or producer after an error, and do not use the broken one again."
+BLOCKED: Final = (
+    f"{_FIX}treat a record that is already stored as done, and write a dead letter for one that always fails."
+)
+DUPLICATE: Final = (
+    f"{_FIX}store the id of each record in one transaction with its result, and skip the ids that are stored."
+)
+_EARLY_COMMIT: Final = f"{_FIX}commit an offset only after the results of all records before it are stored, and turn auto-commit off if it comes earlier."
+_EARLY_MARK: Final = f"{_FIX}mark a record as done only in the transaction that stores its result, and never before."
+_DUAL_WRITE: Final = (
+    f"{_FIX}store the event in one transaction with the row, and let a relay send it to Kafka (an outbox)."
+)
+_OF_FAULTS: Final = {
+    "refuse_produce": "check the result of each produce, and retry or exit instead of committing after an error.",
+    "reject_produce": "check the result of each produce, and retry or exit instead of committing after an error.",
+    "restart_broker": "produce with acks=all, and retry or exit instead of committing after an error.",
+    "abort_transaction": "after an aborted transaction, seek back to the committed offsets.",
+    "fail_commit": "after a failed commit, keep the work that is not yet stored, or seek back to the committed offsets.",
+    "reset": "after an error of {dependency}, retry or exit instead of going on to the next record.",
+    "fail_request": "check each response of {dependency}, and retry or exit instead of going on after an error.",
+    "outage": "retry until {dependency} is back, or exit, or write a dead letter, but never drop a record after a few tries.",
+    "stop": "after SIGTERM, commit only the offsets of the records that are done, and not all that were fetched.",
+}
+_OF_MOMENTS: Final = {
+    "before_produce": "wait until Kafka has acknowledged the produced records before you commit.",
+    "before_request": "wait for the response of {dependency} before you commit.",
+}
+
+
+def for_loss(fault: Fault | None, *, is_redelivered: bool) -> str:
+    """Return the fix for a record that was committed without its result, while a `fault` was armed."""
+    if fault and (words := _OF_FAULTS.get(fault.kind) or _OF_MOMENTS.get(fault.moment)):
+        return _FIX + words.format(dependency=fault.dependency)
+    return _EARLY_MARK if is_redelivered and not (fault and fault.moment == "after_commit") else _EARLY_COMMIT
+
+
+def for_lost_request(*, is_accepted: bool) -> str:
+    """Return the fix for a request that lacks results."""
+    if is_accepted:
+        return f"{_FIX}accept a request only when its rows and its events are stored, or are in an outbox."
+    return _DUAL_WRITE

@@ -1,0 +1,74 @@
+"""The file with the history of a failed `tautolog test`, and `tautolog check` on it."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from support.application_histories import TIMEOUT, ById, Compared, stored
+from support.command import command
+from tautolog.testing.application import history_file
+from tautolog.testing.application.check import Different, Lost
+from tautolog.testing.application.history import GaveUp
+from tautolog.testing.application.passwords import Passwords
+
+KILL = "kill@after_commit"
+
+
+def losing(script):
+    return script.fault(KILL, lambda: script.process(1, skip=[3])).process(5).wait(TIMEOUT + 1)
+
+
+def saved(script, path, *texts):
+    history_file.write(path, script.check.history, Passwords(texts))
+    return path
+
+
+def test_check_gives_the_verdict_of_the_test_again(tmp_path):
+    script = losing(ById())
+    code, text = command("check", saved(script, tmp_path / "lost.jsonl"), "--html", tmp_path / "lost.html")
+    assert (code, text) == (1, f"violated: {script.check.failure()}\n")
+    assert "just after a commit" in (tmp_path / "lost.html").read_text(encoding="utf-8")
+    assert command("check", saved(ById().add(GaveUp, "no start"), tmp_path / "unknown.jsonl")) == (
+        2,
+        "unknown: no start\n",
+    )
+    assert command("check", saved(ById(), tmp_path / "whole.jsonl"))[0] == 0
+    code, text = command("check", tmp_path, "--json")
+    assert (code, [file["verdict"] for file in json.loads(text)["files"]]) == (1, ["violated", "unknown", "holds"])
+    assert command("check", tmp_path)[1].count("\n") == 4
+    assert command("check", tmp_path / "lost.jsonl", "--rules", "at-least-once")[0] == 64
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ('{"type": "sold", "seconds": 1}', "there is no type 'sold'"),
+        ('{"type": "excused", "seconds": 1}', "the field 'reason' is missing"),
+        ('{"type": "load-ended", "seconds": 1, "size": 2}', "the field 'size' is unknown"),
+        ('{"type": "load-ended", "seconds": "1"}', "is no valid float"),
+        ('{"type": "part-began", "seconds": 1, "errors": "all"}', '"all" is no valid'),
+        ('{"type": "ids-read", "seconds": 1, "places": [{"inserted": {"x": {"id": "1"}}}]}', "'x'"),
+        ("[]", "expected a JSON object"),
+        ('{"type": "load-e', "JSON"),
+    ],
+)
+def test_damaged_file_is_refused_with_its_line(tmp_path, line, words):
+    path = saved(ById(), tmp_path / "history.jsonl")
+    path.write_text(f"{path.read_text().splitlines()[0]}\n{line}\n")
+    code, text = command("check", path)
+    assert (code, "2" in text.replace(str(path), ""), words in text) == (64, True, True), text
+
+
+@pytest.mark.parametrize("line", ["password=s3cret-{}", '{{"user": "ann", "token": "s3cret-{}"}}'])
+def test_masks_keep_different_passwords_different(tmp_path, line):
+    """With one mask for all, the second result of record 4 would stand in for the lost one of record 3."""
+    script = Compared(KILL, line=line.format)
+    script.results.append(4)
+    assert "s3cret" not in saved(losing(script).confirm(), tmp_path / "history.jsonl").read_text()
+    assert isinstance(stored(script.check.history), Different)
+
+
+def test_password_that_is_a_word_of_the_history_changes_no_verdict():
+    assert isinstance(stored(losing(ById(allow=["duplicates"])).check.history, "committed", "orders", "kill"), Lost)

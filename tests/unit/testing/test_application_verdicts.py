@@ -1,0 +1,164 @@
+"""Verdicts of `tautolog test` on short histories, and what they advise."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from support.application_histories import SETTLE, TIMEOUT, ById, Compared, standing
+from tautolog.local.programs.state import Skip
+from tautolog.testing.application.check import Circling, Different, Duplicated, Lost, Unfinished
+from tautolog.testing.application.equality.lines import Field, View
+from tautolog.testing.application.equality.task import QUIET_S
+from tautolog.testing.application.equality.waiting import first_run_needs_s
+from tautolog.testing.application.history import Copies, LoadEnded, PartBegan, Requested, Searched, SeedEnded, Skipped
+
+KILL, REJECT = "kill@after_commit", "reject_produce@before_produce"
+
+
+def fails(script, kind, words):
+    failure = script.failure()
+    assert type(failure) is kind, failure
+    assert re.search(words, str(failure), re.DOTALL), failure
+    return str(failure)
+
+
+def losing(script, fault):
+    """Record 3 is committed without its result while a fault is armed. The five after it get theirs."""
+    return script.fault(fault, lambda: script.process(1, skip=[3])).process(5).wait(TIMEOUT + SETTLE)
+
+
+@pytest.mark.parametrize(
+    ("fault", "fix"),
+    [
+        (KILL, "commit an offset only after the results"),
+        ("kill@before_produce", "wait until Kafka has acknowledged"),
+        ("kill@before_request:db#1", "wait for the response of db"),
+        ("stop@after_fetch", "after SIGTERM"),
+        (REJECT, "check the result of each produce"),
+        ("abort_transaction@in_transaction", "seek back"),
+        ("reset@before_request:db#1", "after an error of db, retry"),
+    ],
+)
+def test_loss_names_the_usual_fix_for_its_fault(fault, fix):
+    fails(losing(ById(), fault), Lost, f"'3' is lost.*which is past it.*Usual fix: [^\n]*{fix}")
+    fails(losing(Compared(fault), fault).confirm(), Different, f"missing in out: 3.*Usual fix: [^\n]*{fix}")
+
+
+@pytest.mark.parametrize(
+    ("skip", "kind", "fix"),
+    [([3], Lost, "mark a record as done only in the transaction"), ([], Duplicated, "store the id")],
+)
+def test_redelivery_that_is_skipped_or_repeated_has_its_own_fix(skip, kind, fix):
+    def redelivered(script):
+        script.fault("kill@before_commit", lambda: script.send().fetch().results.extend([3] * (not skip)))
+        return script.process(5, skip=skip).wait(TIMEOUT + SETTLE)
+
+    fails(redelivered(ById()), kind, f"Usual fix: {fix}")
+    fails(redelivered(Compared("kill@before_commit")).confirm(), Different, f"Usual fix: {fix}")
+
+
+def test_difference_names_its_fault_in_words_and_as_the_options_do():
+    fault = "reject_produce@before_produce~0.76>invoices alone"
+    words = r"^the results of 8 records differ when the service has its produces rejected for good \(reject-produce at before_produce to invoices\)"
+    fails(losing(Compared(fault), fault).confirm(), Different, words)
+
+
+def test_difference_needs_the_whole_timeout_and_a_run_that_confirms_it():
+    script = Compared(KILL)
+    script.fault(KILL, lambda: script.process(1, skip=[3])).process(5)
+    fails(script.wait(TIMEOUT - 2), Unfinished, "the history ends before")
+    fails(script.wait(3), Unfinished, "the history lacks a run with harmless delays")
+    fails(script.confirm(), Different, "has waited 30 s")
+
+
+def test_equal_results_do_not_hide_a_loss_if_duplicates_are_allowed():
+    script = Compared(KILL, line=lambda number: f"sold {number}", view=View((Field("", "2"),)), allow=["duplicates"])
+    fails(losing(script, KILL).confirm(), Different, "missing in out: sold")
+
+
+@pytest.mark.parametrize(("is_done", "kind"), [(False, Unfinished), (True, Lost)])
+def test_record_is_not_lost_while_the_service_has_work_in_a_topic_of_its_own(is_done, kind):
+    script = ById(allow=["reordering"])
+    script.others = [standing("retries", 1, "done" if is_done else "fetched", committed=int(is_done))]
+    fails(losing(script.look(), KILL), kind, "'3' ")
+
+
+@pytest.mark.parametrize(("reached", "has_records"), [("dead", False), ("read", False), ("read", True)])
+def test_changelog_is_no_work_left(reached, has_records):
+    """A service fetches its changelog never, or once without getting records, or only to restore its state."""
+    script = ById(allow=["reordering"])
+    script.others = [standing("changelog", 9, reached)]
+    if has_records:
+        script.event("delivered", "", "changelog", 0, 0, 2)
+    script.wait(TIMEOUT // 2 + 1 if has_records else 4)
+    assert [place.topic for place in script.check.progress.backlog] == ["orders"]
+    fails(losing(script, KILL), Lost, "'3' is lost")
+
+
+def test_result_in_one_place_does_not_hide_a_loss_in_another():
+    script = ById(places=["file", "sold"], allow=["duplicates"], more_places=[sold := []])
+    sold += [1, 2, 4, 5]
+    assert script.fault(KILL).process(3).failure() is None
+    fails(script.add(LoadEnded).wait(TIMEOUT + 1), Unfinished, r"'3' has a result, but none in sold \(.*use --compare")
+
+
+def test_service_that_gives_up_nearly_all_records_does_not_hold():
+    script = ById()
+    script.process(18, into=script.dead_letters).add(PartBegan).add(SeedEnded, 0)
+    fails(script, Unfinished, "the test cannot fail: 18 of the 20 records are among the dead letters")
+
+
+@pytest.mark.parametrize(
+    ("has_group", "allow", "kind", "words"),
+    [
+        (True, [], Lost, r"auto\.offset\.reset=latest.*accept it with --allow late-start"),
+        (True, ["late-start"], Unfinished, "got its first record only after the faults had begun"),
+        (False, ["late-start"], Lost, "has no consumer group"),
+    ],
+)
+def test_start_at_the_end_is_named(has_group, allow, kind, words):
+    script = ById(allow=allow).send().fault("kill@before_commit")
+    script.committed = 3
+    script.add(Skipped, Skip("billing #2", "orders", 0, 2, 3, has_group)).process(5).wait(SETTLE + 1)
+    assert ("late-start" in fails(script, kind, words)) == has_group
+
+
+def after_an_error(found, **settings):
+    script = ById(**{"knows_dead_letters": False} | settings).add(PartBegan, "kafka")
+    script.fault(REJECT, lambda: script.process(1, skip=[3])).process(5)
+    return script.add(Searched, "3", **found).wait(TIMEOUT + SETTLE)
+
+
+def test_record_that_a_file_may_have_is_unknown_until_the_test_decides():
+    fails(after_an_error({"possible": ["/dead"]}), Unfinished, "no result after an error.*/dead.*--dead-letters none")
+    fails(after_an_error({}), Lost, "The test names no dead letters")
+    assert "names no dead" not in fails(after_an_error({}, knows_dead_letters=True), Lost, "is lost")
+
+
+@pytest.mark.parametrize(("field", "excuse"), [("topics", "given_up"), ("possible", "undecided")])
+def test_record_in_an_unnamed_place_is_excused_unless_its_result_comes(field, excuse):
+    script = after_an_error({field: ["dead"]}, tolerates_doubts=field == "possible")
+    excused = getattr(script.check.facts.searches, excuse)
+    assert (script.failure(), excused) == (None, {"3": ["dead"]})
+    script.results.append(3)
+    script.look().add(PartBegan)
+    assert not excused
+
+
+def test_record_that_circles_is_a_finding_of_the_comparison():
+    script = Compared(KILL)
+    script.others = [standing("retries", 9, "fetched", committed=8)]
+    script.look().fault(KILL).process(6, skip=[3])
+    fails(script.wait(TIMEOUT + 1).add(Copies, "retries", 9, number=3), Circling, "'3' circles.*retries has it 9 times")
+
+
+@pytest.mark.parametrize(("produce_s", "needed_s"), [(0, QUIET_S), (5, TIMEOUT / 3)])
+def test_first_run_waits_for_a_relay_that_polls_seldom(produce_s, needed_s):
+    """The rows come at once and the consumer is idle, so the service looks done before it has sent all events."""
+    script = Compared().start().add(Requested, 1001, is_accepted=True)
+    began = script.now
+    script.results.append(1001)
+    script.look().wait(produce_s).event("produced", "sold", "", 0, 0, 1)
+    assert first_run_needs_s(script.check.runs[-1], began) == needed_s

@@ -1,0 +1,126 @@
+"""After a fault, a service must work again. Both checks decide that from their histories."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from support.application_histories import TIMEOUT, ById, Compared
+from tautolog.testing.application.check import Blocked, Lost, NotRecovered, Unfinished
+from tautolog.testing.application.recovery import sentences
+
+RESET, KILL, OUTAGE = "reset@before_request:db#1", "kill@before_commit", "outage@from_request:db#1 for 40 s"
+HUNG = "has committed nothing for 15 s after an error"
+
+
+@pytest.fixture(params=["ids", "comparison"])
+def after(request):
+    """Return a history in which two records are done, and a fault is over."""
+
+    def begin(fault, **settings):
+        return (ById(**settings) if request.param == "ids" else Compared(fault, **settings)).fault(fault)
+
+    return begin
+
+
+def hang(script):
+    return script.send(6).fetch().wait(15).event("hung", HUNG).restart().process().wait(3)
+
+
+def give_up(script):
+    return script.process(6, into=script.dead_letters).wait(3)
+
+
+@pytest.mark.parametrize(
+    ("steps", "words"),
+    [
+        (hang, f"hung after reset at before_request of db: the test had to kill billing #1, which {HUNG}"),
+        (
+            give_up,
+            "has not recovered from reset at before_request of db: .*6 healthy inputs in a row became dead letters",
+        ),
+    ],
+)
+def test_service_that_does_not_recover_is_named_and_fails_if_recovery_is_required(after, steps, words):
+    script = steps(after(RESET))
+    assert script.failure() is None
+    [sentence] = sentences(script.check.setbacks)
+    assert re.search(words, sentence)
+    failure = steps(after(RESET, require=["recovery"])).failure()
+    assert isinstance(failure, NotRecovered)
+    assert re.search(f"(?s){words}.*has its connection reset.*gets offsets 2 to 7.*Usual fix", str(failure))
+
+
+def test_kill_of_a_process_without_work_is_no_hang(after):
+    """The last records come just before the kill."""
+    script = after(RESET, require=["recovery"]).process(3).wait(14).send(3).fetch().wait(1)
+    assert script.event("hung", HUNG).restart().process().wait(3).failure() is None
+
+
+def test_record_whose_commit_has_failed_is_no_sign_of_a_hang():
+    script = ById(require=["recovery"], allow=["duplicates"])
+    script.fault("fail_commit@before_commit", lambda: script.send().fetch().results.append(3))
+    assert script.wait(15).event("hung", HUNG).restart().process().failure() is None
+
+
+def test_service_that_has_results_without_commits_does_not_hang():
+    script = ById(require=["recovery"], allow=["duplicates"]).fault(RESET)
+    script.wait(15, lambda: script.send().fetch().results.append(script.sent))
+    assert script.event("hung", HUNG).restart().process().failure() is None
+
+
+def test_dead_letters_before_a_result_are_a_recovery(after):
+    script = after(RESET, require=["recovery"])
+    assert script.process(5, into=script.dead_letters).process(1).wait(3).failure() is None
+
+
+def test_records_that_are_rejected_without_faults_are_not_healthy():
+    compared = Compared(RESET, rejected=[7, 8], require=["recovery"]).process(4).fault(RESET)
+    assert compared.process(2, into=compared.dead_letters).wait(3).failure() is None
+    by_id = ById(require=["recovery"])
+    assert give_up(by_id.process(1, into=by_id.dead_letters).fault(RESET)).failure() is None
+
+
+def test_dead_letters_count_only_when_the_backoff_after_an_outage_is_over():
+    script = give_up(ById(require=["recovery"]).fault(OUTAGE))
+    assert (script.failure(), script.check.awaits_recovery) == (None, True)
+    assert isinstance(give_up(script.wait(40)).failure(), NotRecovered)
+
+
+def test_service_may_back_off_for_the_length_of_an_outage_and_the_timeout(after):
+    script = after(OUTAGE, require=["recovery"]).send(6).fetch().wait(40 + TIMEOUT - 3)
+    assert "the history ends" in str(script.failure())
+    assert "nothing for 30 s" in str(script.wait(4).failure())
+
+
+def test_record_that_is_dropped_in_an_outage_may_be_retried_until_then():
+    script = ById(allow=["reordering"])
+    script.fault(OUTAGE, lambda: script.process(1, skip=[3])).process(6)
+    assert not isinstance(script.wait(40 + TIMEOUT - 3).failure(), Lost)
+    assert re.search(r"(?s)'3' is lost.*retry until db is back", str(script.wait(4).failure()))
+
+
+def test_offset_that_is_fetched_for_the_whole_timeout_blocks_its_partition(after):
+    script = after(KILL).send(6)
+    failure = script.wait(TIMEOUT + 2, script.fetch).failure()
+    assert isinstance(failure, Blocked)
+    words = r"partition 0 of orders is blocked at offset 2 .*gets it again, .*\(31 times\).*32 times in .*value is '3'.*Usual fix"
+    assert re.match(words, str(failure), re.DOTALL), failure
+
+
+def test_repetitions_that_begin_late_get_their_own_timeout(after):
+    script = after(KILL).send(6).wait(20)
+    assert "the history ends" in str(script.wait(15, script.fetch).failure())
+    assert isinstance(script.wait(16, script.fetch).failure(), Blocked)
+
+
+def test_repetitions_count_only_after_the_backoff_of_an_outage(after):
+    script = after(OUTAGE).send(6)
+    assert script.wait(40 + TIMEOUT - 5, script.fetch).process().wait(3).failure() is None
+
+
+def test_silence_blocks_nothing(after):
+    script = after(KILL).send(6)
+    failure = script.wait(6, script.fetch).wait(TIMEOUT).failure()
+    assert (type(failure), "nothing for 30 s" in str(failure)) == (Unfinished, True)
