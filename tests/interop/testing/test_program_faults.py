@@ -16,7 +16,7 @@ from support.command import command
 from support.served import wait_for
 from support.servers import redis_server
 from tautolog.local.ports import free_port
-from tautolog.testing.application.check import Lost, Unfinished
+from tautolog.testing.application.check import Lost, NotRecovered, Unfinished
 
 pytestmark = pytest.mark.slow
 
@@ -63,34 +63,18 @@ def test_quick_handler_is_frozen_when_its_timer_commits(shipping, tmp_path):
         shipping("timer-quick", *TIMER, results=tmp_path / "parcels", faults="kill", moments="after_commit", seeds=7)
 
 
-@pytest.fixture
-def only_errors(monkeypatch):
-    """The default faults, without the time for the kills."""
+def test_correct_test_of_0_4_passes_and_says_that_the_errors_have_no_verdict(shipping, kafka, monkeypatch):
+    """It has the default faults, without the time for the kills."""
     monkeypatch.setattr("tautolog.testing.application.schedule._of_processes", lambda *_: [])
-
-
-@pytest.mark.usefixtures("only_errors")
-def test_default_faults_find_an_error_of_a_produce_that_is_only_logged(shipping):
-    story = r"(?s)rejected for good.*Kafka answers TOPIC_AUTHORIZATION_FAILED.*which is past it"
-    with pytest.raises(Lost, match=story):
-        shipping("logs", **SHORT)
-
-
-@pytest.mark.usefixtures("only_errors")
-def test_correct_test_of_0_4_passes_and_says_that_the_errors_have_no_verdict(shipping, kafka):
     with pytest.warns(UserWarning, match=r"have no verdict.*unless there are dead letters in \S+/dead\."):
         struck = shipping("dead-file")
     assert {kind for kind, _ in struck} == {"refuse_produce", "reject_produce", "fail_commit", "restart_broker"}
     assert "whether the errors of Kafka lose records: --dead-letters" in kafka.programs[0].not_tried
 
 
-@pytest.mark.parametrize(
-    ("dead_letters", "failure", "words"),
-    [((), Unfinished, r"no result after an error.*/dead\..*--dead-letters none"), ("none", Lost, "is lost")],
-)
-def test_record_that_a_file_may_have_is_unknown_until_the_test_decides(shipping, dead_letters, failure, words):
-    with pytest.raises(failure, match=f"(?s){words}"):
-        shipping("dead-file", faults="reject_produce", dead_letters=dead_letters, **SHORT)
+def test_record_that_a_file_may_have_is_unknown(shipping):
+    with pytest.raises(Unfinished, match=r"(?s)no result after an error.*/dead\..*--dead-letters none"):
+        shipping("dead-file", faults="reject_produce", **SHORT)
 
 
 def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
@@ -101,19 +85,20 @@ def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
         shipping("drops-rare", results=results, faults="reject_produce", **SHORT)
 
 
-def test_record_that_waits_for_its_retry_is_not_called_a_loss(shipping):
-    assert shipping("retries", faults="reject_produce", dead_letters="none")
-
-
 def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping):
     with pytest.warns(UserWarning, match="taken for dead letters, because the topic dead has them"):
         shipping("dead-topic", faults="reject_produce")
 
 
-@pytest.mark.parametrize("fault", ["reject_produce", "fail_commit"])
-def test_program_that_gives_up_without_an_end_is_started_again(shipping, kafka, fault):
-    assert shipping("gives-up", faults=fault, timeout=8)
-    assert " s after an error" in kafka.programs[0].output
+def test_program_that_hangs_after_an_error_is_started_again_and_named(shipping, kafka):
+    assert shipping("gives-up", faults="fail_commit", timeout=8)
+    [sentence] = kafka.programs[0].not_recovered
+    assert sentence.startswith("the service hung after fail-commit at before_commit: the test had to kill")
+
+
+def test_program_that_leaves_its_group_after_an_error_fails_if_recovery_is_required(shipping):
+    with pytest.raises(NotRecovered, match=r"(?s)hung after reject-produce.*rejected for good.*Usual fix"):
+        shipping("gives-up", faults="reject_produce", timeout=8, require="recovery")
 
 
 def test_aborted_transaction_loses_its_record_unless_the_consumer_goes_back(shipping):

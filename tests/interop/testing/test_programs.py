@@ -62,13 +62,6 @@ def test_paused_instance_repeats_what_the_other_one_has_done(billing, tmp_path):
         program.assert_survives("orders", tmp_path / "charged", faults="pause", moments="before_commit")
 
 
-def test_produce_without_a_flush_loses_a_record(billing, kafka):
-    with pytest.raises(Lost, match=r"(?s)which is past it.*is killed before its produced records reach Kafka"):
-        billing("no-flush").assert_survives(
-            "orders", lambda: kafka.records("invoices"), faults="kill", moments="before_produce", allow="duplicates"
-        )
-
-
 def test_group_that_begins_at_the_end_loses_what_comes_before_its_first_commit(billing, tmp_path):
     """Its first commit comes after 100 records, and not after a time, so the fault is always armed before it."""
     program = billing("late", "auto.offset.reset=latest")

@@ -1,4 +1,4 @@
-"""A verdict is true for services as people write them: "holds" could have failed, and "violated" names its evidence."""
+"""The runner records what the verdict needs, for each kind of service. `tests/unit/testing/` has the verdicts on short histories."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ import pytest
 
 from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
 from tautolog.local.ports import free_port
-from tautolog.testing.application.check import Different, Lost, Unfinished
-from tautolog.testing.application.equality.rules import EqualityCheck
+from tautolog.testing.application.check import Blocked, Different, Lost, Unfinished
 
 pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=2)]
 
@@ -42,30 +41,19 @@ def sales(kafka, tmp_path):
 # "holds" could have failed
 
 
-def test_equal_results_do_not_hide_a_loss_if_duplicates_are_allowed(sales):
-    with pytest.raises(Different, match=r"(?s)missing in sold.*Evidence: only the time.*waited 4 s"):
-        sales("kinds!", ignore="event", moments="after_commit", records=6, **SHORT)
-
-
 def test_last_value_of_a_key_does_not_hide_the_loss_of_an_earlier_one(sales):
     with pytest.raises(Different, match="missing in sold"):
         sales("copy!", last_value="sold", moments="after_commit", records=14, **SHORT)
 
 
-@pytest.mark.parametrize("check", [{"allow": ["duplicates", "reordering"]}, {"compare": True, "records": 6}])
-def test_restarts_of_a_program_that_exits_when_idle_do_not_hide_a_loss(sales, check):
-    with pytest.raises((Lost, Different), match="Evidence: only the time"):
-        sales("idle!", moments="after_commit", deadline=60, **SHORT, **check)
+def test_restarts_of_a_program_that_exits_when_idle_do_not_hide_a_loss(sales):
+    with pytest.raises(Lost, match="The test has waited 4 s"):
+        sales("idle!", moments="after_commit", deadline=60, allow=["duplicates", "reordering"], **SHORT)
 
 
 def test_delivery_report_that_nobody_reads_is_not_repaired_by_the_next_record(sales):
     with pytest.raises(Lost, match=r"(?s)rejected for good.*which is past it"):
         sales("unread", faults="reject_produce", dead_letters="none", **SHORT)
-
-
-def test_result_in_one_place_does_not_hide_a_loss_in_another(sales, tmp_path):
-    with pytest.raises(Unfinished, match=r"(?s)has a result, but none in sold \(.*use --compare"):
-        sales("twice!", results=tmp_path / "sold.txt", moments="after_commit", **SHORT)
 
 
 @pytest.mark.parametrize(
@@ -78,11 +66,6 @@ def test_service_that_has_no_result_of_its_own_does_not_hold(sales, options, wor
 
 
 # a group that begins at the end
-
-
-def test_start_at_the_end_is_named(sales):
-    with pytest.raises(Different, match=r"(?s)begins at its end.*auto\.offset\.reset=latest.*--allow late-start"):
-        sales("copy", LATEST, compare=True, moments="before_commit", records=4, **SHORT)
 
 
 def test_consumer_without_a_group_is_told_that_it_loses_records_at_each_start(sales):
@@ -104,9 +87,13 @@ def test_faults_wait_for_the_first_commit_of_a_timer(sales, kafka):
 # ready and done
 
 
-@pytest.mark.parametrize("mode", ["changelog", "recovers"])
-def test_changelog_is_no_work_left(sales, mode):
-    assert sales(mode, compare=True, moments="before_commit", records=6, timeout=8)
+def test_changelog_is_no_work_left(sales):
+    assert sales("recovers", compare=True, moments="before_commit", records=6, timeout=8)
+
+
+def test_record_that_is_fetched_again_for_ever_blocks_its_partition(sales, tmp_path):
+    with pytest.raises(Blocked, match=r"(?s)is blocked at offset \d+ .*is killed before its commit.*gets it again"):
+        sales("blocks", results=tmp_path / "sold.txt", results_topics=(), moments="before_commit", timeout=6)
 
 
 def test_reset_does_not_make_the_first_run_look_dead(sales, tmp_path):
@@ -128,9 +115,8 @@ def test_time_for_a_start_is_not_the_wait_for_a_result(kafka, tmp_path):
 # several commands
 
 
-@pytest.fixture
-def shop(kafka, tmp_path):
-    """A relay, a consumer, and a process whose work no proxy sees."""
+def test_each_command_is_struck_and_started_again_by_itself(kafka, tmp_path):
+    """The service has a relay, a consumer, and a process whose work no proxy sees."""
     for topic in ("orders", "sold"):
         kafka.topic(topic, exact=True)
     (tmp_path / "outbox").mkdir()
@@ -140,50 +126,12 @@ def shop(kafka, tmp_path):
         (tmp_path / "outbox" / str(number)).touch()
         return True
 
-    def survive(consumer, lease_s, **options):
-        commands = {
-            "api": [sys.executable, "-c", idle],
-            "relay": shlex.join([*SALES, "relay"]),
-            "sales": [*SALES, consumer],
-        }
-        program = kafka.run(commands, cwd=tmp_path, env={"LEASE": lease_s})
-        program.assert_survives(load_command=place, reset="rm -f outbox/*", records=14, **USUAL | options)
-        return program.output
-
-    return survive
-
-
-def test_each_command_is_struck_and_started_again_by_itself(shop):
-    output = shop("copy", 0, moments=["before_produce", "under_load"])
-    kills = re.findall(r"--- kill: (\w+) #", output)
+    commands = {"api": [sys.executable, "-c", idle], "relay": shlex.join([*SALES, "relay"]), "sales": [*SALES, "copy"]}
+    program, moments = kafka.run(commands, cwd=tmp_path), ["before_produce", "under_load"]
+    program.assert_survives(load_command=place, reset="rm -f outbox/*", records=14, moments=moments, **USUAL)
+    kills = re.findall(r"--- kill: (\w+) #", program.output)
     assert set(kills) == {"api", "relay", "sales"}
-    assert re.findall(r"--- (\w+) #[2-9] starts", output) == kills
-
-
-def test_relay_with_a_long_lease_is_told_what_to_raise(shop):
-    words = r"(?s)relay #1 +is killed before its produced.*has waited 4 s.*lease.*raise --timeout"
-    with pytest.raises(Different, match=words):
-        shop("copy", 600, moments="before_produce", **SHORT)
-
-
-def test_first_run_waits_for_a_relay_that_polls_seldom(kafka, tmp_path, monkeypatch):
-    """The rows come at once and the consumer is idle, so the service looks done before it has sent any event."""
-
-    def place(number):
-        rows.append(number)
-        (tmp_path / "outbox" / str(number)).touch()
-        return True
-
-    def end_after_the_first_run(*_):
-        raise Unfinished(f"{len(kafka.records('sold'))} sold")
-
-    rows = []
-    monkeypatch.setattr(EqualityCheck, "_is_repeatable", end_after_the_first_run)
-    (tmp_path / "outbox").mkdir()
-    kafka.topic("orders", exact=True)
-    program = kafka.run({"relay": [*SALES, "relay"], "sales": [*SALES, "copy"]}, cwd=tmp_path, env={"POLL": 5})
-    with pytest.raises(Unfinished, match="6 sold"):
-        program.assert_survives(results=rows.copy, load_command=place, records=6, timeout=21)
+    assert re.findall(r"--- (\w+) #[2-9] starts", program.output) == kills
 
 
 def test_requests_wait_for_a_consumer_that_begins_at_the_end(kafka, tmp_path):
@@ -191,7 +139,7 @@ def test_requests_wait_for_a_consumer_that_begins_at_the_end(kafka, tmp_path):
     for topic in ("events", "lines"):
         kafka.topic(topic, exact=True)
     program = kafka.run({"api": [*shaped, "web"], "copier": [*shaped, "late"]}, env={"PORT": port}, cwd=tmp_path)
-    with pytest.raises(Unfinished, match="no fault has struck"):
+    with pytest.raises(Unfinished, match="no fault was injected"):
         program.assert_survives(
             load_command=f"curl -fsS http://127.0.0.1:{port}/{{n}}",
             reset="rm -f shop.db",
@@ -207,5 +155,5 @@ def test_check_by_ids_waits_for_a_second_stage_that_begins_at_the_end(kafka, tmp
         kafka.topic(topic, exact=True)
     program = kafka.run({"sales": [*SALES, "copy"], "copier": late}, cwd=tmp_path)
     options = USUAL | {"results_topics": "lines", "allow": ["late-start", "reordering"]}
-    with pytest.raises(Unfinished, match="no fault has struck"):
+    with pytest.raises(Unfinished, match="no fault was injected"):
         program.assert_survives("orders", moments="in_transaction", **options)

@@ -1,6 +1,6 @@
 """A consumer of `orders` for the tests of `kafka.run`: `python billing_program.py MODE [CONFIG=VALUE ...]`.
 
-It appends each order to the file `charged`, or in the modes with an output to the topic `invoices`.
+It appends each order to the file `charged`, or in the mode `transaction` to the topic `invoices`.
 """
 
 import os
@@ -17,8 +17,6 @@ consumer = Consumer(kafka | own | dict(pair.split("=") for pair in pairs))
 if mode == "transaction":
     producer = Producer(kafka | {"transactional.id": f"billing-{os.getpid()}", "linger.ms": 0, "retry.backoff.ms": 10})
     producer.init_transactions()
-elif mode == "no-flush":
-    producer = Producer(kafka)
 consumer.subscribe(["orders"])
 signal.signal(signal.SIGTERM, lambda *_: globals().update(stopping=True))
 stopping = False
@@ -37,11 +35,8 @@ while not stopping:
         continue
     if mode == "commit-first":
         consumer.commit(order, asynchronous=False)
-    if mode == "no-flush":
-        producer.produce("invoices", order.value(), order.key())
-    else:
-        with open("charged", "ab") as charged:  # noqa: PTH123  # it starts often, and pathlib needs time
-            charged.write(order.value() + b"\n")
+    with open("charged", "ab") as charged:  # noqa: PTH123  # it starts often, and pathlib needs time
+        charged.write(order.value() + b"\n")
     uncommitted -= 1
     if mode != "commit-first" and uncommitted < 0:
         consumer.commit(order, asynchronous=False)

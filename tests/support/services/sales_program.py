@@ -3,19 +3,17 @@
 These read `orders`, and write to the topic `sold`. Their bug is a commit before the work.
 
 * `copy`: a copy of each order.
-* `kinds`: an event with a random id, and one of three kinds.
-* `changelog`: a copy, and another in a changelog to which it subscribes, and which it pauses. `recovers` fetches it at its start.
-* `twice`: a copy, and a line in the file `sold.txt`. Its bug is a commit between the two.
+* `recovers`: a copy, and another in a changelog to which it subscribes, which it fetches at its start, and then pauses.
+* `blocks`: a line in the file `sold.txt`. It takes an order that is already there for an error, and fetches it again.
 * `rejects`: a dead letter for each order.
 * `unread`: a copy whose delivery report it never reads. A timer commits.
 * `groupless`: a copy, from a consumer that starts at the end and has no group.
 * `batch`: twenty lines in `sold.txt` at once.
 * `idle`: a copy. It exits after half a second without an order.
 
-And `relay` sends the files of the folder `outbox` to `orders`. It claims each one with a lease of $LEASE seconds, every $POLL seconds.
+And `relay` sends the files of the folder `outbox` to `orders`.
 """
 
-import json
 import os
 import sys
 import time
@@ -43,18 +41,15 @@ def append(*values):
 
 while mode == "relay":
     for name in sorted(os.listdir("outbox")):  # noqa: PTH208  # same
-        number, _, claimed = name.partition("-")
-        if not claimed or time.time() > float(claimed) + float(os.environ["LEASE"]):
-            os.rename(f"outbox/{name}", row := f"outbox/{number}-{time.time()}")  # noqa: PTH104  # same
-            send("orders", number, number)
-            os.unlink(row)  # noqa: PTH108  # same
-    time.sleep(float(os.environ.get("POLL", "0.05")))
+        send("orders", name, name)
+        os.unlink(f"outbox/{name}")  # noqa: PTH108  # same
+    time.sleep(0.05)
 
 
-def assigned(consumer, partitions):
-    consumer.assign(partitions)
-    if mode == "changelog":
-        consumer.pause([partition for partition in partitions if partition.topic == "changelog"])
+def is_sold(order):
+    with open("sold.txt", "ab+") as file:  # noqa: PTH123  # same
+        file.seek(0)
+        return order.value() in file.read().split()
 
 
 own = {"group.id": "sales", "auto.offset.reset": "earliest", "enable.auto.commit": False, "fetch.wait.max.ms": 50}
@@ -64,7 +59,7 @@ consumer = Consumer(kafka | own | dict(pair.split("=") for pair in sys.argv[2:])
 if mode == "groupless":
     consumer.assign([TopicPartition("orders", number, OFFSET_END) for number in range(2)])
 else:
-    consumer.subscribe(["orders", *["changelog"] * (mode in {"changelog", "recovers"})], on_assign=assigned)
+    consumer.subscribe(["orders", *["changelog"] * (mode == "recovers")])
 batch, empty_polls = [], 0
 while empty_polls < 10 or mode != "idle":
     order = consumer.poll(0.05)
@@ -80,15 +75,17 @@ while empty_polls < 10 or mode != "idle":
             consumer.commit(asynchronous=False)
             batch = []
         continue
-    if mode == "twice":
-        append(order.value())
+    if mode == "blocks" and is_sold(order):
+        time.sleep(0.1)
+        consumer.seek(TopicPartition("orders", order.partition(), order.offset()))
+        continue
     if has_bug:
         consumer.commit(order, asynchronous=False)
-    if mode == "kinds":
-        send("sold", json.dumps({"event": os.urandom(8).hex(), "kind": int(order.value()) % 3}))
+    if mode == "blocks":
+        append(order.value())
     else:
         send("dead" if mode == "rejects" else "sold", order.value(), order.key())
-    if mode in {"changelog", "recovers"}:
+    if mode == "recovers":
         send("changelog", order.value(), order.key())
     if mode == "unread":
         consumer.store_offsets(order)

@@ -19,7 +19,7 @@ producer = Producer(kafka | {"linger.ms": 0, "retry.backoff.ms": 10} | transacti
 if transactional:
     producer.init_transactions()
 consumer.subscribe(["orders"])
-connections, retries = [], []
+connections = []
 has_restarted = mode == "redis-warms-up" and os.path.exists("started")  # noqa: PTH110  # as in `append`
 ONCE = b"if redis.call('SET', KEYS[1], 1, 'NX') then redis.call('RPUSH', 'parcels', KEYS[1]) end"
 
@@ -63,11 +63,6 @@ def forward(order):
         producer.flush()
     elif mode == "dead-file":
         append("dead", order)
-    elif mode == "retries":
-        retries.append((time.time() + 3, order))
-    elif mode == "logs":
-        with open("log", "a") as log:  # noqa: PTH123  # as in `append`
-            log.write(f"cannot ship order {order.value().decode()}: {errors[0].str()}\n")
     elif mode == "gives-up":
         consumer.close()
         time.sleep(600)
@@ -90,8 +85,6 @@ def append(name, order):
 
 
 while True:
-    if retries and time.time() > retries[0][0]:
-        forward(retries.pop(0)[1])
     order = consumer.poll(0.05)
     if order is None or order.error():
         continue
@@ -118,7 +111,5 @@ while True:
         redis(b"EVAL", ONCE, b"1", order.value())
     else:
         forward(order)
-        if retries and retries[-1][1] is order:
-            producer = Producer(kafka)  # the old one remembers that the topic is forbidden
     if not mode.startswith("timer"):
         commit(order)
