@@ -5,6 +5,7 @@ from unittest.mock import Mock
 from xml.etree import ElementTree as ET
 
 import pytest
+from click.testing import CliRunner
 
 from support.command import command
 from tautolog.cli.testing.application import command as application
@@ -130,6 +131,6 @@ def test_report_begins_with_the_verdict(monkeypatch, code, shows_output):
         "billing", code, failure="why", warnings=["beware"], output="started", log="output.log"
     )
     monkeypatch.setattr(application, "_test", lambda _: verdict)
-    text = command("test", "--results", "done", "true")[1]
+    text = CliRunner().invoke(application.test, ["--results", "done", "true"]).output
     assert text.splitlines()[0].endswith(": why")
     assert ("beware" in text, "output.log" in text, "started" in text) == (True, True, shows_output)
