@@ -18,6 +18,6 @@ class BackgroundClock:
         self._node = ClientNode(around.choices.stream(_NAME), client_id=_NAME)
         self._host = around.transport.start_client(_NAME, self._node)
 
-    def after(self, delay_ms: int, action: Callable[[], object]) -> None:
+    def after(self, delay_ms: int, action: Callable[[], None]) -> None:
         """Call `action` later. It must not wait."""
         self._host.act(lambda now: self._node.timers.at(now.monotonic_ms + delay_ms, action))

@@ -648,7 +648,7 @@ class Cluster:
             return session.nemesis.hold(aiming.REQUESTS[request], part, name, for_ms)
 
         if after_ms:
-            session.clock.after(after_ms, begin)
+            session.clock.after(after_ms, cast("Callable[[], None]", begin))  # nobody waits for its result
             return CallResult("ok")
         return self._await(begin(), timeout_ms)
 

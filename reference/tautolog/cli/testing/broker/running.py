@@ -111,8 +111,9 @@ class Run:
     def _save(self, name: str, failure: Failure) -> tuple[dict[str, Path], str]:
         """Return the path of each kind of file, and the line that repeats the failure."""
         paths = {kind: self._out / f"{name}.{suffix}" for suffix, kind in FILES.items()}
+        contents = {**failure.files, "txt": in_options(failure.files["txt"].decode()).encode()}
         for suffix, kind in FILES.items():
-            runs.write(paths[kind], failure.files[suffix])
+            runs.write(paths[kind], contents[suffix])
         return paths, f"{self._command} --replay {shlex.quote(str(paths['steps']))}"
 
     # the search
