@@ -17,3 +17,9 @@ def test_each_dependency_has_one_outage_in_a_part_with_errors_at_the_end_of_the_
                 coverage.faults.append(step.fault)
             steps.append(f"{step.fault.kind} {step.fault.dependency}".strip() if isinstance(step, Strike) else step)
     assert steps == ["kill", "dependencies", "outage db", "dependencies", "outage mail", "kill"]
+
+
+def test_dependency_without_a_known_error_is_not_called_unused():
+    state, coverage = ProgramState(commands={"billing": CommandState(requests={"db": 1})}), Coverage()
+    assert list(FaultSequence(lambda: state, coverage, 7).of_seed(0, ["fail_request"], ["before_request"]))
+    assert coverage.warnings(ProgramState()) == []

@@ -93,7 +93,8 @@ class FaultSequence:
                     if len(struck) < before + number:
                         break
                 self._requests[fault] = len(struck) - before
-                self._coverage.note_requests(fault.dependency, self._requests[fault])
+                if fault.kind != "fail_request":  # it counts only the requests that can be refused
+                    self._coverage.note_requests(fault.dependency, self._requests[fault])
             elif count := self._requests[fault]:
                 number = random.Random(f"{seed} {fault}").randint(1, 2 * count)  # noqa: S311  # no secret
                 yield Strike(fault._replace(number=number))
