@@ -13,6 +13,8 @@ from hypothesis.stateful import invariant, rule, run_state_machine_as_test
 
 from support.browser import in_browser
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload, terminal
+from tautolog.testing.stateful import shrinking
+from tautolog.testing.stateful.workload import BackgroundWork
 
 pytestmark = pytest.mark.slow
 SHOP = "a-shop-with-a-name-that-is-wider-than-two-usual-columns"
@@ -69,7 +71,7 @@ class Fenceless(KafkaMachine):
     """Each example fails as soon as a transactional producer is replaced."""
 
     target = SimulatedKafka(1, without="KIP_98_INIT_PRODUCER_ID_EPOCH", check_invariants=True)
-    background_workload = Workload(every_ms=5000, churn_percent=0, late_percent=0)
+    background_workload = Workload(every_ms=5000, churn_percent=0, late_percent=0, features=["codecs"])
     examples = 0
 
     def __init__(self):
@@ -102,9 +104,13 @@ def failure_of(kind, database=None):
     return str(failure.value)
 
 
-def test_stock_rules_are_shrunk_as_steps_and_not_by_hypothesis():
+def test_stock_rules_are_shrunk_as_steps_and_not_by_hypothesis(monkeypatch):
+    monkeypatch.setattr(BackgroundWork, "compact_internal_topics", lambda _: None)  # it takes two seconds here
+    monkeypatch.setattr(shrinking, "MOST_REPLAYS", 2)
     kind, database = only_start(), InMemoryExampleDatabase()
-    assert re.findall(r" s  (\w+)\(", failure_of(kind, database)) == ["start_producer"] * 2
+    message = failure_of(kind, database)
+    assert re.findall(r" s  (\w+)\(", message) == ["start_producer", "start_workload", "start_producer"]
+    assert "features=[]" in message
     assert kind.examples == 1
     assert any(database.data.values()), "the next run begins with the failing example"
 

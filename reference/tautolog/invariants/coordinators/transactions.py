@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from tautolog.core.groups.records import read_offset
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.runtime.node import CONTROLLERS, Call
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key
@@ -33,6 +34,15 @@ _NEW_EPOCH_SINCE: Final = 5
 _OWN_EPOCHS: Final = 2
 """The transaction version in which each transaction has its own epoch."""
 _OPEN: Final = (State.ONGOING, *DECIDED)
+
+
+def _is_write_of(body: TxnOffsetCommitRequest, entry: Entry) -> bool:
+    """Whether a batch has only offsets of this request. Its producer may also get a marker, or write other offsets."""
+    batch = entry.batch
+    if batch.is_control or (batch.producer_id, batch.producer_epoch) != (body.producer_id, body.producer_epoch):
+        return False
+    wanted = {part.committed_offset for topic in body.topics for part in topic.partitions}
+    return all(record.value and read_offset(record.value).offset in wanted for record in entry.records)
 
 
 class Transactions(Rule):
@@ -232,7 +242,8 @@ class Transactions(Rule):
         if isinstance(body, InitProducerIdRequest) and (current := self._current(node, body.transactional_id or "")):
             asked.notes[self] = current[2]
         elif isinstance(body, TxnOffsetCommitRequest) and (log := coordinator_log(node, OFFSETS_TOPIC, body.group_id)):
-            asked.notes[self] = log, log.end
+            # A retry writes nothing, and waits for the batch of its first attempt.
+            asked.notes[self] = log, log.last_of[body.producer_id].base if body.producer_id in log.open else log.end
 
     def handled(self, node: Node, asked: Asked) -> None:
         """Remember the state after the request."""
@@ -265,7 +276,7 @@ class Transactions(Rule):
         elif isinstance(body, TxnOffsetCommitRequest):
             replica, start = asked.notes.get(self, (None, 0))
             for entry in replica.between(start, replica.end) if replica else ():
-                if entry.batch.producer_id == body.producer_id:
+                if _is_write_of(body, entry):
                     confirm(asked, replica, entry)
                     break
         else:

@@ -235,7 +235,8 @@ class SimulatorTransport:
         """The request in whose step a broker has failed. Only the checks follow its steps."""
         node = self._observer and self._observer.nodes.get(int(broker.removeprefix("broker-")))
         asked = node.request if node else None
-        return "" if asked is None else f"{api_name(asked.key)} of {asked.client_id}"
+        # The client id of a broker has more words after its name.
+        return "" if asked is None else f"{api_name(asked.key)} of {str(asked.client_id).partition(' ')[0]}"
 
     def _received(self, _now: Any, _sender: Peer, request: Request) -> None:
         for observe in self.on_request[request.client_id].values():
