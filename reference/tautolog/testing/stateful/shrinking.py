@@ -41,22 +41,7 @@ def fewer_steps(failure: Findings, replay: Callable[[Plan], Findings]) -> Findin
         return None
 
     remove_steps(failure.plan.workload["steps"], shortest_failure, lambda _: int(replays < MOST_REPLAYS))
-    for feature in _features(failure.steps):
-        shortest_failure([[_without(feature, step) for step in failure.steps]])
     return failure
-
-
-def _features(steps: Steps) -> list[str]:
-    return [
-        name for step in steps if step["call"] == "start_workload" for name in step["arguments"].get("features", ())
-    ]
-
-
-def _without(feature: str, step: dict[str, Any]) -> dict[str, Any]:
-    if step["call"] != "start_workload":
-        return step
-    others = [name for name in _features([step]) if name != feature]
-    return {**step, "arguments": {**step["arguments"], "features": others}}
 
 
 def remove_steps(
