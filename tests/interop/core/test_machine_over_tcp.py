@@ -83,7 +83,7 @@ def test_external_kafka_is_struck_through_the_functions_of_the_user_and_keeps_wh
         admin.close()
 
 
-def test_failure_on_real_brokers_has_its_steps_and_says_that_no_replay_is_exact(brokers, tmp_path, monkeypatch):
+def test_failure_on_real_brokers_has_its_steps_and_its_real_names(brokers, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
     def fail():
@@ -98,7 +98,7 @@ def test_failure_on_real_brokers_has_its_steps_and_says_that_no_replay_is_exact(
         fail()
     (note,) = caught.value.__notes__
     assert "-> ok: record 1 at orders-0:0" in note
-    assert "real brokers give no exact replay" in note
+    assert re.search(r"topic tautolog-\w+-orders", note)
     files = dict(re.findall(r"(?m)^(history|picture|steps): (.+)$", note))
     assert command("check", files["history"])[0] == 0
     assert "KeyError" in (tmp_path / files["picture"]).read_text("utf-8")

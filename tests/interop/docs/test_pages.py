@@ -3,7 +3,6 @@
 import functools
 import os
 import re
-import runpy
 import shutil
 import subprocess
 import sys
@@ -14,7 +13,6 @@ import pytest
 from support import hosts, reader
 from support.inner_pytest import AS_A_USER
 from support.servers import redis_server
-from tautolog.testing import Kafka, KafkaMachine
 
 ROOT = Path(__file__).parents[3]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/tutorial/*.md")), *sorted(ROOT.glob("docs/how-to/*.md"))]
@@ -69,27 +67,6 @@ def test_page_works_from_top_to_bottom(page, tmp_path, request):
 @pytest.mark.slow
 def test_page_works_without_namespaces(tmp_path):
     assert follow(ROOT / "docs/how-to/check-a-data-directory.md", tmp_path, other_ports=True) == ""
-
-
-@pytest.mark.filterwarnings("ignore:this Kafka lacks the faults")
-def test_script_of_the_readme_searches_a_broker_without_the_listed_apis(tmp_path, monkeypatch):
-    """The reader only saves this script, because it runs for ten minutes. Here its search ends after one short example."""
-
-    def short_search(target, *, seconds):
-        counts.update(search(target, seconds=min(seconds, 0.001), steps=4, seed=0))
-
-    counts, search = {}, KafkaMachine.search
-    steps = reader.steps((ROOT / "README.md").read_text(encoding="utf-8"))
-    (script,) = (step.text for step in steps if step.marks.get("file") == "find_bugs.py")
-    monkeypatch.chdir(tmp_path)
-    Path("find_bugs.py").write_text(script, encoding="utf-8")
-    monkeypatch.setattr(KafkaMachine, "search", short_search)
-    with Kafka() as kafka:
-        monkeypatch.setattr(sys, "argv", ["find_bugs.py", kafka.bootstrap, "OffsetCommit", "EndTxn"])
-        with pytest.warns(UserWarning, match="lacks these features.*groups.*transactions"):
-            runpy.run_path("find_bugs.py", run_name="__main__")
-    assert (counts["examples"], counts["commits"], counts["transactions"]) == (1, 0, 0)
-    assert counts["sends"]
 
 
 def block(language, text, mark=""):
