@@ -17,6 +17,7 @@ import attrs
 from aiokafka.errors import KafkaError
 
 from tautolog.common import values
+from tautolog.common.passwords import forget_variables
 from tautolog.history.file import HistoryFile
 from tautolog.history.operations import Operations
 from tautolog.protocol.errors import ErrorCode
@@ -215,7 +216,10 @@ async def open_worker_store(options: Options) -> Store:
     try:
         store = open_store(options.store, options.group)
         await connect(store.open, "the store does not answer")
-    except StoreError as error:
+    except (StoreError, WorkerError) as error:
+        forget_variables(error)  # the libraries have passed the password from function to function
+        if isinstance(error, WorkerError):
+            raise
         raise UsageError(str(error)) from error
     return store
 
