@@ -324,6 +324,7 @@ class KafkaMachine(RuleBasedStateMachine):
         if drawn.compacted and _is_simulated(self):
             config["delete.retention.ms"] = 2000
         options = attrs.asdict(drawn, filter=attrs.filters.exclude("min_insync_replicas", "compacted", "retention_ms"))
+        options["features"] = drawn.features or ()  # a test that calls `start` itself need not name any
         started = self.cluster.start_workload(config, seed=self._seed, **options)
         assert started.ok, f"the topics of the workload could not be created: {started}"
         self.cluster.wait(REBALANCE_MS)  # otherwise the first faults would find no transaction and no offset
