@@ -10,7 +10,7 @@ from support.application_histories import TIMEOUT, ById, Compared, stored
 from support.command import command
 from tautolog.testing.application import history_file
 from tautolog.testing.application.check import Different, Lost
-from tautolog.testing.application.history import GaveUp
+from tautolog.testing.application.history import GaveUp, Sent
 from tautolog.testing.application.passwords import Passwords
 
 KILL = "kill@after_commit"
@@ -72,3 +72,8 @@ def test_masks_keep_different_passwords_different(tmp_path, line):
 
 def test_password_that_is_a_word_of_the_history_changes_no_verdict():
     assert isinstance(stored(losing(ById(allow=["duplicates"])).check.history, "committed", "orders", "kill"), Lost)
+
+
+def test_binary_keys_and_values_are_stored_exactly(tmp_path):
+    script = ById().add(Sent, "orders", 0, 2, bytes(range(256)), "ä\u2028".encode() + b"\xed\xa0\x80", "3")
+    assert history_file.read(saved(script, tmp_path / "history.jsonl")).entries[-1] == script.check.history.entries[-1]

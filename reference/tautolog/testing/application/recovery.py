@@ -21,13 +21,16 @@ from tautolog.testing.application.story import named, tell_run
 RECOVERY: Final = "recovery"
 WAITING_SHARE: Final = 0.25
 """The share of the timeout for which input must have waited when the test kills a process. That kill comes after half the timeout."""
+ONLY_SLOW: Final = (
+    "If the service is only slow, or backs off for so long, raise --timeout: the kill comes after half of it."
+)
 
 
 class Setback(NamedTuple):
     """A fault from which the service has not recovered. The `events` have all that happened from that fault on."""
 
     text: str
-    fix: str
+    advice: str
     struck: Struck
     events: list[Event]
 
@@ -35,12 +38,12 @@ class Setback(NamedTuple):
         """Return it as a violation."""
         events = [event for event in self.events if event.seconds >= self.struck.armed_at]
         story = tell_run(self.text, "the test requires recovery", events)
-        return NotRecovered(f"{story}\n{self.fix}", story)
+        return NotRecovered(f"{story}\n{self.advice}", story)
 
 
 def sentences(setbacks: Sequence[Setback]) -> list[str]:
     """Return the first setback of each kind, because the others usually have the same cause."""
-    return list({setback.fix: setback.text for setback in reversed(setbacks)}.values())
+    return list({setback.advice: setback.text for setback in reversed(setbacks)}.values())
 
 
 def dead_letters_after(progress: Progress, number: int) -> Setback:
@@ -82,7 +85,7 @@ class Hangs:
             case Event(kind="hung") if self._has_waited(entry.seconds):
                 error = next(struck for struck in reversed(progress.struck) if struck.fault.kind in ERRORS)
                 text = f"the service hung after {named(error.fault)}: the test had to kill {entry.actor}, which {entry.text}"
-                self.setbacks.append(Setback(text, fixes.HANG, error, progress.events))
+                self.setbacks.append(Setback(text, f"{ONLY_SLOW}\n{fixes.HANG}", error, progress.events))
 
     def note_result(self) -> None:
         """Note that the service has a new result, so it works although it does not commit."""

@@ -25,7 +25,11 @@ def check(file: Path, options: Options, page: Path | None = None) -> Checked:
         history = history_file.read(file)
     except UnreadableError as error:
         raise Usage(str(error)) from None
-    load_s, failure = time.perf_counter() - began, verdict(history)
+    load_s = time.perf_counter() - began
+    try:
+        failure = verdict(history)
+    except ValueError as error:  # such as an ignored field that no result has
+        raise Usage(f"{file}: {error}") from None
     outcome = (
         Outcome.HOLDS if failure is None else Outcome.UNKNOWN if isinstance(failure, Unfinished) else Outcome.VIOLATED
     )

@@ -69,8 +69,7 @@ class Waiting:
         if failure := blocked.failure(run.progress, run.now, run.records):
             return failure
         events, outcome = run.outcome.all_events(), run.outcome
-        if run.copies is not None:
-            item = outcome.sent[run.copies.number]
+        if run.copies is not None and (item := outcome.sent.get(run.copies.number)):
             headline = f"{'record' if item.record else 'request'} {as_text(item.value)!r:.80} circles without a result"
             own = [event for event in events if item.record and event.topic in {"", item.record.topic}]
             story = tell(headline, [item.record], own) if item.record else tell_run(headline, run.copies.topic, events)
