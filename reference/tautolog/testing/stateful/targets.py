@@ -120,7 +120,7 @@ class ExternalKafka:
                 )
             if (version is not None or name == "ApiVersions") and (type(version) is not int or version < 0):
                 raise ValueError(f"max_versions: {version!r} is not a version of {name}")
-        if not isinstance(self.prefix, str) or not _PREFIX.fullmatch(self.prefix):
+        if type(self.prefix) is not str or not _PREFIX.fullmatch(self.prefix):
             raise ValueError(f"prefix={self.prefix!r}: expected up to 100 letters, digits, '.', '_' and '-'")
         security_of(self.client_config)
 
