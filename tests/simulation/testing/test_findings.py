@@ -47,7 +47,7 @@ def read_an_aborted_record():
 
 def test_finding_and_picture_name_the_fetch_that_has_returned_an_aborted_record():
     finding, page = read_an_aborted_record()
-    seconds = float(re.search(r"; seen by auditor at (\S+) s, in its Fetch response from broker 1 ", finding)[1])
+    seconds = float(re.search(r"; seen by auditor at (\S+) s, in its Fetch response from broker 1$", finding)[1])
     assert 2 < seconds < 3
     scene = json.loads(re.search(r'id="scene">(.*?)</script>', page, re.DOTALL)[1])
     moments = {moment["kind"]: moment for moment in scene["moments"]}

@@ -108,8 +108,9 @@ class Findings:
         self.checked_history = history.lines(left_out) if left_out else self.whole_history
         self.of_checkers = check_history(read_lines(self.checked_history, Problems(NAME)), model="kafka")
         # Only the simulator sees whether a request without a response has arrived.
-        doubt = "; a late request would explain it" * transport.is_real
-        self.known_flaw = next((f"{violation}{doubt} ({FLAW})" for violation in self._blame.of_protocol), None)
+        doubt = "; a late request would explain it, but its arrival was not seen" * transport.is_real
+        flaws = (f"{violation.text} ({FLAW}); {violation.sighting}{doubt}" for violation in self._blame.of_protocol)
+        self.known_flaw = next(flaws, None)
         self.cause, self.sighting = self._cause()
         """The one finding that is reported. A lost record breaks several guarantees, and later findings are mostly its consequences."""
         self.story = self._story(steps, last_read)
@@ -190,7 +191,7 @@ class Findings:
         """The key of `GUARANTEES` that the `cause` breaks, or the name of the known flaw."""
         if self.cause is None:
             return None
-        return FLAW_NAME if self.cause.text.endswith(f"({FLAW})") else guarantee_name(self.cause.name)
+        return FLAW_NAME if f"({FLAW})" in self.cause.text else guarantee_name(self.cause.name)
 
     @property
     def broken_guarantees(self) -> set[str]:
