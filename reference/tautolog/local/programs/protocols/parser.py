@@ -27,4 +27,4 @@ class Parser:
 
     def refuse(self) -> bytes:
         """Return what the server gets instead of the last result of `request`. Call it only if `can_refuse` is true."""
-        raise NotImplementedError
+        raise AssertionError("no request of an unknown protocol can be refused")
