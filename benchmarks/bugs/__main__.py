@@ -48,8 +48,10 @@ def _options() -> tuple[argparse.Namespace, BugSet]:
         "--tests", action="store_true", help="the unit and property tests of its folder, instead of its runs"
     )
     parser.add_argument("--machine", action="store_true", help="examples of KafkaMachine, instead of its runs")
+    parser.add_argument("--black-box", action="store_true", help="as --machine, but without check_invariants")
     parser.add_argument("--shrink", action="store_true", help="also make each failure of a profile smaller")
     options = parser.parse_intermixed_args()
+    options.machine |= options.black_box
     if not 0 < options.seconds < math.inf or options.jobs < 1 or (options.first_seed or 0) < 0:
         parser.error("--seconds and --jobs must be positive, and --first-seed must not be negative")
     if options.tests and (options.profiles or options.shrink or options.first_seed or options.set == "known"):
@@ -84,7 +86,8 @@ def _tests_of(bug: Bug) -> str:
 def _order(bug: Bug, options: argparse.Namespace) -> Order:
     if options.tests:
         return Order([Runs(test=_tests_of(bug))], 0, options.seconds, most=1)
-    runs = [Runs(profile=name) for name in options.profiles] or [Runs(machine=True) if options.machine else bug.run]
+    usual = Runs(machine=True, check_invariants=not options.black_box) if options.machine else bug.run
+    runs = [Runs(profile=name) for name in options.profiles] or [usual]
     seed = runs[0].seed if options.first_seed is None else options.first_seed
     return Order(runs, seed * len(runs), options.seconds, shrink=options.shrink)
 

@@ -54,7 +54,7 @@ def run(runs: Runs, seed: int, without: Sequence[str] = ()) -> Finding:
     if runs.workers:
         return _workers(seed)
     if runs.machine:
-        return _machine(seed, without)
+        return _machine(runs, seed, without)
     result = prepare(runs, seed, without=without).execute()
     return Finding(result.outcome, result.verdict.reason, result)
 
@@ -89,12 +89,13 @@ def _workers(seed: int) -> Finding:
     return Finding(Outcome.VIOLATED if broken else Outcome.HOLDS, ", ".join(broken))
 
 
-def _machine(seed: int, without: Sequence[str]) -> Finding:
+def _machine(runs: Runs, seed: int, without: Sequence[str]) -> Finding:
     from tautolog.testing import KafkaMachine, SimulatedKafka  # only this kind needs Hypothesis
 
+    target = SimulatedKafka(without=without, check_invariants=runs.check_invariants)
     try:
         with TemporaryDirectory() as folder, chdir(folder):
-            KafkaMachine.search(SimulatedKafka(without=without, check_invariants=True), seconds=1e-9, seed=seed)
+            KafkaMachine.search(target, seconds=1e-9, seed=seed)
     except AssertionError as failure:
         return Finding(Outcome.VIOLATED, str(failure).splitlines()[:2][-1])
     return Finding(Outcome.HOLDS)

@@ -58,6 +58,8 @@ class Runs(NamedTuple):
     """Only workers with bad handlers run (`support.unruly`), instead of a profile."""
     machine: bool = False
     """One example of `KafkaMachine.search` runs, instead of a profile."""
+    check_invariants: bool = True
+    """Without these checks in its brokers, the machine sees only what it would see of a real broker."""
 
 
 class Bug(NamedTuple):
