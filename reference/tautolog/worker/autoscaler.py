@@ -70,7 +70,8 @@ class Autoscaler:
         if new := sorted(self._hot & before - self._reported_hot):
             self._reported_hot.update(new)
             log.warning(
-                "more messages arrive than one worker can process in %s: more workers do not help", ", ".join(new)
+                "messages arrive in %s faster than one worker can process them; more workers cannot help, because a partition has one owner",
+                ", ".join(new),
             )
 
 

@@ -64,7 +64,7 @@ class Guarantee:
         """Raise `UsageError` if the guarantee cannot hold with this store or these handlers."""
         if self.in_store and store == "memory:":
             stores = "sqlite:///FILE, postgresql://... or redis://..."
-            raise UsageError(f"guarantee={self.name!r} needs a store that takes effects: {stores}")
+            raise UsageError(f"guarantee={self.name!r} needs a store that can commit a handler's writes: {stores}")
         if self.in_kafka and any(one.id for one in subscriptions):
             raise UsageError(f"guarantee={self.name!r} recognises messages by their offset only: remove id=")
 

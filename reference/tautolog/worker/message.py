@@ -139,16 +139,16 @@ def checked_record(
 ) -> Record:
     """Make a record of the arguments of a caller. Raises `TypeError` and `ValueError`."""
     if not is_topic_name(topic):
-        raise ValueError(f"{topic!r} is not a valid name of a topic")
+        raise ValueError(f"{topic!r} is not a valid topic name")
     if not isinstance(key, bytes | str | None):
-        raise TypeError(f"the key of a record is bytes or a str, not {type(key).__name__}")
+        raise TypeError(f"the key of a record must be bytes or a str, not {type(key).__name__}")
     if value is None and key is None:
         raise TypeError("a record needs a value or a key")
     pairs = list(headers)
     if not all(type(name) is str and isinstance(content, bytes | None) for name, content in pairs):
-        raise TypeError("a header of a record is a name and bytes")
+        raise TypeError("a header of a record must be a name and bytes")
     if partition is not None and (type(partition) is not int or not 0 <= partition < 1 << 31):
-        raise ValueError(f"partition={partition!r}: give a number from 0")
+        raise ValueError(f"partition={partition!r}: expected a number of at least 0")
     pairs = [(writable(name), content) for name, content in pairs if name != GROUP_HEADER]
     return Record(topic, {"value": encode(value), "key": encode(key), "headers": pairs, "partition": partition})
 

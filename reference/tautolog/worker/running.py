@@ -215,7 +215,7 @@ async def open_worker_store(options: Options) -> Store:
     """Open the store of the worker's group."""
     try:
         store = open_store(options.store, options.group)
-        await connect(store.open, "the store does not answer")
+        await connect(store.open, "the store is not responding")
     except (StoreError, WorkerError) as error:
         forget_variables(error)  # the libraries have passed the password from function to function
         if isinstance(error, WorkerError):

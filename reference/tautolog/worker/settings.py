@@ -111,9 +111,9 @@ def warn(options: Options) -> None:
 
 def _why_invalid(name: str, value: Any) -> str | None:
     if name not in DEFAULTS:
-        return "aiokafka's consumer has no such setting; of its producer's: compression_type, linger_ms, max_batch_size"
+        return "aiokafka's consumer has no such setting; the supported producer settings are compression_type, linger_ms, max_batch_size"
     if name.endswith("_deserializer") and not (value is None or callable(value)):
-        return "it is a function"
+        return "it must be a function"
     if name == "compression_type" and value not in (None, *CODECS):
         return f"choose None or one of {', '.join(CODECS)}"
     if name in OWN:
@@ -121,14 +121,14 @@ def _why_invalid(name: str, value: Any) -> str | None:
     if name in CHOICES and (str(value).lower() if name == "auto_offset_reset" else value) not in CHOICES[name]:
         return f"choose one of {', '.join(CHOICES[name])}"
     if name == "auto_offset_reset" and value is None:
-        return "write 'none' as a text"
+        return "write 'none' as a string"
     if name in LEAST and not (value is None and name in MAY_BE_NONE):
         whole = name.endswith(("_bytes", "_records", "_size"))
         highest = math.inf if name in kafka.UNLIMITED else HIGHEST
         if not isinstance(value, int if whole else int | float) or not LEAST[name] <= value <= highest:
-            return f"it is a number from {LEAST[name]} to {highest}"
+            return f"it must be a number from {LEAST[name]} to {highest}"
     if name == "partition_assignment_strategy" and not (isinstance(value, list | tuple) and value):
-        return "it is a list of aiokafka's assignors"
+        return "it must be a list of aiokafka's assignors"
     return None
 
 

@@ -82,15 +82,15 @@ class Subscription:
             if problem:
                 raise UsageError(f"id= of topic {self.topic} {problem}")
         if not isinstance(self.priority, int):
-            raise UsageError(f"priority= of topic {self.topic} is a whole number")
+            raise UsageError(f"priority= of topic {self.topic} must be a whole number")
         if self.processes is not None and (type(self.processes) is not int or self.processes < 1):
-            raise UsageError(f"processes= of topic {self.topic} is a number from 1")
+            raise UsageError(f"processes= of topic {self.topic} must be a number of at least 1")
         is_function = self.decode is not None and not isinstance(self.decode, SchemaRegistry)
         if is_function and (problem := _problem(self.decode, "the bytes of a value")):
             raise UsageError(f"decode= of topic {self.topic} {problem}")
         timeout: object = self.timeout  # not every caller checks types
         if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
-            raise UsageError(f"timeout= of topic {self.topic} is a number of seconds above 0, or a timedelta")
+            raise UsageError(f"timeout= of topic {self.topic} must be a number of seconds above 0, or a timedelta")
 
 
 def errors_to_wait_on(topic: str, given: object) -> tuple[type[Exception], ...]:

@@ -247,7 +247,7 @@ async def supervise(worker: Worker, command: Sequence[str], ready: Callable[[str
     check(options)
     if worker.store == "memory:":
         raise UsageError(
-            "the store memory: ends with its process: several workers need sqlite:///FILE, postgresql://... or redis://..."
+            "the store memory: exists only inside one process; several workers need sqlite:///FILE, postgresql://... or redis://..."
         )
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -88,7 +88,7 @@ class Worker:
         guarantee_named(guarantee)
         if min(concurrency, in_flight, in_flight_bytes) < 1 or stop_seconds < 0:
             raise UsageError(
-                "concurrency, in_flight and in_flight_bytes are numbers from 1, stop_seconds is one from 0"
+                "concurrency, in_flight and in_flight_bytes must be at least 1, and stop_seconds at least 0"
             )
         if lifespan is not None:
             check_lifespan(lifespan)
@@ -167,15 +167,15 @@ class Worker:
             raise UsageError('a handler needs the name of one topic: write @worker.on("TOPIC")')
         self._check_free(topic)
         if not retries >= 0 or (batch is not None and (type(batch) is not int or batch < 1)):
-            raise UsageError(f"topic {topic}: retries is a number from 0, batch one from 1")
+            raise UsageError(f"topic {topic}: retries must be at least 0, and batch at least 1")
         first, longest = _seconds(first_delay), _seconds(longest_delay)
         if not (0 <= first < math.inf and longest >= 0):
-            raise UsageError(f"topic {topic}: first_delay and longest_delay are seconds from 0")
+            raise UsageError(f"topic {topic}: first_delay and longest_delay must be at least 0 seconds")
         age = None if expires_after is None else _seconds(expires_after)
         if age is not None and not (type(age) in {int, float} and 0 < age < math.inf):
-            raise UsageError(f"topic {topic}: expires_after is a number of seconds above 0, or a timedelta")
+            raise UsageError(f"topic {topic}: expires_after must be a number of seconds above 0, or a timedelta")
         if type(delayed) is not bool:
-            raise UsageError(f"topic {topic}: delayed is True or False; each message has its own time in a header")
+            raise UsageError(f"topic {topic}: delayed must be True or False; each message has its own time in a header")
         policy = RetryPolicy(retries, first, longest, errors_to_wait_on(topic, wait_on))
 
         def register(handler: AnyHandler) -> AnyHandler:
@@ -222,7 +222,7 @@ class Worker:
 
     def _check_free(self, topic: str) -> None:
         if topic in self.subscriptions:
-            raise UsageError(f"topic {topic} has two handlers: a topic has one handler in a worker")
+            raise UsageError(f"topic {topic} has two handlers: a worker can have only one handler for each topic")
 
     def send(
         self,

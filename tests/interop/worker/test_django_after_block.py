@@ -618,7 +618,7 @@ def health_while_on_commit_hangs(url, bootstrap):
         running, problem = asyncio.create_task(worker.run()), None
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(60):
-                while "hangs" not in str(problem):
+                while "hanging" not in str(problem):
                     await asyncio.sleep(0.05)
                     problem = health_of(worker).vitals("worker").not_alive
         released.set()
@@ -631,4 +631,4 @@ def health_while_on_commit_hangs(url, bootstrap):
 
 def test_function_of_on_commit_that_hangs_fails_the_health_probe(project, broker):
     schema, call = project
-    assert "a handler hangs: hooks-0 offset 0" in call(health_while_on_commit_hangs, schema.url, broker.bootstrap)
+    assert "hanging: hooks-0 offset 0" in call(health_while_on_commit_hangs, schema.url, broker.bootstrap)

@@ -157,7 +157,7 @@ async def waits(_):
         (waits, {}, 1, "needs a plain handler"),
         (computing.compute, {"guarantee": "inbox"}, 1, "guarantee='inbox'"),
         (computing.compute, {"concurrency": 2}, 3, "increase concurrency"),
-        (computing.compute, {}, 0, "a number from 1"),
+        (computing.compute, {}, 0, "at least 1"),
         (lambda _: None, {}, 1, "cannot be pickled .* top level of a module"),
     ],
 )

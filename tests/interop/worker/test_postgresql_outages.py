@@ -93,9 +93,9 @@ def test_calls_end_while_the_server_stands_still(postgresql, run, stack, monkeyp
     try:
         with monkeypatch.context() as patch:
             patch.setattr(module, "ANSWER_SECONDS", 0.05)
-            with pytest.raises(StoreUnavailable, match="no answer in time"):
+            with pytest.raises(StoreUnavailable, match="no response in time"):
                 run(shop.store.save(Progress(), shop.held))
-            with pytest.raises(StoreUnavailable, match="no answer in time"):
+            with pytest.raises(StoreUnavailable, match="no response in time"):
                 shop.handle(pytest.fail, 1)
     finally:
         postgresql.signal(signal.SIGCONT)

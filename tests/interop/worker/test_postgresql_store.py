@@ -309,9 +309,9 @@ def test_user_without_create_works_with_the_tables_of_an_administrator(postgresq
 @pytest.mark.parametrize(
     ("url", "problem"),
     [
-        ("nobody:secret@127.0.0.1:PORT/postgres", "refused the login .* password authentication failed"),
-        ("127.0.0.1:PORT/postgres?user=nobody&password=secret", "refused the login"),
-        ("postgres:secret@127.0.0.1:PORT/none", 'refused the login .* database "none" does not exist'),
+        ("nobody:secret@127.0.0.1:PORT/postgres", "refused the worker .* password authentication failed"),
+        ("127.0.0.1:PORT/postgres?user=nobody&password=secret", "refused the worker"),
+        ("postgres:secret@127.0.0.1:PORT/none", 'refused the worker .* database "none" does not exist'),
         ("postgres:a@secret@127.0.0.1:PORT/postgres", "write @ as %40"),
         ("postgres:secret/a@127.0.0.1:PORT/postgres", "write @ as %40"),
         ("postgres:secret%zz@127.0.0.1:PORT/postgres", "write % as %25"),
@@ -352,7 +352,7 @@ def test_runs_share_the_connections_that_the_server_allows(shop, run, caplog, mo
 
     run(scenario())
     assert shop.state() == (list(range(10)), list(range(10)))
-    assert caplog.text.count("gives no further connection") == caplog.text.count("too many connections") == 1
+    assert caplog.text.count("no more connections") == caplog.text.count("too many connections") == 1
 
 
 def test_deadlock_and_broken_connection_are_no_failures_of_a_message(shop, broker):

@@ -238,7 +238,7 @@ def test_delay_replaces_a_copied_time(broker):
         ({"headers": {"count": 1}}, "a header"),
         ({"delay": "1h"}, "number of seconds"),
         ({"delay": float("nan")}, "number of seconds"),
-        ({"topic": "new invoices"}, "not a valid name"),
+        ({"topic": "new invoices"}, "not a valid topic name"),
     ],
 )
 def test_wrong_argument_fails_in_the_call(broker, arguments, text):

@@ -200,7 +200,7 @@ def test_record_that_is_sent_after_its_commit_outlives_the_next_rollback(schema,
     assert sent_by(handler, schema.url) == (["1", "2", "3"], [])
     # The loop "send, insert, commit" makes the same calls if a commit precedes it, and there this record is wrong.
     (warning,) = lines_of(caplog)
-    assert "rolled back, but 1 of its records, for out, leave because they were sent right after a commit" in warning
+    assert "rolled back, but 1 of its records, for out, are still sent" in warning
 
 
 @pytest.mark.parametrize("awaited", [False, True])

@@ -52,7 +52,7 @@ def test_worker_leaves_and_rejoins_the_group_if_the_broker_does_not_answer(serve
             await until(lambda: seen == [b"1", b"2"])
 
     asyncio.run(scenario())
-    assert f"no broker answered for {env.topic}-0 for 2 s" in caplog.text
+    assert f"for {env.topic}-0 in 2 s" in caplog.text
 
 
 def test_unavailable_store_pauses_processing_without_loss(env, monkeypatch, caplog):
@@ -79,7 +79,7 @@ def test_unavailable_store_pauses_processing_without_loss(env, monkeypatch, capl
             await until(lambda: done(env, 1))
             away.set()
             await env.send((b"a", b""))
-            await until(lambda: "the store does not answer" in caplog.text)
+            await until(lambda: "the store is not responding" in caplog.text)
             await env.send(*((b"%d" % n, b"") for n in range(10)))
             await asyncio.sleep(0.5)
             assert seen == [0, 1]
@@ -89,7 +89,7 @@ def test_unavailable_store_pauses_processing_without_loss(env, monkeypatch, capl
             await until(lambda: done(env, 12))
 
     asyncio.run(scenario())
-    assert "the store answers again" in caplog.text
+    assert "responding again" in caplog.text
 
 
 def test_store_error_ends_the_worker_with_its_message(env, monkeypatch):
@@ -176,7 +176,7 @@ async def set_limit(env, topic, limit):
     [
         ({}, [], "has no handler"),
         ({"store": "mysql://x"}, ["t"], "unknown store 'mysql://x'"),
-        ({"guarantee": "inbox"}, ["t"], "needs a store that takes effects"),
+        ({"guarantee": "inbox"}, ["t"], "needs a store"),
         ({"kafka": {"colour": "blue"}}, ["t"], "no such setting"),
         ({"kafka": {"enable_auto_commit": True}}, ["t"], "the worker chooses this setting itself"),
         ({"kafka": {"security_protocol": "SSL"}}, ["t"], "aiokafka refuses a setting"),

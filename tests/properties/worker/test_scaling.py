@@ -107,7 +107,7 @@ def test_hot_partition_is_reported_and_gets_no_useless_workers(caplog):
     group = ScaledGroup(orders(3, 0, 0, 0), 1, 4)
     group.run(120)
     assert max(group.sizes) == 1
-    assert caplog.text.count("in orders-0: more workers do not help") == 1
+    assert caplog.text.count("in orders-0 faster") == 1
 
 
 def test_messages_that_wait_for_a_dependency_add_no_worker():

@@ -272,7 +272,7 @@ async def test_foreign_record_in_a_wait_topic_becomes_a_dead_letter(world):
     await asyncio.sleep(20)
     assert shop.numbers == [9]
     assert [(number, why[:24]) for number, why in sorted((await reasons(shop)).items())] == [
-        (number, "it is no delayed message") for number in range(3)
+        (number, "it is not a delayed message") for number in range(3)
     ]
 
 

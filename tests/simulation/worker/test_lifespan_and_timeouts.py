@@ -96,7 +96,7 @@ async def test_timeout_fails_the_run_and_a_hang_the_health(world, monkeypatch):
     async with redis.asyncio.from_url(url) as client:
         while not begun or clock() < begun[0] + 32:
             await asyncio.sleep(1)
-            topic = (health_of(worker).hang or "").partition("a handler hangs: ")[2].partition("-")[0]
+            topic = (health_of(worker).hang or "").partition("hanging: ")[2].partition("-")[0]
             if topic:
                 problems.setdefault(topic, clock() - begun[0])
                 ends[topic].set()

@@ -26,7 +26,7 @@ def metrics_of(worker):
     return metrics
 
 
-@pytest.mark.parametrize(("server", "reason"), [("redis", "the store does not answer"), ("kafka-1", "Kafka does not")])
+@pytest.mark.parametrize(("server", "reason"), [("redis", "the store is not responding"), ("kafka-1", "Kafka is not")])
 @simulated(seeds=1, faults=())
 async def test_outage_fails_the_readiness_and_not_the_liveness(world, monkeypatch, server, reason):
     """The handler needs the same server, so it seems to hang."""
@@ -164,8 +164,8 @@ async def test_each_long_wait_is_logged(world, caplog, cause):
         "lifespan": "has waited 10 s for the start of its lifespan",
         "decoder": "for its decoder, or a free process, at jobs-0 offset 0",
         "transaction": "for the end of a producer's transaction at offset 1",
-        "Kafka": "jobs-0: has waited 10 s for Kafka, which does not answer",
-        "stores": "their leases exclude nobody",
+        "Kafka": "jobs-0: has waited 10 s for Kafka, which is not responding",
+        "stores": "their leases do not exclude",
     }
     async with contextlib.AsyncExitStack() as stack:
         if cause == "transaction":

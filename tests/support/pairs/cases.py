@@ -46,7 +46,7 @@ CHOICES = dict.fromkeys(Case._fields, (False, True)) | {
 IN_SIMULATOR = CHOICES | {"store": ("memory", "redis"), "plain": (False,), "processes": (False,)}
 """It has no threads and no subprocesses."""
 REFUSED = {
-    (("guarantee", "inbox"), ("store", "memory")): "needs a store that takes effects",
+    (("guarantee", "inbox"), ("store", "memory")): "needs a store that can commit",
     (("guarantee", "inbox"), ("processes", True)): "cannot move to another process",
     (("guarantee", "transactional"), ("ids", True)): "remove id=",
     (("plain", False), ("processes", True)): "needs a plain handler",

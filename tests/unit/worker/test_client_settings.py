@@ -15,13 +15,13 @@ from tautolog.worker.worker import options_of
 @pytest.mark.parametrize(
     ("kafka", "more", "why"),
     [
-        ({"value_deserializer": "json"}, {}, "is a function"),
+        ({"value_deserializer": "json"}, {}, "be a function"),
         ({"compression_type": "rar"}, {}, "one of gzip"),
-        ({"linger_ms": -1}, {}, "is a number"),
+        ({"linger_ms": -1}, {}, "be a number"),
         ({"auto_offset_reset": "smallest"}, {}, "choose one of"),
         ({"heartbeat_interval_ms": 10_000}, {}, "less than session_timeout_ms"),
         ({"group_instance_id": "a"}, {"scale": 2}, "fence the others"),
-        ({"fetch_max_bytes": "1"}, {}, "is a number"),
+        ({"fetch_max_bytes": "1"}, {}, "be a number"),
         ({"topics": ["a"]}, {}, "no such setting"),
     ],
 )

@@ -17,5 +17,5 @@ def test_wrong_header_fails_in_the_handler(header):
 
 @pytest.mark.parametrize("topic", ["", "..", "new invoices", "x" * 250])
 def test_impossible_topic_fails_in_the_handler(topic):
-    with pytest.raises(ValueError, match="not a valid name"):
+    with pytest.raises(ValueError, match="not a valid topic name"):
         Outbox().send(topic, b"1")

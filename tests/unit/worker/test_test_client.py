@@ -105,7 +105,7 @@ def test_client_fails_instead_of_hanging():
     with TestClient(worker) as client:
         with pytest.raises(UsageError, match="topic other has no handler in this worker, which reads circle, never"):
             client.send("other", 1)
-        with pytest.raises(WorkerError, match="in a circle through topic circle"):
+        with pytest.raises(WorkerError, match="through topic circle"):
             client.send("circle", 1)
         with pytest.raises(WorkerError, match="never-0 offset 0 is not finished after 1000 attempts: KeyError"):
             client.send("never", {})

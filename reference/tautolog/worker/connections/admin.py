@@ -64,7 +64,7 @@ class Admin:
             if not one.error_code
         }
         if answer.error_code or any(partition not in found for partition in partitions):
-            raise AnswerError(f"the coordinator of the group {group} answers with an error instead of its offsets")
+            raise AnswerError(f"the coordinator of the group {group} returned an error instead of its offsets")
         return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
 
     async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str]) -> None:

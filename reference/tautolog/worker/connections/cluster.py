@@ -294,7 +294,7 @@ class KnownCluster:
                 self.topics.pop(name, None)
                 self.missing.add(name)
             elif code:
-                log.info("the broker answers %s for topic %s", name_of_code(code), name)
+                log.info("the broker returned %s for topic %s", name_of_code(code), name)
                 self.errors[name] = code
             else:
                 self._learn_topic(
@@ -327,7 +327,7 @@ def _metadata_request(names: Iterable[str], *, may_create: bool = False) -> Meta
 
 def _check_brokers(metadata: Any) -> None:
     if not metadata.brokers:
-        raise AnswerError("the broker knows no broker yet")
+        raise AnswerError("the cluster's metadata lists no brokers yet")
 
 
 def by_topic(items: Iterable[tuple[TopicPartition, Item]]) -> dict[str, list[Item]]:

@@ -73,7 +73,7 @@ class BrokerConnection:
         except BaseException:
             self.close()
             raise
-        raise UnsupportedError(f"the broker at {self._address} has no {api.name} request of version {api.lowest}")
+        raise UnsupportedError(f"the broker at {self._address} does not support {api.name} version {api.lowest}")
 
     def close(self) -> None:
         """Close the connection at once. The next request opens it again."""
@@ -95,7 +95,9 @@ class BrokerConnection:
         self._streams = await asyncio.open_connection(*self._address, ssl=tls, limit=BUFFER_BYTES)
         answer = await self._exchange(*Session.first_request())
         if answer.error_code:
-            raise AnswerError(f"the broker at {self._address} answers {name_of_code(answer.error_code)} to ApiVersions")
+            raise AnswerError(
+                f"the broker at {self._address} returned {name_of_code(answer.error_code)} for ApiVersions"
+            )
         self._session.learn(answer)
         if protocol.startswith("SASL"):
             await log_in(self._settings, self._address.host, f"the broker at {self._address}", self._exchange)
@@ -121,10 +123,10 @@ class BrokerConnection:
                 return RefusedError(f"{broker} refuses the certificate of this worker, or needs one: {reason}")
             return NoAnswerError(f"TLS with {broker} has failed: {reason}")
         if isinstance(error, TimeoutError):
-            return NoAnswerError(f"{broker} does not answer in time")
+            return NoAnswerError(f"{broker} did not respond in time")
         if isinstance(error, ProtocolError):
             hint = "" if self._session.answers or protocol.endswith("SSL") else "; it may need TLS"
-            return NoAnswerError(f"the answer of {broker} is not Kafka's protocol: {error}{hint}")
+            return NoAnswerError(f"the response of {broker} is not in Kafka's protocol: {error}{hint}")
         if not isinstance(error, EOFError | ConnectionResetError | BrokenPipeError):
             return NoAnswerError(f"{broker} cannot be reached: {error}")
         # Brokers give no reason when they close a connection that lacks TLS or a login. The moment tells it.
@@ -134,5 +136,5 @@ class BrokerConnection:
                 "; it may have no TLS, or refuse the certificate" if protocol.endswith("SSL") else "; it may need TLS"
             )
         elif self._session.answers == 1 and not protocol.startswith("SASL"):
-            hint = "; it may need a login"
+            hint = "; it may require SASL"
         return NoAnswerError(f"{broker} has closed the connection{hint}")

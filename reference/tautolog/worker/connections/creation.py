@@ -61,7 +61,7 @@ async def provide(admin: Admin, topics: Iterable[Wanted]) -> dict[str, str]:
         first, cause = refused[0]
         denied = isinstance(cause, DENIED)
         why = f"permission denied ({cause.message})" if denied else str(cause)
-        advice = f"{'allow the worker Create, or ' * denied}let an administrator create"
+        advice = f"{'grant the worker Create permission, or ' * denied}let an administrator create"
         names = ", ".join(str(topic) for topic, _ in refused)
         raise UsageError(f"the {first.kind} {first.name} cannot be created: {why}: {advice} {names}") from cause
     return created

@@ -46,7 +46,7 @@ async def until_fenced(
     except TimeoutError:
         if node is None:
             raise
-        raise BrokerFencedError(f"the broker {node} does not answer, and has left the cluster") from None
+        raise BrokerFencedError(f"the broker {node} is not responding, and has left the cluster") from None
     finally:
         timer.cancel()
         for task in watching:

@@ -29,14 +29,16 @@ async def log_in(settings: Mapping[str, Any], host: str, broker: str, ask: Ask) 
         except StopIteration:
             return None
         except sasl.MechanismError as error:
-            raise RefusedError(f"{broker} refuses a login with {mechanism}; its mechanisms: {error.offered}") from None
+            raise RefusedError(
+                f"{broker} does not allow authentication with {mechanism}; its mechanisms: {error.offered}"
+            ) from None
         except sasl.CredentialsError as error:
             why = error.answer.error_message or name_of_code(error.answer.error_code)
             raise RefusedError(
-                f"{broker} refuses the login with {mechanism}: it does not accept {error.what} ({why})"
+                f"{broker} refused authentication with {mechanism}: it does not accept {error.what} ({why})"
             ) from None
         except Exception as error:  # `LoginError`, or one of the many errors of gssapi
-            raise RefusedError(f"the login has failed: {error}") from error
+            raise RefusedError(f"authentication failed: {error}") from error
 
     # The steps run in a thread, because they hash a password or wait for the server of Kerberos.
     answer = None
@@ -56,7 +58,7 @@ async def _exchange(settings: Mapping[str, Any], host: str) -> sasl.Exchange:
         token = await provider.token()
         extensions = provider.extensions() if callable(getattr(provider, "extensions", None)) else {}
     except Exception as error:  # the provider is code of the user, and its server may answer later
-        raise NoAnswerError(f"there is no token for the login: {error}") from error
+        raise NoAnswerError(f"cannot get a token for authentication: {error}") from error
     return sasl.with_token(token, extensions)
 
 

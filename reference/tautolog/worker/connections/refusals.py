@@ -90,7 +90,7 @@ def topic_error(code: int, topic: str) -> KafkaError:
     """The exception for an error code in an answer about a topic or one of its partitions."""
     if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         return TopicAuthorizationFailedError(topic)
-    return AnswerError(f"the broker answers {name_of_code(code)} for topic {topic}")
+    return AnswerError(f"the broker returned {name_of_code(code)} for topic {topic}")
 
 
 def describe(error: BaseException) -> str:

@@ -201,6 +201,8 @@ def _unwrap(partition: Assigned, records: list[Message]) -> list[Message]:
     for record in records:
         message = envelope.unwrap(record, partition.subscription.topic)
         if message is None and record.offset not in partition.pending:
-            partition.refuse(record, "it is no delayed message: only workers may write to a wait topic or a due topic")
+            partition.refuse(
+                record, "it is not a delayed message: only workers may write to a wait topic or a due topic"
+            )
         messages.append(message or record)
     return messages

@@ -118,7 +118,7 @@ class Level:
             messages, _, unreadable = self.head.backlog.take(DECODED, DECODED_BYTES, DECODED_BYTES)
             self.first += messages
             if unreadable:
-                log.error("%s; a dead letter stands for it", unreadable[1])
+                log.error("%s; a dead letter is written in its place", unreadable[1])
                 self.first.append(Message("", offset=unreadable[0].offset, value=unreadable[1].encode()))
 
     def take(self, kept: range) -> list[Message]:

@@ -169,7 +169,7 @@ class Mover:
         """Read the last positions. A record of its own tells the mover where they end: a deposed leader would name an old end."""
         end = (await self._commit(producer, {self._positions: [(BEGUN, None)]}))[self._positions][0].stop
         if not (start := await self._cluster.offsets([self._positions], EARLIEST)):
-            raise AnswerError(f"the leader of {self._names.wait}-{POSITIONS} does not answer")
+            raise AnswerError(f"the leader of {self._names.wait}-{POSITIONS} is not responding")
         source = source_at(Place(self._positions, OffsetAndEpoch(0)), topic, start[self._positions])
         positions: dict[int, LevelOffsets] = {}
         while source.backlog.taken < end:
@@ -251,7 +251,7 @@ class Mover:
     def _truncated(self, place: Place, offset: int) -> None:
         number = place.topic_partition.partition
         if number == POSITIONS:
-            raise AnswerError(f"{place} has lost its end")
+            raise AnswerError(f"{place} has lost its last records")
         self._ends[number] = min(offset, self._ends.get(number, offset))
         self._finished, self._outdated, place.revoked = {}, True, True
         self._changed.set()

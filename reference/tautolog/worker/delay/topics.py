@@ -186,7 +186,7 @@ async def trim(cluster: KnownCluster, offsets: Mapping[TopicPartition, int], don
             continue
         for code in (one.error_code for result in answer.topics for one in result.partitions):
             if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                cluster.warn(f"topic {partition.topic} grows without a limit: allow the worker Delete on it")
+                cluster.warn(f"topic {partition.topic} grows without a limit: grant the worker Delete permission on it")
             elif code:
                 cluster.report(topic_error(code, partition.topic))
                 cluster.stale.set()

@@ -81,8 +81,8 @@ class Fencing:
         if not self._warned:
             self._warned = True
             log.warning(
-                "this worker uses the transactional id %s, which another group may have, too: "
-                "allow it Write on the transactional ids with the prefix %s-",
+                "this worker uses the transactional id %s, which another group may use too: "
+                "grant it Write permission on the transactional ids with the prefix %s-",
                 *(name, self._group),
             )
         return producer

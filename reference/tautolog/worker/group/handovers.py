@@ -70,7 +70,7 @@ class Handovers:
                 logging.ERROR if self._needs_leases else logging.WARNING,
                 "the workers of this group have different stores, or one is older than Tautolog 0.5; with different stores, %s: "
                 "give all of them the same store=, in PostgreSQL or Redis if they run on several machines",
-                "their leases exclude nobody, and two workers can run a message at once with the same token"
+                "their leases do not exclude each other, and two workers can run a message at once with the same token"
                 if self._needs_leases
                 else "a new owner does not know the finished messages, the ids and the retries of a partition",
             )

@@ -550,7 +550,9 @@ class Membership:
             if silent := watchdog.silent(asyncio.get_running_loop().time(), answers):
                 names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in silent)
                 self.leave(
-                    CutOff(f"no broker answered for {names} for {SILENCE_SECONDS:g} s: this worker leaves the group")
+                    CutOff(
+                        f"no broker has responded for {names} in {SILENCE_SECONDS:g} s: this worker leaves the group"
+                    )
                 )
             await self._report(stalls, wait_log)
 
@@ -616,17 +618,17 @@ class Membership:
 
     def _why_not_ready(self) -> str | None:
         if self._leaving.is_set():
-            return "it leaves its group"
+            return "it is leaving its group"
         if not self._retrying.available.is_set():
             return NO_STORE
         if self._topics.unreachable:
-            return "Kafka does not answer"
+            return "Kafka is not responding"
         return None if self.joined.is_set() else NOT_JOINED
 
     def _why_paused(self) -> str | None:
         reasons = [pause.why for pause in self._transactions.paused.values()] if self._transactions else []
         reasons += [
-            f"{one} is paused until Kafka takes its records"
+            f"{one} is paused until Kafka accepts its records"
             for one in self._owned.open.values()
             if one.jobs.slow_writes
         ]

@@ -310,8 +310,8 @@ class Opener:
         if is_cut or offset != begin.offset:
             if (topic_partition, partition) not in self._truncations:  # or else the reader has warned
                 log.warning(
-                    "%s has lost the records from offset %d on, which this group had read, for example in a power cut: "
-                    "new messages have their offsets, and the worker continues at %s",
+                    "%s has lost the records from offset %d on, which this group had read, "
+                    "for example in a power cut: new messages reuse their offsets, and the worker continues at %s",
                     *(name, in_store.offset if is_cut else offset, "its first offset" if offset is None else offset),
                 )
             await self._count_restart(partition)

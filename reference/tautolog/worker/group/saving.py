@@ -111,7 +111,7 @@ class Saver:
             return "fail"
         except (KafkaError, TimeoutError) as error:
             log.warning(
-                "offsets were not committed; the next commit includes them: %s", str(error) or "no answer in time"
+                "offsets were not committed; the next commit includes them: %s", str(error) or "no response in time"
             )
             return "info"
         for partition, offset in offsets.items():

@@ -59,7 +59,7 @@ class Topics:
             self.unreachable = False
             check(cluster, self._names)
             for name in sorted(cluster.missing - missing):
-                cluster.warn(f"topic {name} does not exist any more: the worker waits for it")
+                cluster.warn(f"topic {name} no longer exists: the worker waits for it")
             refreshed()
             if not self._agree() and now() - told >= LOOK_SECONDS:
                 told = now()
@@ -76,4 +76,4 @@ def check(cluster: KnownCluster, names: Collection[str]) -> None:
         if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise WorkerError(f"messages cannot be read: {describe(topic_error(code, name))}")
         if code == ErrorCode.INVALID_TOPIC_EXCEPTION:
-            raise UsageError(f"{name!r} is not a valid name of a topic")
+            raise UsageError(f"{name!r} is not a valid topic name")

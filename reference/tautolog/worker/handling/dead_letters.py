@@ -174,7 +174,7 @@ class DeadLetters:
             except RecordRefusedError as error:
                 if letter.form == Form.PLACE_ONLY:
                     raise
-                log.warning("the dead letter of %s is made smaller: %s", names([message]), error)
+                log.warning("the dead letter of %s was shortened: %s", names([message]), error)
                 letter = letter.smaller()
             else:
                 return

@@ -50,7 +50,7 @@ from tautolog.worker.store.retrying import RetryingStore
 log = logging.getLogger("tautolog.worker")
 
 EXPLICIT_FORM = (
-    "with worker.send(…, transaction=…), a record shares the fate of the session or connection that you name"
+    "with worker.send(…, transaction=…), a record commits or rolls back with the session or connection that you pass"
 )
 
 
@@ -318,13 +318,16 @@ def _warn_of_records(job: Job, journal: Journal) -> None:
         text = "%s: a rollback in the handler has undone %d of its records, for %s; %s"
         log.warning(text, job, len(topics), ", ".join(dict.fromkeys(topics)), EXPLICIT_FORM)
     if topics := [entry.topic for entry in journal.after_discarded() if isinstance(entry, Record)]:
-        text = "%s: a session or connection was closed without a commit, which has discarded its changes, but records for %s leave; %s"
+        text = (
+            "%s: a session or connection was closed without a commit, "
+            "which has discarded its changes, but its records for %s are still sent; %s"
+        )
         log.warning(text, job, ", ".join(dict.fromkeys(topics)), EXPLICIT_FORM)
     ambiguous = [journal.entries[index] for index in sorted(journal.ambiguous)]
     if topics := [entry.topic for entry in ambiguous if isinstance(entry, Record)]:
         text = (
-            "%s: the handler has rolled back, but %d of its records, for %s, leave because they were sent right after a commit; "
-            "that is wrong only if they announce what was rolled back; %s"
+            "%s: the handler has rolled back, but %d of its records, for %s, are still sent, "
+            "because worker.send came right after a commit; that is wrong only if they announce what was rolled back; %s"
         )
         log.warning(text, job, len(topics), ", ".join(dict.fromkeys(topics)), EXPLICIT_FORM)
 

@@ -40,7 +40,7 @@ class Hangs:
                 continue
             seconds = runner.seconds = 0.0 if runner.seconds is None else runner.seconds + passed
             if seconds >= hang_seconds(timeout):
-                found.append((seconds, text := f"a handler hangs: {job} has run for {seconds:.0f} s"))
+                found.append((seconds, text := f"a handler is hanging: {job} has been running for {seconds:.0f} s"))
                 if not runner.hangs:
                     log.error("%s; /health fails until it ends", text)
                 runner.hangs = True

@@ -75,7 +75,9 @@ class CircuitBreaker:
         blocked.failures, blocked.reason = blocked.failures + 1, reason
         if (now := asyncio.get_running_loop().time()) >= self._next_warning:
             self._next_warning = now + WARN_SECONDS
-            log.warning("%s waits for a dependency, and uses up no retry: %s", job, reason, exc_info=trace)
+            log.warning(
+                "%s is waiting for a dependency, which does not count as a retry: %s", job, reason, exc_info=trace
+            )
         if len(self._failed_in_a_row) >= self.threshold and not self.is_probing:
             self.is_probing = True
             text = "%d messages of %s have failed in a row, so the worker tries one per second until one succeeds: %s"

@@ -59,7 +59,9 @@ def conflict(subscription: Subscription, options: Options) -> str | None:
     if options.guarantee.in_store:
         return "does not work with guarantee='inbox', because a transaction of the store cannot move to another process"
     if (subscription.processes or 0) > options.concurrency:
-        return f"is above concurrency={options.concurrency}, so some would never work: increase concurrency"
+        return (
+            f"is above concurrency={options.concurrency}, so some processes would always be idle: increase concurrency"
+        )
     return None
 
 

@@ -238,7 +238,7 @@ class Processor:
             return await self._write_dead_letter(job, message)
         self._counters.retries += len(messages)
         log.warning(
-            "%s failed, attempt %d follows in %.1f s: %s", what, attempt + 1, following.delay, why, exc_info=trace
+            "%s failed; attempt %d starts in %.1f s: %s", what, attempt + 1, following.delay, why, exc_info=trace
         )
         job.together = job.together and following.together
         offsets = [message.offset for message in messages]

@@ -17,7 +17,7 @@ STALE_SECONDS = 10.0
 """An event loop that has not given its vitals for this time is blocked."""
 BLOCKED = f"its event loop has been blocked for more than {STALE_SECONDS:g} s"
 NOT_JOINED = "it is not in its group"
-NO_STORE = "the store does not answer"
+NO_STORE = "the store is not responding"
 
 
 class RunningJob(NamedTuple):

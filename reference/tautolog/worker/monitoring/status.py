@@ -40,7 +40,7 @@ class Reporter:
         self._hangs = Hangs(self._start)
         self._missed = 0
         self._writing: asyncio.Task[None] | None = None
-        self._unwritten = LastingProblem("the store takes no reports of this worker, so /ready fails")
+        self._unwritten = LastingProblem("the store is not accepting this worker's status reports, so /ready fails")
         self._refusal = ""
         self._in_group = True
         self._last = (self._start, counters.finished, 0.0)
@@ -90,7 +90,7 @@ class Reporter:
         if self._writing.done():
             self._writing.result()
         if self._missed >= MISSED_REPORTS:
-            self._unwritten.note(self._refusal or "no answer in time")
+            self._unwritten.note(self._refusal or "no response in time")
         health = self._health
         health.running = jobs
         health.status, health.not_ready = status, not_ready or (NO_STORE if self._missed >= MISSED_REPORTS else None)

@@ -30,13 +30,13 @@ class Wait(NamedTuple):
     seconds: float | None = LONG_SECONDS
 
 
-STORE = Wait("the store, which does not answer", None)
-KAFKA = Wait("Kafka, which does not answer")
+STORE = Wait("the store, which is not responding", None)
+KAFKA = Wait("Kafka, which is not responding")
 LEADER = Wait("a leader")
 REBALANCE = Wait("a rebalance of the group")
-LAST_OWNER = Wait("its last owner, whose handler still runs or whose lease has not ended")
-OWN_HANDLER = Wait("a handler that still runs in this worker, and the save after it")
-OPENING = Wait("Kafka and the store, which say where it continues")
+LAST_OWNER = Wait("its last owner, whose handler is still running or whose lease has not expired")
+OWN_HANDLER = Wait("a handler that is still running in this worker, and the saving of its progress")
+OPENING = Wait("Kafka and the store, to find the offset at which it continues")
 STOP = Wait("its next owner, because this worker leaves its group", None)
 
 

@@ -130,7 +130,7 @@ class Reader:
         partition.offsets.weigh(sizes)
         jobs = partition.accept_messages(messages) if messages else []
         if unreadable:
-            log.error("%s; a dead letter stands for it", unreadable[1])
+            log.error("%s; a dead letter is written in its place", unreadable[1])
             jobs += partition.accept_unreadable(*unreadable)
         partition.offsets.skip_to(source.backlog.taken)
         for job in jobs:

@@ -79,7 +79,7 @@ def _route(table: Mapping[str, Any]) -> Route:
         raise UsageError('it needs its targets: to = "TOPIC", or to = ["TOPIC", "TOPIC"]')
     for name in (table["from"], *targets):
         if not (isinstance(name, str) and is_topic_name(name)):
-            raise UsageError(f"{name!r} is not a valid name of a topic")
+            raise UsageError(f"{name!r} is not a valid topic name")
     conditions = tuple(_conditions(table))
     flags = [name for name in WITHOUT_CONDITIONS if name in table]
     for name in flags:
@@ -90,7 +90,7 @@ def _route(table: Mapping[str, Any]) -> Route:
     if not conditions and not flags:
         raise UsageError(f"it has no rule: add {', '.join(CONDITIONS)}, everything = true or otherwise = true")
     if table.get("match", "all") not in ("all", "any"):
-        raise UsageError('match is "all" or "any"')
+        raise UsageError('match must be "all" or "any"')
     if "match" in table and not conditions:
         raise UsageError(f"match has no effect with {flags[0]} = true: remove it")
     return Route(
@@ -120,14 +120,14 @@ def _headers(setting: str, table: object, prefix: str = "") -> Iterator[tuple[st
         if isinstance(value, dict):  # TOML makes a table of a name with a dot, such as `event.type`
             yield from _headers(setting, value, f"{prefix}{name}.")
         elif name == "x-match":
-            raise UsageError('x-match is no header here: write match = "all" or match = "any" in the route')
+            raise UsageError('x-match is not a header here: write match = "all" or match = "any" in the route')
         else:
             yield prefix + name, _text(f"the header {prefix}{name}", value)
 
 
 def _text(what: str, value: object) -> bytes:
     if isinstance(value, list):
-        raise UsageError(f"{what} has one value: write a route for each")
+        raise UsageError(f"{what} takes only one value: write a route for each")
     if not isinstance(value, str):  # producers write numbers in many ways, as digits or in binary
         raise UsageError(f"{what} is compared with the bytes of a text: put its value in quotes")
     return value.encode()
@@ -143,7 +143,7 @@ def _pattern(field: Field, text: bytes) -> Pattern:
 def _refuse_unknown(table: Mapping[str, Any], known: Collection[str]) -> None:
     for name in table:
         if name == "group" and name not in known:
-            raise UsageError("group must stand before the first [[route]]")
+            raise UsageError("group must come before the first [[route]]")
         if name not in known:
             close = difflib.get_close_matches(name.lower(), known, 1)
             hint = f"did you mean {close[0]}?" if close else f"choose from {', '.join(known)}"

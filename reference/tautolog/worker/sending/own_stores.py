@@ -99,10 +99,10 @@ def check(link: Link, group: str, store: str) -> Steps[None]:
     named = os.environ.get("TAUTOLOG_STORE") or store
     actual = store if (group, store) in _running else named
     remedy = "give the Worker this database as store=, or set TAUTOLOG_STORE for `tautolog work`"
-    problem = f"transaction= does not lead to the store of the worker {group}, which is {without_login(actual)}"
+    problem = f"transaction= is not connected to the store of the worker {group}, which is {without_login(actual)}"
     if named != DEFAULT_STORE and not (yield from _has_workers(link, table, group)):
         raise SendError(f"{problem}, so no relay would see the record: use a connection to the store, or {remedy}")
-    log.warning("%s: the record leaves only if workers run with this database as --store; %s", problem, remedy)
+    log.warning("%s: the record is sent only if workers run with this database as --store; %s", problem, remedy)
     _accepted.add((group, store, table))
 
 

@@ -104,7 +104,7 @@ class _Insertion(NamedTuple):
         is_session = is_instance(transaction, "sqlalchemy.orm", "Session")
         link = self._link_in(transaction) if is_session else link_of(transaction)
         if link.kind not in own_stores.TABLE:
-            raise TypeError(f"transaction= is one of {link.kind}, but an outbox is in PostgreSQL or SQLite")
+            raise TypeError(f"transaction= belongs to {link.kind}, but an outbox must be in PostgreSQL or SQLite")
         is_test = self.outgoing.in_test is not None and self.store == "memory:"
         if (block := CURRENT_BLOCK.get()) is not None:
             if link.driver is not block.driver:

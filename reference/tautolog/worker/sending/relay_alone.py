@@ -28,7 +28,7 @@ async def report_until(stopping: asyncio.Event, store: Store, cluster: KnownClus
             async with asyncio.timeout(ANSWER_SECONDS):
                 await cluster.refresh()
         except (KafkaError, TimeoutError):
-            problem = "Kafka does not answer"
+            problem = "Kafka is not responding"
         status = WorkerStatus(name_of(), problem or RELAYING, uptime=now() - began)
         try:
             await store.report(status)

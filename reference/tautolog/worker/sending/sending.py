@@ -36,8 +36,8 @@ IS_AFTER_COMMIT: ContextVar[bool] = ContextVar("tautolog.worker.after_commit", d
 """True in a function of Django's `on_commit`. The message is then finished, so no attempt would repeat the records that
 the function sends."""
 AFTER_COMMIT = (
-    "a function of transaction.on_commit runs after its message is finished, so a crash can lose its record for %s; "
-    "call worker.send in the handler itself, where the record leaves only with the commit"
+    "a function of transaction.on_commit runs after its message is finished, so a crash can lose its record for "
+    "%s; call worker.send in the handler itself, where the record is sent only if the transaction commits"
 )
 
 LONGEST_DELAY = 1000 * 365 * 86400.0
@@ -216,7 +216,8 @@ class _Burst:
                 span.end()
         if records and isinstance(error, asyncio.CancelledError):
             _report(
-                f"a record for topic {self.topic} may be lost: the event loop ended before Kafka's answer", len(records)
+                f"a record for topic {self.topic} may be lost: the event loop ended before Kafka's response",
+                len(records),
             )
         elif unheard and error is not None:
             _report(f"worker.send has failed, and nobody awaits it: {error}", unheard)

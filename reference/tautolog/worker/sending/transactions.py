@@ -346,7 +346,7 @@ def _after_refusal(partition: Assigned, offset: int, record: Record, error: Kafk
         return Progress(attempts={partition.log: dict.fromkeys(record.batch, 1)})
     place = f"{partition} offset {offset}"
     if record.letter:
-        log.warning("the dead letter of %s is made smaller: %s", place, describe(error))
+        log.warning("the dead letter of %s was shortened: %s", place, describe(error))
         return Progress(dead={partition.log: {offset: record.letter.smaller()}})
     why = describe(error)
     if isinstance(error, MessageSizeTooLargeError):

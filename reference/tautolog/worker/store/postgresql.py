@@ -167,7 +167,7 @@ class PostgresqlStore(Store):
         except BaseException as error:
             await self.close()
             if isinstance(error, StoreUnavailable) and REFUSED_LOGIN.search(reason := str(error.__cause__)):
-                raise StoreError(f"{self._name} refused the login of the worker: {' '.join(reason.split())}") from None
+                raise StoreError(f"{self._name} refused the worker's connection: {' '.join(reason.split())}") from None
             raise
 
     async def close(self) -> None:

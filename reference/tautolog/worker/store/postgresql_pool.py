@@ -137,7 +137,7 @@ class PooledConnection:
         timer = loop.call_at(deadline, wake, False)  # noqa: FBT003  # same
         try:
             if not await ready:
-                raise psycopg.errors.ConnectionTimeout("no answer in time")
+                raise psycopg.errors.ConnectionTimeout("no response in time")
         finally:
             timer.cancel()
             remove(number)
@@ -210,7 +210,7 @@ class ConnectionPool:
                 if link.last_used < until and not self._warned:  # the server works, so it has no room
                     self._warned = True
                     log.warning(
-                        "%s gives no further connection, so calls wait for the open ones: %s", self._name, reason
+                        "%s allows no more connections, so calls wait for the open ones: %s", self._name, reason
                     )
                 return
         self._lent -= 1

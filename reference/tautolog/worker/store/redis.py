@@ -152,7 +152,7 @@ class RedisStore(Store):
                 await _unwatch(pipe)
                 await watch()
             if client is not self._primary.latest:
-                raise StoreUnavailable(f"{self._name} got another primary during a transaction")
+                raise StoreUnavailable(f"{self._name} failed over to another primary during a transaction")
             pipe.multi()  # type: ignore[no-untyped-call]  # redis-py
             pipe.scripts |= queue.scripts
             for command in queue.commands:
@@ -278,7 +278,8 @@ class RedisStore(Store):
                     await self._release(keys=[self._prefix], args=pairs, client=client)
                 if client is not self._trusted:
                     log.warning(
-                        "%s has another primary, which may lack the last writes: leases are given up", self._name
+                        "%s has failed over to another primary, which may lack the last writes, so this worker releases its leases",
+                        self._name,
                     )
                 self._held = dict(self._held.items() - held.items())
             self._trusted = client

@@ -103,7 +103,7 @@ class RetryingStore:
     async def wait(self, error: StoreUnavailable, delay: float = FIRST_DELAY) -> None:
         """Record that the store did not answer, and wait for `delay` seconds."""
         if self.available.is_set():
-            log.error("the store does not answer; no message is processed until it does: %s", error)
+            log.error("the store is not responding; no message is processed until it does: %s", error)
             self.available.clear()
         await asyncio.sleep(delay)
 
@@ -135,6 +135,6 @@ class RetryingStore:
                 delay = min(LONGEST_DELAY, delay * 2)
             else:
                 if not self.available.is_set():
-                    log.warning("the store answers again")
+                    log.warning("the store is responding again")
                     self.available.set()
                 return result

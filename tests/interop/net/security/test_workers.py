@@ -42,8 +42,8 @@ def test_worker_logs_in(secured, mechanism):
 @pytest.mark.parametrize(
     ("listener", "login", "sentence"),
     [
-        ("SASL_SSL", {"password": "a typo"}, "refuses the login with SCRAM-SHA-256: .* the user admin or its password"),
-        ("SASL_PLAINTEXT", {"mechanism": "PLAIN", "password": "a typo"}, "refuses the login with PLAIN"),
+        ("SASL_SSL", {"password": "a typo"}, "authentication with SCRAM-SHA-256: .* the user admin or its password"),
+        ("SASL_PLAINTEXT", {"mechanism": "PLAIN", "password": "a typo"}, "authentication with PLAIN"),
         ("EXPIRED", {}, "certificate of the broker .* is not trusted: certificate has expired"),
         ("SSL", {}, "refuses? the certificate"),
     ],
