@@ -117,7 +117,8 @@ def test_repetitions_that_begin_late_get_their_own_timeout(after):
 
 def test_repetitions_count_only_after_the_backoff_of_an_outage(after):
     script = after(OUTAGE).send(6)
-    assert script.wait(40 + TIMEOUT - 5, script.fetch).process().wait(3).failure() is None
+    assert "the history ends" in str(script.wait(40 + TIMEOUT - 5, script.fetch).failure())
+    assert isinstance(script.wait(7, script.fetch).failure(), Blocked)
 
 
 def test_silence_blocks_nothing(after):
