@@ -27,12 +27,12 @@ from tautolog.testing.stateful import replay
 from tautolog.testing.stateful.failures import Findings
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.real.shell import NODE_ID, ShellLine
-from tautolog.testing.stateful.report.examples import Failure, Task, failure_of, run_example
+from tautolog.testing.stateful.report.examples import Failure, PlannedExample, failure_of, run_example
 from tautolog.testing.stateful.report.known import KnownFailure
 from tautolog.testing.stateful.report.repeating import Repeating
 from tautolog.testing.stateful.report.rows import Totals
 from tautolog.testing.stateful.report.suspects import Suspects
-from tautolog.testing.stateful.report.trial import Stopped, Target, Trial
+from tautolog.testing.stateful.report.trial import Stopped, Target, TrialCluster
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.unusable import UnusableKafkaError
 
@@ -102,7 +102,7 @@ class Run:
             f"testing {target.bootstrap}. Use a disposable cluster: the test touches only its own names, which begin with "
             f"{target.prefix}, but it sends late requests, which can leave a transaction hanging"
         )
-        trial = Trial(target, 0, None)
+        trial = TrialCluster(target, 0, None)
         trial.abandon()
         for name in ("stop", "start", "pause", "resume") if trial.brokers[1:] else ():
             if isinstance(shell := getattr(target, name), ShellLine) and NODE_ID not in shell.line:
@@ -124,9 +124,9 @@ class Run:
         totals, suspects = Totals(known, is_real=is_real), Suspects(Random(seed))  # noqa: S311  # same
         saved = {}
 
-        def tasks() -> Iterator[Task]:
+        def tasks() -> Iterator[PlannedExample]:
             while True:
-                yield Task(self._target, chance.getrandbits(64), suspects.left_out())
+                yield PlannedExample(self._target, chance.getrandbits(64), suspects.left_out())
 
         with self._supervised():
             self._introduce()

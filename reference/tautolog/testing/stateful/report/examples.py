@@ -19,7 +19,7 @@ from tautolog.testing.stateful.features import with_dependents
 from tautolog.testing.stateful.machine import KafkaMachine
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.producers import RecordedTransactions
-from tautolog.testing.stateful.report.trial import Target, Trial
+from tautolog.testing.stateful.report.trial import Target, TrialCluster
 from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog.testing.stateful.unusable import UnusableKafkaError
@@ -59,7 +59,7 @@ class Example:
 
 
 @attrs.frozen
-class Task:
+class PlannedExample:
     """An example to run. `left_out` has the kind of failure of which each feature is suspected."""
 
     target: Target
@@ -72,14 +72,14 @@ class _Ended(Exception):  # noqa: N818  # not an error
 
 
 class _Machine(KafkaMachine):
-    def __init__(self, task: Task, end: float, on_turn: Callable[[], None] | None) -> None:
+    def __init__(self, task: PlannedExample, end: float, on_turn: Callable[[], None] | None) -> None:
         super().__init__(task.target)
         self._task, self._end, self._on_turn = task, end, on_turn
         self._left_out = frozenset(with_dependents(task.left_out.keys() - _RULES.keys()))
         self.background_workload = Workload(compacted=False if "compaction" in task.left_out else None)
 
     def _new_cluster(self) -> Cluster:
-        return Trial(cast("Target", self._target_of_example()), self._seed, self._on_turn)
+        return TrialCluster(cast("Target", self._target_of_example()), self._seed, self._on_turn)
 
     @invariant()
     def _end_at_a_failure_or_in_time(self) -> None:
@@ -95,7 +95,7 @@ def _without(rules: frozenset[str]) -> type[Any]:
     return type("Machine", (_Machine,), dict.fromkeys(rules))
 
 
-def run_example(task: Task, end: float = inf, on_turn: Callable[[], None] | None = None) -> Example:
+def run_example(task: PlannedExample, end: float = inf, on_turn: Callable[[], None] | None = None) -> Example:
     """Run rules until the first finding, or until `time.time()` is `end`, and check the run. Raises `UnusableKafkaError`."""
     machine = _without(frozenset(rule for feature in task.left_out for rule in _RULES.get(feature, ())))
     ended: list[Any] = []
@@ -112,7 +112,7 @@ def run_example(task: Task, end: float = inf, on_turn: Callable[[], None] | None
     return _summed_up(task, ended[-1]._target_of_example(), trial, findings)  # noqa: SLF001  # same
 
 
-def _summed_up(task: Task, target: Target, trial: Trial, findings: failures.Findings) -> Example:
+def _summed_up(task: PlannedExample, target: Target, trial: TrialCluster, findings: failures.Findings) -> Example:
     session, kind = findings.session, findings.kind
     work = session.model.violations.work.copy()
     work["history-anomaly", "operations"] = findings.of_checkers.operations
@@ -146,7 +146,7 @@ def failure_of(findings: failures.Findings, target: Target) -> Failure:
     return Failure(findings.kind, f"{findings.cause.name}: {findings.cause.text}", files)
 
 
-def _used(trial: Trial, findings: failures.Findings) -> frozenset[str]:
+def _used(trial: TrialCluster, findings: failures.Findings) -> frozenset[str]:
     """The features that the example has reached, among those that another one can leave out."""
     session, calls = findings.session, {step["call"] for step in findings.plan.workload["steps"]}
     transactional = [producer for producer in session.producers.values() if isinstance(producer, RecordedTransactions)]

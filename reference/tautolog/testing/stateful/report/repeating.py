@@ -21,7 +21,7 @@ from tautolog.testing.stateful import shrinking
 from tautolog.testing.stateful.arguments import ArgumentError
 from tautolog.testing.stateful.failures import Findings
 from tautolog.testing.stateful.real.transport import OF_CONNECTIONS
-from tautolog.testing.stateful.report.trial import Stopped, Target, Trial
+from tautolog.testing.stateful.report.trial import Stopped, Target, TrialCluster
 from tautolog.testing.stateful.shrinking import Steps
 from tautolog.testing.stateful.targets import ExternalKafka
 from tautolog.testing.stateful.unusable import UnusableKafkaError
@@ -30,7 +30,7 @@ AT_ONCE: Final = 5
 
 
 class Repeating:
-    """The tries of one plan. `on_turn` is as for `Trial`, and other threads call it, too. Raises `UnusableKafkaError`."""
+    """The tries of one plan. `on_turn` is as for `TrialCluster`, and other threads call it, too. Raises `UnusableKafkaError`."""
 
     def __init__(self, target: Target, plan: Plan, on_turn: Callable[[], None]) -> None:
         self._target, self._plan, self._on_turn = target, plan, on_turn
@@ -81,7 +81,9 @@ class Repeating:
                 raise _TimeIsUp
 
         on_turn()
-        trial = Trial(target, self._plan.seed, on_turn, known_flaw=bool(self._plan.workload.get("fail_on_known_flaws")))
+        trial = TrialCluster(
+            target, self._plan.seed, on_turn, known_flaw=bool(self._plan.workload.get("fail_on_known_flaws"))
+        )
         try:
             with trial:
                 for number, step in enumerate(steps, 1):

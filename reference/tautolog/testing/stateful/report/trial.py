@@ -20,7 +20,7 @@ class Stopped(BaseException):
     """Ends a trial without a verdict. The trial still ends its faults, and deletes its topics and groups."""
 
 
-class Trial(Cluster):
+class TrialCluster(Cluster):
     """After its end, `findings` has the result. The known flaw is a finding here, and so is a response that the clients cannot use.
 
     On real brokers, it calls `on_turn` several times a second, at moments at which that function can safely raise `Stopped`.
