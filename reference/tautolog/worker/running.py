@@ -31,7 +31,7 @@ from tautolog.worker.connections.refusals import AnswerError, RefusedError, Thro
 from tautolog.worker.delay import topics as delay_topics
 from tautolog.worker.errors import UsageError, WorkerError, first_of
 from tautolog.worker.group import topics
-from tautolog.worker.group.member import Identity
+from tautolog.worker.group.member import MemberIdentity
 from tautolog.worker.group.membership import Membership
 from tautolog.worker.group.owned import Occupied
 from tautolog.worker.handling import pool
@@ -89,7 +89,7 @@ async def run(
             options = await resources.enter_async_context(composed(options, stopping))
         except Stopped:
             return
-        shared = store, threads, counters, history, stopping, unbatched, occupied, health, Identity()
+        shared = store, threads, counters, history, stopping, unbatched, occupied, health, MemberIdentity()
         await stay_in_group(options, partial(Membership, options, delayed, *shared), stopping, ready)
 
 

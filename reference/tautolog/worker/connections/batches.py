@@ -66,7 +66,7 @@ class Delivery:
             self.result.set_result(None)
 
 
-class Entry(NamedTuple):
+class QueuedRecord(NamedTuple):
     """A record in a queue. `due` is the time of the event loop at which `linger_ms` ends."""
 
     record: Record
@@ -89,9 +89,9 @@ class PartitionQueue:
         self.is_busy = False
         self.unknown_errors = 0
         self._room = batch_bytes - batch.HEADER_SIZE
-        self._waiting: deque[Entry] = deque()
+        self._waiting: deque[QueuedRecord] = deque()
         self._waiting_bytes = 0
-        self._sent: list[Entry] = []
+        self._sent: list[QueuedRecord] = []
         self._encoded = b""
         self._most_records = SEQUENCES
         self._producer: ProducerId | None = None
@@ -101,7 +101,7 @@ class PartitionQueue:
         """Whether this producer id has no epoch left for the next batch."""
         return producer == self._producer and self._epoch >= EPOCHS
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: QueuedRecord) -> None:
         self._waiting.append(entry)
         self._waiting_bytes += entry.size
 
@@ -157,18 +157,18 @@ class PartitionQueue:
         self._waiting.extendleft(reversed(sent))
         self._waiting_bytes += sum(entry.size for entry in sent)
 
-    def take_all(self) -> list[Entry]:
+    def take_all(self) -> list[QueuedRecord]:
         entries = [*self._give_up_batch(), *self._waiting]
         self._waiting.clear()
         self._waiting_bytes = 0
         return entries
 
-    def _give_up_batch(self) -> list[Entry]:
+    def _give_up_batch(self) -> list[QueuedRecord]:
         if self._sent:
             self._epoch, self._sequence = self._epoch + 1, 0
         return self._end_batch()
 
-    def _end_batch(self) -> list[Entry]:
+    def _end_batch(self) -> list[QueuedRecord]:
         sent, self._sent, self._encoded, self.unknown_errors = self._sent, [], b"", 0
         return sent
 

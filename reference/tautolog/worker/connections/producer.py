@@ -33,11 +33,11 @@ from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequ
 from tautolog.protocol.records.codecs import Codec
 from tautolog.worker.connections.batches import (
     Delivery,
-    Entry,
     OnRefused,
     OnWritten,
     PartitionQueue,
     ProducerId,
+    QueuedRecord,
     partition_of_key,
     size_in_batch,
 )
@@ -140,7 +140,7 @@ class Producer:
                 await self._learn(lookups)
                 delivery = Delivery(len(records), written, refused)
                 due = self._loop.time() + self._settings["linger_ms"] / 1000
-                self._enqueue(Entry(record, delivery, size_in_batch(record), due) for record in records)
+                self._enqueue(QueuedRecord(record, delivery, size_in_batch(record), due) for record in records)
             if records:
                 await delivery.result
 
@@ -237,7 +237,7 @@ class Producer:
                 raise error_of(response.error_code)
             self._id = ProducerId(response.producer_id, response.producer_epoch)
 
-    def _enqueue(self, entries: Iterable[Entry]) -> None:
+    def _enqueue(self, entries: Iterable[QueuedRecord]) -> None:
         topics, available = self._cluster.topics, dict[str, list[int]]()
         for entry in entries:
             name, fields = entry.record.topic, entry.record.fields

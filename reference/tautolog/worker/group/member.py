@@ -66,7 +66,7 @@ class Listener(Protocol):
 
 
 @define
-class Identity:
+class MemberIdentity:
     """The member id, which is empty before the first join.
 
     It outlasts a membership, because a static member that was cut off must not take its instance id back from a successor (KIP-345).
@@ -90,14 +90,14 @@ class Member:
     """
 
     def __init__(
-        self, bootstrap: str, group: str, names: Collection[str], settings: Mapping[str, Any], identity: Identity
+        self, bootstrap: str, group: str, names: Collection[str], settings: Mapping[str, Any], identity: MemberIdentity
     ) -> None:
         self.sizes: dict[str, int] = {}
         self._group = group
         self._names = sorted(names)
         self._settings = settings
         self._instance_id = settings["group_instance_id"]
-        self._identity = Identity() if self._instance_id is None else identity
+        self._identity = MemberIdentity() if self._instance_id is None else identity
         self._assignors = {assignor.name: assignor for assignor in settings["partition_assignment_strategy"]}
         self._cluster = KnownCluster(bootstrap, settings, ())
         self._coordinator: int | None = None

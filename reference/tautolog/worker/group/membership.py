@@ -38,7 +38,7 @@ from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.group.handovers import Handovers
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
-from tautolog.worker.group.member import Identity, Member
+from tautolog.worker.group.member import Member, MemberIdentity
 from tautolog.worker.group.opening import Opener
 from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied, Owned
 from tautolog.worker.group.pauses import PauseChecks
@@ -100,7 +100,7 @@ class Membership:
         unbatched: set[str],
         occupied: Occupied,
         health: Health,
-        identity: Identity,
+        identity: MemberIdentity,
     ) -> None:
         self.joined, self.left = asyncio.Event(), asyncio.Event()
         self.cut_off: CutOff | None = None
