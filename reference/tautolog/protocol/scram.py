@@ -76,7 +76,7 @@ class Mechanism(NamedTuple):
         header, acts_as, bare, name, client_nonce = _parts(_CLIENT_FIRST, first)
         user = name.decode("utf-8", "replace").replace("=2C", ",").replace("=3D", "=")
         if acts_as not in {None, name}:
-            raise LoginError("the authorization id is another user", user)
+            raise LoginError("the authorization id (authzid) must be empty or the user's own name", user)
         keys = find(user)
         if keys is None:
             raise LoginError("unknown user", user)

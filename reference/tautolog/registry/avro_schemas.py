@@ -68,7 +68,7 @@ def _validate_definition(kind: dict[str, Any]) -> None:
     members = [field["name"] for field in _fields(kind)] + (kind["symbols"] if kind["type"] == "enum" else [])
     for name in (kind["name"].rpartition(".")[2], *members):
         if not (isinstance(name, str) and name.isidentifier()):
-            raise ValueError(f"{name!r} is not a valid name")
+            raise ValueError(f"{name!r} is not a valid name: use letters, digits and _, and do not begin with a digit")
 
 
 def _fields(kind: dict[str, Any]) -> Iterable[dict[str, Any]]:

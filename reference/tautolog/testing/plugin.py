@@ -103,7 +103,10 @@ def _warn_of_hidden_markers(node: Any) -> None:
 
     markers = [names(marker) for marker in node.iter_markers("kafka")]
     if hidden := markers and set().union(*markers) - markers[0]:
-        warnings.warn(f"only the closest marker kafka counts: repeat {', '.join(sorted(hidden))} in it", stacklevel=1)
+        warnings.warn(
+            f"only the closest @pytest.mark.kafka applies to a test: repeat {', '.join(sorted(hidden))} in it",
+            stacklevel=1,
+        )
 
 
 def _release_port(port: int | None, kafkas: dict[int, Kafka], request: pytest.FixtureRequest, kept: object) -> None:

@@ -82,7 +82,7 @@ def test_without_port(kafka):
 """
     result = run(pytester, code)
     result.assert_outcomes(passed=4, warnings=1)
-    result.stdout.fnmatch_lines(["*only the closest marker kafka counts: repeat port in it*"])
+    result.stdout.fnmatch_lines(["*only the closest*kafka*: repeat port in it*"])
 
 
 def test_wrong_port_gets_a_sentence():

@@ -400,7 +400,7 @@ def test_reads_alone_do_not_identify_the_model(call):
         ([("add", 1, 1), ("read", None, [1]), ("read", None, 3)], 6, "a list of elements"),
         ([("txn", [["read", "x", None]], [["read", "y", 1]])], 2, "the same steps"),
         ([("txn", [["read", "x", None]], None)], 2, '["read", key, value]'),
-        ([("enqueue", None, None), ("dequeue", None, None)], 1, "a value; null is what an empty one gives"),
+        ([("enqueue", None, None), ("dequeue", None, None)], 1, "other than null"),
         ([("write", 1, 1), ("frob", 1, 1)], 3, "one of"),
     ],
 )

@@ -25,7 +25,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             own = [value for _, value in pairs if value in read]
             if own:
                 anomalies.add(
-                    ANOMALY, key, (operation.index,), "{} was polled from {} by the operation that sent it", own[0], key,
-                    records=own[:1],
+                    ANOMALY, key, (operation.index,), "{} was polled from {} by the transaction that sent it, before its commit",
+                    own[0], key, records=own[:1],
                 )  # fmt: skip
                 break

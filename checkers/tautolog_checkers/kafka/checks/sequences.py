@@ -66,8 +66,8 @@ def _follow(who: Producer, listed: list[tuple[int, int, int]], unknown: set[int]
     for offset, sequence, other in listed:
         if sequence in seen:
             anomalies.add(
-                DUPLICATE, key, (one, other), "at offset {} of {} producer {} has sequence {} again", offset, key, producer,
-                sequence, offsets=(offset,),
+                DUPLICATE, key, (one, other), "offset {} of {} is a duplicate: producer {} had already written sequence {}",
+                offset, key, producer, sequence, offsets=(offset,),
             )  # fmt: skip
             continue
         if seen and not _is_explained(before, sequence, unknown):

@@ -44,7 +44,7 @@ class Queue(Model):
         """A dequeue that returns null found the queue empty."""
         if f in self.puts:
             if asked is None:
-                raise ShapeError("a value; null is what an empty one gives", asked)
+                raise ShapeError("a value other than null, which stands for an empty result", asked)
             return freeze(asked), None if returned else UNKNOWN
         return None, (EMPTY if told is None else freeze(told)) if returned else UNKNOWN
 

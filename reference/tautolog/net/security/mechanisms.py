@@ -80,7 +80,7 @@ def with_plain(passwords: Mapping[str, str], users: Users, first: bytes) -> Exch
     except ValueError:
         raise LoginError("the message is not valid PLAIN") from None
     if acts_as not in {"", user}:
-        raise LoginError("the authorization id is another user", user)
+        raise LoginError("the authorization id (authzid) must be empty or the user's own name", user)
     if user in passwords:
         expected, given = passwords[user].encode(), password.encode()
     elif not passwords and (credentials := dict(users().get(user, {}))):  # a copy, because this runs in a thread
@@ -105,5 +105,5 @@ def with_token(check: Callable[[bytes], tuple[str, int]], first: bytes) -> Excha
     except LoginError as error:
         raise TokenError(str(error), error.user) from None
     if found[1] is not None and found[1].decode("utf-8", "replace") != user:
-        raise LoginError("the authorization id is another user", user)
+        raise LoginError("the authorization id (authzid) must be empty or the user's own name", user)
     return Success(user, b"", expires_ms)

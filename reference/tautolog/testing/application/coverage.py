@@ -18,7 +18,7 @@ class Coverage:
     def __init__(self) -> None:
         self.records = 0
         self.faults: list[Fault] = []
-        """The faults that have struck."""
+        """The faults that were injected."""
         self.undecided: list[str] = []
         """The parts of the test that have got no verdict although the seeds have passed, each with advice on how to get
         a verdict."""
@@ -28,7 +28,7 @@ class Coverage:
 
     @property
     def struck(self) -> Counter[tuple[str, str]]:
-        """How often each kind has struck at each moment."""
+        """How often each kind was injected at each moment."""
         return Counter((fault.kind, fault.moment) for fault in self.faults)
 
     def warn(self, text: str) -> None:
@@ -54,8 +54,8 @@ class Coverage:
         __tracebackhide__ = True
         if len(self.faults) == since:
             raise Interrupted(
-                f"no fault was injected, because the program had none of the moments {', '.join(moments)} "
-                f"at which {NAMES.listed(kinds)} can strike"
+                f"no fault was injected, because the program never reached a moment for {NAMES.listed(kinds)} "
+                f"({', '.join(moments)}). Choose other --moments or --faults."
             )
 
     def warnings(self, state: ProgramState) -> list[str]:
@@ -74,10 +74,10 @@ class Coverage:
                 found.append(f"only the first {MOST_REQUESTS} requests of a record to {dependency} have had faults")
         for name, command in state.commands.items():
             if not any(fault.is_for(name) for fault in self.faults):
-                found.append(f"no fault was injected into {name}, because it has none of the chosen moments")
+                found.append(f"no fault was injected into {name}, because it never reached any of the chosen --moments")
             if command.unused:
                 found.append(
-                    f"{command.unused} of the instances of {name} never had a connection to Kafka beside the others. "
+                    f"{command.unused} of the instances of {name} were never connected to Kafka at the same time as the others. "
                     "Do the instances need the same port or file?"
                 )
         return found + list(self._warnings)

@@ -295,7 +295,11 @@ class Member:
         if generation is self._generation:
             self._must_join.set()
             if code != ErrorCode.REBALANCE_IN_PROGRESS:
-                log.warning("group %s has gone on without this worker: %s", self._group, name_of_code(code))
+                log.warning(
+                    "this worker is no longer a member of group %s (%s), and rejoins it",
+                    self._group,
+                    name_of_code(code),
+                )
                 self._generation = None
 
     def _is_accepted(self, code: int) -> bool:

@@ -305,7 +305,7 @@ class Transactions:
             await self._reopen(partition.topic_partition)
             # This comes after the fence, because another worker may have had the partition meanwhile.
             if not await self._evidence.is_unchanged(partition):
-                raise KafkaError("its committed offset has changed")
+                raise KafkaError("its committed offset has changed, so another worker may have owned it meanwhile")
 
     async def _reopen(self, partition: TopicPartition) -> None:
         """Replace the producer, which aborts its transaction."""

@@ -333,7 +333,9 @@ class Integrity:
         if not lowest <= batch.base_offset < batch.next_offset <= limit:
             raise RecordsError(f"offset {batch.base_offset} is not between {lowest} and {limit}")
         if following is not None and following[0] < batch.next_offset:
-            raise RecordsError(f"offset {batch.base_offset} does not fit to the batch at {position + batch.size}")
+            raise RecordsError(
+                f"the batch at offset {batch.base_offset} overlaps the next one, at byte {position + batch.size}"
+            )
 
     def _check_epoch(self, segment: Segment, found: Found) -> None:
         """Compare the epoch with the epoch cache. Its file has no checksum either, so a batch that agrees with a neighbour is right."""
@@ -342,7 +344,9 @@ class Integrity:
         if expected not in {NO_EPOCH, batch.leader_epoch} and batch.last_offset >= self.log.start_offset:
             following = self._following(segment, found)
             if following is None or following[1] != batch.leader_epoch:
-                raise RecordsError(f"leader epoch {batch.leader_epoch} instead of {expected}")
+                raise RecordsError(
+                    f"the batch has leader epoch {batch.leader_epoch}, but the epoch cache has {expected}"
+                )
 
     def _following(self, segment: Segment, found: Found) -> tuple[int, int] | None:
         """The base offset and the epoch of the next batch in the segment, if there is one."""

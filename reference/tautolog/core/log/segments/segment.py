@@ -343,7 +343,7 @@ class Segment:
                 while found := (yield from batches.next()):
                     position, batch, chunk = found
                     if not lowest <= batch.base_offset <= batch.last_offset <= self.base_offset + MAX_RELATIVE_OFFSET:
-                        raise RecordsError(f"offset {batch.base_offset} follows {lowest - 1}")  # noqa: TRY301  # as `scan` does
+                        raise RecordsError(f"a batch at offset {batch.base_offset} cannot follow offset {lowest - 1}")  # noqa: TRY301  # as `scan` does
                     cost, lowest = correct_max_timestamp(chunk, batch), batch.next_offset
                     new.note(batch, position)
                     yield cost + RECORD + bytes_cost(batch.size)

@@ -54,7 +54,7 @@ class Probe(Trial):
             earlier = f" They had {before.total()} lines before it: does `reset` delete earlier results?" * bool(before)
             raise Interrupted(
                 f"the load has not changed the results in {', '.join(self._setup.places)}, so a comparison proves nothing. "
-                f"A program that holds its results back needs a timeout three times as long as it does so.{earlier}"
+                f"If the program delays its results, raise --timeout to three times that delay.{earlier}"
             )
         self._driver.require_dependencies()
         for key, count in self._requests().items():

@@ -73,7 +73,7 @@ class HeaderCheck:
     def check(self, file: SegmentFile, position: int, batch: Batch, expected: int) -> None:
         """Raise `RecordsError` unless the batch can follow the previous one, which has ended at the offset `expected`."""
         if has_wrong_offset(self._folder, self._facts, file, position, batch, expected):
-            raise RecordsError(f"offset {batch.base_offset} follows {expected - 1}")
+            raise RecordsError(f"a batch at offset {batch.base_offset} cannot follow offset {expected - 1}")
         if batch.leader_epoch != self._epoch and self._facts.known_epoch is not None:
             following = self._following_epoch(file, position + batch.size, batch.next_offset)
             if not epoch_fits(batch.leader_epoch, self._epoch, following, self._facts.known_epoch):
