@@ -14,36 +14,24 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.common.importing import without_collections
 
 SECTIONS = {
-    "Test an application or a cluster": {
-        "demo": ("testing.demo", "Kill a broker under load, then check that nothing is lost."),
-        "test": (
-            "testing.application.command",
-            "Inject faults into your program, and check that it loses no message.",
-        ),
+    "Test a broker": {
         "test-broker": ("testing.broker.command", "Test any Kafka broker, and print a verdict for each guarantee."),
+        "demo": ("testing.demo", "Kill a broker under load, then check that nothing is lost."),
         "record": (
             "testing.record",
             "Run a workload on any Kafka cluster during faults, then check that nothing is lost.",
         ),
         "check": ("testing.check", "Check the history of a run: yours, Jepsen's or Tautolog's."),
         "convert": ("testing.convert", "Convert a history to another format."),
+    },
+    "Test your application": {
+        "test": (
+            "testing.application.command",
+            "Inject faults into your program, and check that it loses no message.",
+        ),
         "experiment": ("testing.experiment", "Answer a question about message queues with measurements."),
     },
-    "Run workers": {
-        "work": ("workers.work", "Run a worker: handlers in a consumer group."),
-        "route": ("workers.route", "Route records to other topics according to a rules file, exactly once."),
-        "dead-letters": ("workers.dead_letters", "List, show and redrive messages that no handler could process."),
-    },
-    "Use topics": {
-        "topic": ("topics.topic", "Create, list, describe, alter and delete topics."),
-        "produce": ("topics.produce", "Write records to a topic."),
-        "consume": ("topics.consume", "Print the records of a topic."),
-        "group": ("topics.group", "List, describe, reset and delete groups of all types."),
-        "transaction": ("topics.transaction", "List, describe and abort transactions."),
-        "backup": ("topics.backup", "Back up a topic's records and configs to a file."),
-        "restore": ("topics.backup", "Create a topic from a backup."),
-    },
-    "Run a cluster": {
+    "Run a broker": {
         "serve": ("server.serve", "Run a broker for any Kafka client."),
         "cluster": (
             "operating.cluster",
@@ -58,6 +46,20 @@ SECTIONS = {
         "features": ("operating.features", "Show and change the feature levels of a cluster."),
         "fsck": ("server.fsck", "Check a data directory for corruption, and predict data loss at startup."),
         "recover": ("server.recover", "Recover a cluster that has lost a majority of its voters' disks."),
+    },
+    "Use topics": {
+        "topic": ("topics.topic", "Create, list, describe, alter and delete topics."),
+        "produce": ("topics.produce", "Write records to a topic."),
+        "consume": ("topics.consume", "Print the records of a topic."),
+        "group": ("topics.group", "List, describe, reset and delete groups of all types."),
+        "transaction": ("topics.transaction", "List, describe and abort transactions."),
+        "backup": ("topics.backup", "Back up a topic's records and configs to a file."),
+        "restore": ("topics.backup", "Create a topic from a backup."),
+    },
+    "Run workers": {
+        "work": ("workers.work", "Run a worker: handlers in a consumer group."),
+        "route": ("workers.route", "Route records to other topics according to a rules file, exactly once."),
+        "dead-letters": ("workers.dead_letters", "List, show and redrive messages that no handler could process."),
     },
     "Simulate and verify": {
         "simulate": ("evidence.simulate", "Run the broker in the simulator, inject faults, and check the result."),
@@ -113,7 +115,9 @@ class LazyCommands(click.Group):
 @click.command(cls=LazyCommands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="tautolog")
 def tautolog() -> None:
-    """A Kafka-compatible broker, with tools that test applications and brokers for lost messages.
+    """A Kafka broker whose same code runs over TCP and in a deterministic simulator.
+
+    With it, you can test a broker, test your application, run a broker, and write a worker.
 
     Exit codes: 0 success, or the checked guarantees hold; 1 violated, or the cluster rejected the request; 2 unknown; 64 usage error;
     70 a bug in tautolog; 74 a disk is full or has failed.
