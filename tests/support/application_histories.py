@@ -14,7 +14,7 @@ from tautolog.testing.application import history as entries
 from tautolog.testing.application import history_file
 from tautolog.testing.application.equality.lines import View, of_text
 from tautolog.testing.application.equality.run import Runs
-from tautolog.testing.application.history import Change, Result, Settings
+from tautolog.testing.application.history import Change, CheckSettings, FoundId
 from tautolog.testing.application.ids.rules import IdCheck
 from tautolog.testing.application.passwords import Passwords
 from tautolog.testing.application.verdicts import verdict
@@ -119,7 +119,7 @@ class ById(Script):
     """A history of the check by ids, which begins with two records that get their results."""
 
     def __init__(self, more_places=(), **settings):
-        super().__init__(IdCheck(Settings(topics=["orders"], timeout_s=TIMEOUT, injects_faults=True, **settings)))
+        super().__init__(IdCheck(CheckSettings(topics=["orders"], timeout_s=TIMEOUT, injects_faults=True, **settings)))
         self.places = [self.results, *more_places]
         self.process(2)
 
@@ -129,7 +129,7 @@ class ById(Script):
     def _read(self):
         facts = self.check.facts
         pairs = zip(facts.results or [[]] * len(self.places), self.places, strict=True)
-        changes = [Change.between(old, [Result(str(number)) for number in new]) for old, new in pairs]
+        changes = [Change.between(old, [FoundId(str(number)) for number in new]) for old, new in pairs]
         return self.add(entries.IdsRead, changes, Change.between(facts.dead_letters, list(map(str, self.dead_letters))))
 
 
@@ -141,7 +141,7 @@ class Compared(Script):
 
     def __init__(self, *faults, line=str, rejected=(), **settings):
         settings = {"view": View(), "places": ["out"]} | settings
-        super().__init__(Runs(Settings(topics=["orders"], timeout_s=TIMEOUT, injects_faults=True, **settings)))
+        super().__init__(Runs(CheckSettings(topics=["orders"], timeout_s=TIMEOUT, injects_faults=True, **settings)))
         self._line = line
         for first, has_delays in ((1, False), (1, True), (5, False)):
             self.start(first, has_delays=has_delays)

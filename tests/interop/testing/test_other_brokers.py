@@ -138,7 +138,11 @@ def test_fetch_may_end_within_a_batch(other):
     ("hidden", "lacks", "idle"),
     [
         ([keys.INIT_PRODUCER_ID, keys.DELETE_TOPICS], "delete topics, idempotence, .*transactions", "transactions"),
-        ([keys.OFFSET_COMMIT, keys.INCREMENTAL_ALTER_CONFIGS], "alter configs, .*, groups, .*static members", "commits"),
+        (
+            [keys.OFFSET_COMMIT, keys.INCREMENTAL_ALTER_CONFIGS],
+            "alter configs, .*, groups, .*static members",
+            "commits",
+        ),
     ],
 )
 def test_machine_names_and_leaves_out_what_a_broker_lacks(other, hidden, lacks, idle):

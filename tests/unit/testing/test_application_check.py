@@ -14,7 +14,7 @@ from tautolog.client.backlog import Backlog
 from tautolog.history.consumption import Event
 from tautolog.testing.application.check import Circling, Duplicated, Lost, Reordered, Unexpected, Unfinished
 from tautolog.testing.application.comparison import Several
-from tautolog.testing.application.history import Earlier, PartBegan, Position, Settings
+from tautolog.testing.application.history import CheckSettings, Earlier, PartBegan, Position
 from tautolog.testing.application.ids.reading import Reading, check_of
 from tautolog.testing.application.ids.rules import IdCheck
 from tautolog.testing.application.progress import Progress
@@ -39,7 +39,7 @@ def commit(offset, group="billing"):
 def follow(records, results, entries=(), allow=(), how=None, backlog=lambda _: [], copies=(), **settings):
     """Read once a second until there is a verdict. Return its failure and its second. `results` may be a function of the second."""
     allowed = [allow] if isinstance(allow, str) else allow
-    check = IdCheck(Settings(topics=["orders"], timeout_s=TIMEOUT, allow=allowed, **settings))
+    check = IdCheck(CheckSettings(topics=["orders"], timeout_s=TIMEOUT, allow=allowed, **settings))
     reading = Reading(check, how)
     for entry in entries:
         check.add(entry)
@@ -163,7 +163,7 @@ def test_duplicate_of_a_consumer_without_a_group_is_not_blamed_on_a_commit():
 
 @pytest.mark.parametrize(("start_s", "end"), [(50, ("overdue", 55)), (600, ("stuck", 65))])
 def test_timeout_begins_when_the_start_is_over(start_s, end):
-    progress = Progress(Settings(topics=["orders"], timeout_s=5, start_timeout_s=60))
+    progress = Progress(CheckSettings(topics=["orders"], timeout_s=5, start_timeout_s=60))
     for second in range(100):
         progress.add(Position(second, [standing(reached="dead" if second < start_s else "done")]))
         if progress.is_overdue(second) or progress.is_stuck(second):

@@ -13,7 +13,7 @@ from tautolog.local.programs.state import CommandState, ProgramState
 from tautolog.testing.application import real
 from tautolog.testing.application.check import Lost, Unfinished
 from tautolog.testing.application.driver import Driver
-from tautolog.testing.application.history import Settings
+from tautolog.testing.application.history import CheckSettings
 from tautolog.testing.application.ids import feeder
 from tautolog.testing.application.ids.reading import Reading
 from tautolog.testing.application.ids.rules import IdCheck
@@ -68,7 +68,7 @@ class Member:
 
 def begin(monkeypatch, member, partitions=None, allow=()):
     monkeypatch.setattr(real, "time", member)
-    check = IdCheck(Settings(topics=["orders"], timeout_s=30, start_timeout_s=60, allow=allow))
+    check = IdCheck(CheckSettings(topics=["orders"], timeout_s=30, start_timeout_s=60, allow=allow))
     driving = Driver(member.ask, member.control, check, [], real.Deadline())
     driving.begin(partitions or {})
     watcher = Watcher(driving, Reading(check, None), lambda: member.done)

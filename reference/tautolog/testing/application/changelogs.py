@@ -11,7 +11,7 @@ from typing import Final
 
 from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
-from tautolog.testing.application.history import Position, Settings
+from tautolog.testing.application.history import CheckSettings, Position
 
 UNFETCHED_S: Final = 3.0
 """If a service is done with its input, and has for this time fetched none of the records that it has written to a
@@ -21,7 +21,7 @@ topic, it will never fetch them."""
 class Changelogs:
     """What the positions of all runs have shown."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: CheckSettings) -> None:
         self._settings = settings
         self._fetched: set[str] = set()
         """The topics that the service fetches without any fault."""

@@ -25,7 +25,7 @@ from tautolog.testing.application.equality.run import Runs
 from tautolog.testing.application.equality.task import QUIET_S, Baseline, Outcome, Task
 from tautolog.testing.application.equality.trial import Setup, Trial
 from tautolog.testing.application.forecast import Forecast, Speed
-from tautolog.testing.application.history import SETTLE_S, Settings, Started
+from tautolog.testing.application.history import SETTLE_S, CheckSettings, Started
 from tautolog.testing.application.ids.feeder import Feeder
 from tautolog.testing.application.ids.reading import Reading
 from tautolog.testing.application.ids.rules import IdCheck
@@ -107,11 +107,11 @@ class Setting(NamedTuple):
         """Tell the user how long the test will take."""
         self.deadline.say(self.forecast.words(state, speed))
 
-    def settings(self, topics: Sequence[str], view: View | None = None) -> Settings:
+    def settings(self, topics: Sequence[str], view: View | None = None) -> CheckSettings:
         """Return the settings of the history, for an input in these topics."""
         arguments = self.arguments
         has_dependencies = bool(ProgramState.from_json(self.control("state")).requests)
-        return Settings(
+        return CheckSettings(
             topics=topics,
             timeout_s=arguments.timeout_s,
             start_timeout_s=arguments.start_s,

@@ -1,6 +1,6 @@
 """The history of a test: all that the runner has done and seen, in order. A verdict rests on nothing else.
 
-A history has `Settings` and entries. The traffic of the service comes as `Event`s: its fetches, commits, produces and exits. The other
+A history has `CheckSettings` and entries. The traffic of the service comes as `Event`s: its fetches, commits, produces and exits. The other
 entries are defined here. A `Position` and the events are recorded before the results that are read next. A service writes a result
 before it commits, so no history shows a commit without the results that came before it.
 
@@ -26,7 +26,7 @@ Errors = Literal["none", "dependencies", "kafka"]
 
 
 @attrs.frozen(kw_only=True)
-class Settings:
+class CheckSettings:
     """The options on which a verdict depends."""
 
     topics: Sequence[str]
@@ -237,7 +237,7 @@ class Skipped:
     skip: Skip
 
 
-class Result(NamedTuple):
+class FoundId(NamedTuple):
     """An id in a place of results. If the place has records, `partition` names the topic and the partition of this one."""
 
     id: str
@@ -249,7 +249,7 @@ class IdsRead:
     """The check by ids has read each place of results, and the ids of the dead letters."""
 
     seconds: float
-    places: Sequence[Change[Result]]
+    places: Sequence[Change[FoundId]]
     dead_letters: Change[str] = Change()
 
 
@@ -356,5 +356,5 @@ Entry = (
 class History(NamedTuple):
     """The times of the `entries` are seconds on one clock."""
 
-    settings: Settings
+    settings: CheckSettings
     entries: list[Entry]

@@ -21,7 +21,7 @@ import attrs
 
 from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.application.equality.lines import Line
-from tautolog.testing.application.history import Entry, History, Settings
+from tautolog.testing.application.history import CheckSettings, Entry, History
 from tautolog.testing.application.passwords import Passwords
 from tautolog_files import MAX_LONG_LINE, UnreadableError, lines, parse_json
 
@@ -145,10 +145,10 @@ def read(path: Path) -> History:
     return history
 
 
-def _settings(data: dict[str, Any]) -> Settings:
+def _settings(data: dict[str, Any]) -> CheckSettings:
     if (data.pop("format", None), data.pop("version", None)) != (FORMAT, VERSION):
         raise ValueError(f"this release reads only version {VERSION} of the histories of `{FORMAT}`")
-    settings: Settings = _object(data, Settings)
+    settings: CheckSettings = _object(data, CheckSettings)
     if settings.view is None and len(settings.topics) != 1:
         raise ValueError("the check by ids needs one topic")
     return settings

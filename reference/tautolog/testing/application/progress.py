@@ -21,6 +21,7 @@ from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import Skip
 from tautolog.testing.application.changelogs import Changelogs
 from tautolog.testing.application.history import (
+    CheckSettings,
     Commits,
     Entry,
     Excused,
@@ -29,7 +30,6 @@ from tautolog.testing.application.history import (
     FaultEnded,
     Position,
     Sent,
-    Settings,
     Skipped,
     Started,
 )
@@ -53,7 +53,7 @@ class Struck(NamedTuple):
 class Progress:
     """How far a service is after some entries. A run of the comparison inherits what the `earlier` run has shown of the service."""
 
-    def __init__(self, settings: Settings, earlier: Progress | None = None) -> None:
+    def __init__(self, settings: CheckSettings, earlier: Progress | None = None) -> None:
         self.settings = settings
         self.commits: bool = earlier.commits if earlier else True
         """Whether the service's commits reach the end of its partitions. Otherwise only its fetches show how far the

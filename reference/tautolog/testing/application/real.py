@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol
 from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
 from tautolog.testing.application.check import Interrupted
-from tautolog.testing.application.history import Entry, GaveUp, History, Position, Settings
+from tautolog.testing.application.history import CheckSettings, Entry, GaveUp, History, Position
 from tautolog.testing.application.progress import Progress
 from tautolog.testing.application.recovery import Setback
 
@@ -121,7 +121,7 @@ class Monitor:
         ask("programs.forget_failures")
 
     @property
-    def settings(self) -> Settings:
+    def settings(self) -> CheckSettings:
         """The settings of the history."""
         return self.check.history.settings
 

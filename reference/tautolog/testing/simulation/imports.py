@@ -87,7 +87,7 @@ def _statements(file: str, package: str) -> tuple[tuple[str, str], ...]:
     return tuple(found)
 
 
-class Copies:
+class ModuleCopies:
     """The modules that exist twice in one run of this test."""
 
     def __init__(self, modules: Modules, log: ImportLog, test: Callable[..., object]) -> None:

@@ -22,7 +22,7 @@ from tautolog.sim.programs.libraries import library_of
 from tautolog.sim.programs.modules import ModuleKind, Modules, Start, names_of
 from tautolog.sim.programs.threads import running
 from tautolog.testing.simulation.crossing import Crossing, received
-from tautolog.testing.simulation.imports import Copies, ImportLog
+from tautolog.testing.simulation.imports import ImportLog, ModuleCopies
 from tautolog.testing.simulation.patches import Applied, Patches, find_patchers, mocks, unreadable_tools
 from tautolog.testing.simulation.sharing import Sharing
 from tautolog.testing.simulation.source import Usage, source_of
@@ -129,7 +129,7 @@ class Launcher:
         self._patches = Patches(self.modules, prepared.source, self._sharing, prepared.patchers)
         self._prepared = prepared
         self._separate = separate
-        self._copies = Copies(self.modules, prepared.imports, prepared.function)
+        self._copies = ModuleCopies(self.modules, prepared.imports, prepared.function)
         self._on_effect = on_effect
         self._guests: dict[Start | None, _Guest] = {}
         self._given: dict[int, Any] = {}

@@ -15,7 +15,7 @@ from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.testing.stateful.error_log import BrokerError
 from tautolog.testing.stateful.history import ClusterHistory
 from tautolog.testing.stateful.model import Model
-from tautolog.testing.stateful.model.records import Sent
+from tautolog.testing.stateful.model.records import SentRecord
 from tautolog.testing.stateful.refusals import Refusals
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.transport import Transport
@@ -34,7 +34,7 @@ class SendCall(NamedTuple):
 
     at_ms: int
     client: str
-    sent: Sent
+    sent: SentRecord
     result: CallResult
 
 

@@ -164,7 +164,7 @@ class Cluster:
         self._keeps_topics = isinstance(target, ExternalKafka) and target.keep_topics
         self._steps: list[failures.TakenStep] = []
         self._work: workload.BackgroundWork | None = None
-        self._progress: progress.Progress | None = None
+        self._progress: progress.ProgressCheck | None = None
         self._shrinks_alone = False
         """Whether a broken guarantee of a busy cluster ends a test of Hypothesis, which would take minutes to remove no rule."""
         self._ended = self._took_wrong_step = False
@@ -612,7 +612,9 @@ class Cluster:
             fault == SLOW_DISK or len(self.brokers) >= 3,
             f"{fault} needs three brokers, so that the others are a majority",
         )
-        self._progress = self._progress or progress.Progress(session, cast("SimulatorTransport", session.transport))
+        self._progress = self._progress or progress.ProgressCheck(
+            session, cast("SimulatorTransport", session.transport)
+        )
         aim = aiming.Aim(broker, after, delay_us)
         return self._progress.outlast(
             fault, lambda: self._await(session.nemesis.aim(fault, aim, None, None), REQUEST_MS)

@@ -11,7 +11,7 @@ _LEAST_EXTENDED_MS: Final = 30_000
 """Shorter timeouts are those of a test's own calls, which go on in the background. A longer one decides a verdict."""
 
 
-class Deadline:
+class BrokerDeadline:
     """A timeout that stands still while a client is throttled, because a quota is not a lack of progress."""
 
     def __init__(self, timeout_ms: int, now_ms: Callable[[], int], refusals: Refusals) -> None:

@@ -277,7 +277,7 @@ class KafkaMachine(RuleBasedStateMachine):
         self._seed = 0
         self._in_transaction = self._deleted = self._has_stock_clients = False
         self._drawn_workload: Workload | None = None
-        self._cluster: Cluster | None = None
+        self._started_cluster: Cluster | None = None
 
     @property
     def cluster(self) -> Cluster:
@@ -291,12 +291,12 @@ class KafkaMachine(RuleBasedStateMachine):
         return self._cluster_before_set_up()
 
     def _cluster_before_set_up(self) -> Cluster:
-        if self._cluster is None:
-            self._cluster = self._new_cluster()
-            self._cluster._shrinks_alone = not _has_own_rules(self)  # noqa: SLF001  # not for users
+        if self._started_cluster is None:
+            self._started_cluster = self._new_cluster()
+            self._started_cluster._shrinks_alone = not _has_own_rules(self)  # noqa: SLF001  # not for users
             if self._left_out:
-                self._cluster.leave_out(sorted(self._left_out))
-        return self._cluster
+                self._started_cluster.leave_out(sorted(self._left_out))
+        return self._started_cluster
 
     def _target_of_example(self) -> SimulatedKafka | Kafka | ExternalKafka:
         """Two features also need something of simulated brokers."""
@@ -402,8 +402,8 @@ class KafkaMachine(RuleBasedStateMachine):
     def teardown(self) -> None:
         """Check the run with `Cluster.assert_holds`."""
         __tracebackhide__ = True
-        if self._cluster is not None:
-            self._cluster.assert_holds()
+        if self._started_cluster is not None:
+            self._started_cluster.assert_holds()
 
     def _end_if_failed(self) -> None:
         """After a violation, later rules would only make the example longer."""
@@ -551,7 +551,7 @@ class KafkaMachine(RuleBasedStateMachine):
     def heal(self) -> None:
         """End all faults, and wait until the cluster is whole."""
         # Hypothesis pads its first examples with this rule, which is the simplest one. Some have no other, and need no cluster.
-        if self._cluster is None and type(self) is KafkaMachine:
+        if self._started_cluster is None and type(self) is KafkaMachine:
             return
         if [step.call for step in self.cluster._steps[-1:]] != ["heal"]:  # noqa: SLF001  # not for users
             self.cluster.heal()

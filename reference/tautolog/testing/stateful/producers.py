@@ -29,7 +29,7 @@ from tautolog.testing.stateful.contents import Content, content_of
 from tautolog.testing.stateful.error_log import BrokerError
 from tautolog.testing.stateful.history import Operation
 from tautolog.testing.stateful.model.groups import Commit
-from tautolog.testing.stateful.model.records import Sent
+from tautolog.testing.stateful.model.records import SentRecord
 from tautolog.testing.stateful.model.transactions import Ownership, Transaction
 from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRecord, error_name
 from tautolog.testing.stateful.simulator import SimulatorTransport
@@ -57,7 +57,7 @@ class RecordedProducer(RecordedClient):
         """Gives what it adds to the timestamp of its next record."""
         self._accept_loss = accept_loss
         self._identity = around.model.moment()
-        self._sends: dict[int, tuple[Sent, CallResult, Operation | None]] = {}
+        self._sends: dict[int, tuple[SentRecord, CallResult, Operation | None]] = {}
         if not options.get("idempotent", True):
             options |= {"retries": 0, "max_in_flight": 1}
         options = {"linger_ms": 0, "delivery_timeout_ms": RETRY_MS, "allow_auto_create": False} | options

@@ -46,7 +46,7 @@ _SLOW_DISK_MS: Final = 5 * SLOW_SYNC_MS
 """How long those sends are timed."""
 
 
-class Progress:
+class ProgressCheck:
     """Checks the lasting faults of one run."""
 
     def __init__(self, session: Session, transport: SimulatorTransport) -> None:
@@ -197,7 +197,7 @@ class Progress:
             if self._transactor is not None and not self._transactor.is_ending:
                 self._transact()
             sent_ms, sends = session.now_ms(), {place: self._send(self._writer, place) for place in epochs}
-            session.wait(UNSYNCED_MS, lambda sends=sends: all(send.ok for send in sends.values()))  # type: ignore[misc]
+            session.wait(UNSYNCED_MS, lambda sends=sends: all(send.ok for send in sends.values()))  # type: ignore[misc]  # mypy cannot infer a default
             session.model.violations.tested("stalled", "sends beside a slow disk", len(sends))
             for place in [place for place, send in sends.items() if not send.ok]:
                 session.outcome(sends[place], self.limit_ms)

@@ -18,11 +18,11 @@ from tautolog.testing.stateful.admin import NO_RESPONSE, ClusterAdmin
 from tautolog.testing.stateful.clients import POLL_MS, Surroundings
 from tautolog.testing.stateful.clock import BackgroundClock
 from tautolog.testing.stateful.consumers import RecordedConsumer
-from tautolog.testing.stateful.deadlines import Deadline
+from tautolog.testing.stateful.deadlines import BrokerDeadline
 from tautolog.testing.stateful.features import DEPENDENTS
 from tautolog.testing.stateful.history import ClusterHistory, key_of
 from tautolog.testing.stateful.model import Model
-from tautolog.testing.stateful.model.records import Sent
+from tautolog.testing.stateful.model.records import SentRecord
 from tautolog.testing.stateful.nemesis import DOWN, Nemesis
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.refusals import Refusals
@@ -139,11 +139,12 @@ class Session:
     def outcome(self, result: CallResult, timeout_ms: int) -> CallResult:
         """Wait until a client has ended a call."""
         self._wait_until(
-            Deadline(timeout_ms, self.now_ms, self.refusals), lambda: result.status != "unknown" or bool(result.error)
+            BrokerDeadline(timeout_ms, self.now_ms, self.refusals),
+            lambda: result.status != "unknown" or bool(result.error),
         )
         return result
 
-    def _wait_until(self, deadline: Deadline, done: Callable[[], bool]) -> bool:
+    def _wait_until(self, deadline: BrokerDeadline, done: Callable[[], bool]) -> bool:
         while not self.wait(deadline.left_ms(), done):
             if deadline.left_ms() <= 0:
                 return False
@@ -159,8 +160,8 @@ class Session:
             pause_ms = min(2 * pause_ms, 5 * POLL_MS)
         return True
 
-    def _deadline(self, timeout_ms: int) -> Deadline:
-        return Deadline(
+    def _deadline(self, timeout_ms: int) -> BrokerDeadline:
+        return BrokerDeadline(
             min(timeout_ms, _AFTER_A_FAILURE_MS) if self.unfinished else timeout_ms, self.now_ms, self.refusals
         )
 
@@ -337,7 +338,7 @@ class Session:
         """
         began_ms, asked, model = self.now_ms(), self.model.moment(), self.model.records
         seen = model.seen_records(names) if model.healthy_since < asked or last else []
-        deadline = Deadline(timeout_ms, self.now_ms, self.refusals)
+        deadline = BrokerDeadline(timeout_ms, self.now_ms, self.refusals)
         ends = self.end_offsets(names, timeout_ms, seen)
         if ends is None:
             return CallResult(
@@ -408,7 +409,7 @@ class Session:
         return self._reader
 
     def end_offsets(
-        self, names: Sequence[str], timeout_ms: int, seen: Sequence[Sent] = ()
+        self, names: Sequence[str], timeout_ms: int, seen: Sequence[SentRecord] = ()
     ) -> dict[TopicPartition, int] | None:
         """The high watermarks of all partitions. They get some time to pass the `seen` records."""
         ends: dict[TopicPartition, int] = {}

@@ -10,6 +10,7 @@ from tautolog.local.programs.faults import Fault
 from tautolog.testing.application.equality.inputs import Item
 from tautolog.testing.application.equality.task import Outcome
 from tautolog.testing.application.history import (
+    CheckSettings,
     Copies,
     Entry,
     FaultArmed,
@@ -22,7 +23,6 @@ from tautolog.testing.application.history import (
     Requested,
     Searched,
     Sent,
-    Settings,
     Started,
 )
 from tautolog.testing.application.progress import Progress
@@ -135,7 +135,7 @@ class Run:
 class Runs:
     """The runs of a history that grows."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: CheckSettings) -> None:
         self.history = History(settings, [])
         self.runs: list[Run] = []
         self.progress = Progress(settings)

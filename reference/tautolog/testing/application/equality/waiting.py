@@ -17,7 +17,7 @@ from tautolog.testing.application.comparison import as_text
 from tautolog.testing.application.equality.lines import Line, Lines, View
 from tautolog.testing.application.equality.run import Run
 from tautolog.testing.application.equality.task import QUIET_S, TIMER_S, Baseline, Task
-from tautolog.testing.application.history import Settings
+from tautolog.testing.application.history import CheckSettings
 from tautolog.testing.application.progress import since_last_commit
 from tautolog.testing.application.story import named, tell, tell_run
 
@@ -25,7 +25,7 @@ LATE_S: Final = 3.0
 """The least time for which the results must stay the same if they can come after the commit, as with an outbox."""
 
 
-def patience_s(settings: Settings) -> float:
+def patience_s(settings: CheckSettings) -> float:
     """Return how long a run without faults waits for a commit or a result that may never come."""
     return max(settings.timeout_s / 3, min(TIMER_S, settings.timeout_s / 2))
 

@@ -9,16 +9,16 @@ from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
 from tautolog.testing.application.comparison import Comparison, Input
 from tautolog.testing.application.history import (
+    CheckSettings,
     Copies,
     Earlier,
     Entry,
     Errors,
+    FoundId,
     IdsRead,
     PartBegan,
-    Result,
     Searched,
     Sent,
-    Settings,
     Vanished,
     Withdrawn,
 )
@@ -91,14 +91,14 @@ class Searches:
 class Facts:
     """The records of the present part of a seed, and their results at the last read."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: CheckSettings) -> None:
         self.settings = settings
         self.progress = Progress(settings)
         self.traffic = Traffic(settings.topics[0], self.progress)
         self.hangs = Hangs(self.progress)
         self.searches = Searches()
         self.comparison = Comparison({}, [])
-        self.results: list[list[Result]] = []
+        self.results: list[list[FoundId]] = []
         """All results of each place."""
         self.dead_letters: list[str] = []
         self.sent: dict[str, Sent] = {}

@@ -13,7 +13,7 @@ from typing import Any
 from tautolog.testing.application.check import ALLOWED, MISTAKES, chosen, require_seconds
 from tautolog.testing.application.comparison import Id, Several, as_text, complete, id_of, ids_of
 from tautolog.testing.application.dead_letters import given_up
-from tautolog.testing.application.history import Change, Copies, IdsRead, Result, Sent, Settings, Vanished
+from tautolog.testing.application.history import Change, CheckSettings, Copies, FoundId, IdsRead, Sent, Vanished
 from tautolog.testing.application.ids.explanation import NAMED
 from tautolog.testing.application.ids.rules import IdCheck
 from tautolog.testing.fixtures.last_read import Record
@@ -24,7 +24,7 @@ def check_of(topic: str, allow: str | Iterable[str], timeout_s: float, settle_s:
     __tracebackhide__ = True
     require_seconds("timeout", timeout_s)
     allowed = chosen(allow, ALLOWED, "allow")
-    return IdCheck(Settings(topics=[topic], allow=allowed, timeout_s=timeout_s, settle_s=min(settle_s, timeout_s)))
+    return IdCheck(CheckSettings(topics=[topic], allow=allowed, timeout_s=timeout_s, settle_s=min(settle_s, timeout_s)))
 
 
 class Reading:
@@ -71,16 +71,16 @@ class Reading:
         changes = [Change.between(old, self._results_in(place)) for old, place in zip(before, places, strict=True)]
         self.check.add(IdsRead(now, changes, Change.between(facts.dead_letters, self._given_up(letters))))
 
-    def _results_in(self, place: Any) -> list[Result]:
+    def _results_in(self, place: Any) -> list[FoundId]:
         __tracebackhide__ = True
         if isinstance(place, AbstractSet):
             if "reordering" not in self.check.history.settings.allow:
                 raise TypeError("the results are a set, which has no order: return a list, or give allow='reordering'")
-            return sorted(map(Result, ids_of(place, self.how)))
+            return sorted(map(FoundId, ids_of(place, self.how)))
         if not isinstance(place, list):
-            return list(map(Result, ids_of(place, self.how)))
+            return list(map(FoundId, ids_of(place, self.how)))
         return [
-            Result(name, f"{row.topic}-{row.partition}" if isinstance(row, Record) else "")
+            FoundId(name, f"{row.topic}-{row.partition}" if isinstance(row, Record) else "")
             for row in place
             if (name := id_of(row, self.how) if isinstance(row, Record) else as_text(row)) is not None
         ]

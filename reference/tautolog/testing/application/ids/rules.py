@@ -20,6 +20,7 @@ from typing import Final
 from tautolog.testing.application import blocked
 from tautolog.testing.application.check import Duplicated, Lost, NotProcessed, Reordered, Unexpected, Unfinished
 from tautolog.testing.application.history import (
+    CheckSettings,
     Entry,
     FaultArmed,
     FaultEnded,
@@ -29,7 +30,6 @@ from tautolog.testing.application.history import (
     LoadEnded,
     PartBegan,
     SeedEnded,
-    Settings,
 )
 from tautolog.testing.application.ids import explanation
 from tautolog.testing.application.ids.facts import Facts
@@ -108,7 +108,7 @@ def _is_complete(facts: Facts, now: float) -> bool:
 class IdCheck:
     """The verdict on a history that grows. It decides at each read of the results."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: CheckSettings) -> None:
         self.history = History(settings, [])
         self.facts = Facts(settings)
         self.is_done = False

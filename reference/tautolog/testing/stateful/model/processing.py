@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.groups import GroupsModel
-from tautolog.testing.stateful.model.records import RecordsModel, Sent
+from tautolog.testing.stateful.model.records import RecordsModel, SentRecord
 from tautolog.testing.stateful.model.transactions import Transaction
 from tautolog.testing.stateful.model.violations import Violation, Violations
 
@@ -35,7 +35,7 @@ class ProcessingModel:
                 for sent in self._records.durable(place, 0, topic.partitions[place[1]].end):
                     self._check_input(group, sent, committed)
 
-    def _check_input(self, group: str, sent: Sent, committed: int) -> None:
+    def _check_input(self, group: str, sent: SentRecord, committed: int) -> None:
         attempts = self._outputs[group][sent.number]
         outputs = [number for number, transaction in attempts.items() if transaction.state == "committed"]
         expected = int((sent.offset or 0) < committed)

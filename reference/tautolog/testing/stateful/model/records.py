@@ -24,7 +24,7 @@ SIMULATED_CLOCK_ERROR_MS: Final = 100
 
 
 @attrs.define(eq=False)
-class Sent:
+class SentRecord:
     """A record that a producer has sent."""
 
     place: TopicPartition
@@ -62,9 +62,9 @@ class Sent:
 class Partition:
     """The records that were sent, by number and by key, and in `log` those that clients have seen at an offset."""
 
-    sent: dict[int, Sent] = attrs.field(factory=dict)
-    by_key: dict[bytes | None, list[Sent]] = attrs.field(factory=lambda: defaultdict(list))
-    log: dict[int, Sent] = attrs.field(factory=dict)
+    sent: dict[int, SentRecord] = attrs.field(factory=dict)
+    by_key: dict[bytes | None, list[SentRecord]] = attrs.field(factory=lambda: defaultdict(list))
+    log: dict[int, SentRecord] = attrs.field(factory=dict)
     end: int = 0
     acknowledged: dict[int, list[tuple[int, int, int]]] = attrs.field(factory=lambda: defaultdict(list))
     """For each producer, the moments, offsets and numbers of its acknowledged records, in the order of the sends."""
@@ -154,12 +154,12 @@ class RecordsModel:
             for sent in partition.sent.values():
                 sent.tracked = False
 
-    def acknowledged_records(self, name: str) -> list[Sent]:
+    def acknowledged_records(self, name: str) -> list[SentRecord]:
         """The records of a topic that no producer will send again."""
         partitions = self.topics[name].partitions.values()
         return [sent for partition in partitions for sent in partition.sent.values() if sent.status == "ok"]
 
-    def created(self, name: str, earlier: Iterable[Sent]) -> None:
+    def created(self, name: str, earlier: Iterable[SentRecord]) -> None:
         """All brokers know a new topic. The `earlier` records were acknowledged before a client asked for it."""
         self.topics[name].in_doubt = False
         for sent in earlier:
@@ -185,13 +185,15 @@ class RecordsModel:
 
     # producers
 
-    def send(self, record: NumberedRecord, content: Content, producer: int, transaction: Transaction | None) -> Sent:
+    def send(
+        self, record: NumberedRecord, content: Content, producer: int, transaction: Transaction | None
+    ) -> SentRecord:
         """A producer sends a record."""
         place, topic, moment = (record.topic, record.partition), self.topics[record.topic], self._moment()
         partition = self._partition(place)
         tracked = not topic.in_doubt and all(ended < moment for _, ended in topic.losses)
         is_fenced = bool(transaction and transaction.ownership and transaction.ownership.is_fenced)
-        sent = partition.sent[record.number] = Sent(
+        sent = partition.sent[record.number] = SentRecord(
             place, record.number, content, producer, transaction, moment, self._now_ms(), partition.end, tracked, is_fenced
         )  # fmt: skip
         partition.by_key[content.key].append(sent)
@@ -199,7 +201,7 @@ class RecordsModel:
             transaction.topics.add(record.topic)
         return sent
 
-    def sent(self, sent: Sent, status: Status, offset: int | None) -> None:
+    def sent(self, sent: SentRecord, status: Status, offset: int | None) -> None:
         """A send has ended."""
         sent.status = status
         if not sent.tracked:
@@ -220,7 +222,7 @@ class RecordsModel:
                     self._violated("reordered-record", sent, f"and record {number} have swapped their order")
             acknowledged.insert(index, (sent.moment, offset, sent.number))
 
-    def _seen_at(self, sent: Sent, offset: int) -> None:
+    def _seen_at(self, sent: SentRecord, offset: int) -> None:
         partition = self._partition(sent.place)
         other = partition.log.setdefault(offset, sent)
         self._violations.tested("moved-record", "records seen again", sent.offset is not None)
@@ -271,7 +273,7 @@ class RecordsModel:
                 self._violated("skipped-record", sent, f"was read again by a consumer at offset {position}")
         self.passed(place, position, record.offset)
 
-    def _polled_uncommitted(self, sent: Sent, position: int, offset: int) -> None:
+    def _polled_uncommitted(self, sent: SentRecord, position: int, offset: int) -> None:
         """The outcome of a transaction makes no difference, except that compaction removes aborted records."""
         topic, log = self.topics[sent.place[0]], self.log(sent.place)
         if sent.status == "refused" and sent.tracked:
@@ -314,12 +316,14 @@ class RecordsModel:
             text = f"a consumer was told that offset {position} of {key_of(place)} is out of range"
             self._violations.append(Violation("wrong-offset", text, place))
 
-    def seen_records(self, names: Iterable[str]) -> list[Sent]:
+    def seen_records(self, names: Iterable[str]) -> list[SentRecord]:
         """The records of these topics that a client has seen at an offset."""
         partitions = [partition for name in names for partition in self.topics[name].partitions.values()]
         return [sent for partition in partitions for sent in partition.log.values()]
 
-    def read(self, seen: Iterable[Sent], records: Sequence[NumberedRecord], ends: Mapping[TopicPartition, int]) -> None:
+    def read(
+        self, seen: Iterable[SentRecord], records: Sequence[NumberedRecord], ends: Mapping[TopicPartition, int]
+    ) -> None:
         """Without a fault, a new consumer has got `records` up to the `ends`. Clients had `seen` records before it began."""
         self.require_found(seen, records, ends)
         for place, end in ends.items():
@@ -333,7 +337,7 @@ class RecordsModel:
             self._track_survivor(record)
 
     def require_found(
-        self, seen: Iterable[Sent], records: Sequence[NumberedRecord], ends: Mapping[TopicPartition, int]
+        self, seen: Iterable[SentRecord], records: Sequence[NumberedRecord], ends: Mapping[TopicPartition, int]
     ) -> None:
         """A read up to the `ends` must have found each durable record among the `seen` ones."""
         found = {record.number for record in records}
@@ -357,7 +361,7 @@ class RecordsModel:
 
     def last_read(self, records: Sequence[NumberedRecord], duration_ms: int) -> None:
         """Check the read of all topics after all other clients have stopped."""
-        found: dict[Sent, int | None] = {}
+        found: dict[SentRecord, int | None] = {}
         for record in records:
             if (sent := self._partition((record.topic, record.partition)).sent.get(record.number)) is None:
                 continue
@@ -383,7 +387,7 @@ class RecordsModel:
                         text = f"is missing, but record {visible[sent.transaction].number} of its transaction was read"
                         self._missing("torn-transaction", sent, text)
 
-    def _check_last_version(self, versions: Sequence[Sent], found: Collection[Sent]) -> None:
+    def _check_last_version(self, versions: Sequence[SentRecord], found: Collection[SentRecord]) -> None:
         """Compaction keeps the last record of a key. It removes a tombstone only after the earlier records."""
         placed = [sent for sent in versions if sent.is_durable and sent.offset is not None]
         last = max(placed, key=lambda sent: sent.offset or 0, default=None)
@@ -395,36 +399,36 @@ class RecordsModel:
         elif not self.may_have_expired(last) and not any(map(self._is_old_tombstone, [last, *self._later(last)])):
             self._missing("lost-record", last, "was the last one of its key, but the last read did not find that key")
 
-    def log(self, place: TopicPartition) -> Mapping[int, Sent]:
+    def log(self, place: TopicPartition) -> Mapping[int, SentRecord]:
         """The records that clients have seen at an offset."""
         return self._partition(place).log
 
-    def durable(self, place: TopicPartition, first: int, end: int) -> list[Sent]:
+    def durable(self, place: TopicPartition, first: int, end: int) -> list[SentRecord]:
         """The durable records in an offset range."""
         log = self._partition(place).log
         offsets = range(first, end) if end - first < len(log) else log
         return [log[at] for at in offsets if first <= at < end and at in log and log[at].is_durable]
 
-    def may_be_removed(self, sent: Sent) -> bool:
+    def may_be_removed(self, sent: SentRecord) -> bool:
         """Whether retention, DeleteRecords or compaction may have removed it."""
         return self.may_have_expired(sent) or self._may_be_compacted(sent)
 
-    def _age_ms(self, sent: Sent) -> int:
+    def _age_ms(self, sent: SentRecord) -> int:
         """The highest age that a broker may compute."""
         return self._now_ms() - sent.sent_ms + self.clock_error_ms
 
-    def may_have_expired(self, sent: Sent) -> bool:
+    def may_have_expired(self, sent: SentRecord) -> bool:
         """Whether retention or DeleteRecords may have moved the start of its partition past it."""
         topic = self.topics[sent.place[0]]
         offset = sent.least_offset if sent.offset is None else sent.offset
         is_deleted = offset < self._partition(sent.place).deleted_below
         return is_deleted or (topic.policies != {"compact"} and self._age_ms(sent) >= topic.retention_ms)
 
-    def _is_old_tombstone(self, sent: Sent) -> bool:
+    def _is_old_tombstone(self, sent: SentRecord) -> bool:
         is_old = self._age_ms(sent) >= self.topics[sent.place[0]].delete_retention_ms
         return sent.content.value is None and is_old and not sent.is_void
 
-    def _later(self, sent: Sent) -> list[Sent]:
+    def _later(self, sent: SentRecord) -> list[SentRecord]:
         """The records of its key that may come after it in the log."""
         return [
             other
@@ -434,13 +438,13 @@ class RecordsModel:
             and (other.offset is None or not other.tracked or other.offset > (sent.offset or 0))
         ]
 
-    def _may_be_compacted(self, sent: Sent, moment: float = inf) -> bool:
+    def _may_be_compacted(self, sent: SentRecord, moment: float = inf) -> bool:
         """Whether compaction may have removed it until that moment."""
         return self.topics[sent.place[0]].compacted and (
             sent.content.key is None or self._is_old_tombstone(sent) or self.may_be_replaced(sent, moment)
         )
 
-    def may_be_replaced(self, sent: Sent, moment: float = inf) -> bool:
+    def may_be_replaced(self, sent: SentRecord, moment: float = inf) -> bool:
         """Whether a later record of its key may have become visible until that moment."""
         in_order = self.topics[sent.place[0]].loses_in_order
         return any(
@@ -451,16 +455,16 @@ class RecordsModel:
     def _partition(self, place: TopicPartition) -> Partition:
         return self.topics[place[0]].partitions[place[1]]
 
-    def if_missing(self, sent: Sent) -> tuple[Suspicion, ...]:
+    def if_missing(self, sent: SentRecord) -> tuple[Suspicion, ...]:
         """A stray abort can remove a record that nobody has read. So can compaction, after a stray commit of a later record with its key."""
         suspicions = () if sent.transaction is None or sent.was_read else sent.transaction.if_missing()
         for other in self._later(sent) if self.topics[sent.place[0]].compacted else ():
             suspicions += () if other.transaction is None else other.transaction.if_visible()
         return suspicions
 
-    def _missing(self, name: str, sent: Sent, text: str) -> None:
+    def _missing(self, name: str, sent: SentRecord, text: str) -> None:
         self._violated(name, sent, text, self.if_missing(sent))
 
-    def _violated(self, name: str, sent: Sent, text: str, suspicions: tuple[Suspicion, ...] = ()) -> None:
+    def _violated(self, name: str, sent: SentRecord, text: str, suspicions: tuple[Suspicion, ...] = ()) -> None:
         text = f"record {sent.number} of {key_of(sent.place)} {text}"
         self._violations.append(Violation(name, text, sent.place, sent.number, suspicions))

@@ -102,7 +102,7 @@ def run_example(task: PlannedExample, end: float = inf, on_turn: Callable[[], No
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "this Kafka (lacks|refuses)")  # the rows say it
         error = search.one_example(machine, [task, end, on_turn], STEPS, task.seed, ended.append)
-    trial = ended[-1]._cluster  # noqa: SLF001  # a part of the machine
+    trial = ended[-1]._started_cluster  # noqa: SLF001  # a part of the machine
     findings = None if trial is None else trial.findings
     if findings is None or not (findings.is_violated or error is None or isinstance(error, _Ended)):
         assert error is not None

@@ -68,11 +68,11 @@ class Repeating:
 
     def _run_all(self, target: Target, candidates: Sequence[Steps], end: float) -> list[Findings]:
         if (threads := min(map(self._at_once, candidates))) == 1:
-            return [self._run(target, steps, end) for steps in candidates]
+            return [self._try(target, steps, end) for steps in candidates]
         with ThreadPoolExecutor(threads, "tautolog-tries") as pool:
-            return list(pool.map(lambda steps: self._run(target, steps, end), candidates))
+            return list(pool.map(lambda steps: self._try(target, steps, end), candidates))
 
-    def _run(self, target: Target, steps: Steps, end: float) -> Findings:
+    def _try(self, target: Target, steps: Steps, end: float) -> Findings:
         """Take the steps up to the first violation. While shrinking, a step that needs a removed one is left out, too."""
 
         def on_turn() -> None:

@@ -59,7 +59,7 @@ class FollowerFetching(Feature):
         if request.key == keys.METADATA and not node.fetcher.rack and response.brokers:
             node.fetcher.rack = self._chance.pick(response.brokers).rack or ""
         for entry in response.responses if request.key == keys.FETCH else ():
-            topic = self._prefix + self._topic_of(consumer, entry)
+            topic = self._name_prefix + self._topic_of(consumer, entry)
             positions = [node.positions.get((topic, part.partition_index)) for part in entry.partitions if part.records]
             self.uses += sum(position is not None and position.replica >= 0 for position in positions)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, Final, TypeVar
@@ -42,7 +43,7 @@ class Feature:
         self.uses = 0
         """How often the brokers have served it. A feature without a use was not tested."""
         self._background, self._session, self._style = background, background.session, background.style
-        self._model, self._prefix = self._session.model, self._session.transport.prefix
+        self._model, self._name_prefix = self._session.model, self._session.transport.prefix
         self._client_name = PREFIX + self.name.replace(" ", "-")
         self._chance = self._style.choices.stream(self._client_name)
         background.needs |= Counter(self.needs)
@@ -113,7 +114,9 @@ class Feature:
     def _topic_of(self, client: RecordedClient, entry: Any) -> str:
         """The name of a topic in a request or a response, which has its real name or its id."""
         names = (view.name for view in client.node.topics.values() if view.topic_id == entry.topic_id)
-        return (getattr(entry, "name", "") or getattr(entry, "topic", "") or next(names, "")).removeprefix(self._prefix)
+        return (getattr(entry, "name", "") or getattr(entry, "topic", "") or next(names, "")).removeprefix(
+            self._name_prefix
+        )
 
 
 class FeatureClient(RecordedClient):
@@ -162,7 +165,7 @@ def _script_client(chance: Chance, *, bootstrap: object, **options: Any) -> Scri
     return ScriptClient(chance, _no_script(), **options)
 
 
-class ScriptedFeature(Feature):
+class ScriptedFeature(Feature, ABC):
     """A feature that runs `_act` in some rounds, one at a time. It repeats no request, because its next turn comes soon."""
 
     rounds_between: ClassVar[int]
@@ -175,18 +178,18 @@ class ScriptedFeature(Feature):
         self._controller = -1
         self._is_idle = True
 
-    def _act(self) -> Script[None]:
-        raise NotImplementedError
+    @abstractmethod
+    def _act(self) -> Script[None]: ...
 
     def work(self) -> None:
         if self._one_in(self.rounds_between):
-            self._run(self._act())
+            self._run_script(self._act())
 
     @property
     def is_idle(self) -> bool:
         return self._is_idle
 
-    def _run(self, script: Script[None]) -> None:
+    def _run_script(self, script: Script[None]) -> None:
         def whole() -> Script[None]:
             if self._partitions or (yield from self._refresh()):
                 yield from script
@@ -198,12 +201,12 @@ class ScriptedFeature(Feature):
 
     def _refresh(self, broker: int | None = None) -> Script[bool]:
         """Get the metadata from a broker, by default from any one. Return whether it has all partitions of the workload."""
-        topics = [MetadataRequestTopic(ZERO_UUID, self._prefix + topic) for topic in PARTITIONS]
+        topics = [MetadataRequestTopic(ZERO_UUID, self._name_prefix + topic) for topic in PARTITIONS]
         broker = self._chance.pick(list(self._session.admin.brokers)) if broker is None else broker
         response: MetadataResponse | None
         response = yield from self._ask(broker, MetadataRequest(topics, allow_auto_topic_creation=False))
         found = {
-            (str(topic.name).removeprefix(self._prefix), partition.partition_index): partition
+            (str(topic.name).removeprefix(self._name_prefix), partition.partition_index): partition
             for topic in (response.topics if response else ())
             for partition in topic.partitions
         }

@@ -28,7 +28,7 @@ from tautolog.sim.clients.link import Failure
 from tautolog.sim.clients.scripts import Script
 from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.history import key_of
-from tautolog.testing.stateful.model.records import Sent
+from tautolog.testing.stateful.model.records import SentRecord
 from tautolog.testing.stateful.model.violations import Violation
 from tautolog.testing.stateful.producers import RecordedProducer
 from tautolog.testing.stateful.swarm.feature import ScriptedFeature
@@ -43,7 +43,7 @@ class _OfOffsets(ScriptedFeature):
     def _list(
         self, place: TopicPartition, state: MetadataResponsePartition, timestamp: int, isolation: int = 0
     ) -> Script[ListOffsetsPartitionResponse | None]:
-        topic, epoch = self._prefix + place[0], state.leader_epoch
+        topic, epoch = self._name_prefix + place[0], state.leader_epoch
         body = requests.list_offsets(topic, timestamp, place[1], epoch=epoch, isolation_level=isolation)
         found: ListOffsetsPartitionResponse | None = yield from self._ask_about(state.leader_id, body)
         return found
@@ -58,7 +58,7 @@ class OffsetsByTime(_OfOffsets):
     """Timestamps are never too early, because the model counts the age of a record from its send."""
 
     def _begin(self) -> None:
-        self._passed: dict[Sent, str] = {}
+        self._passed: dict[SentRecord, str] = {}
         """The records below a last stable offset whose transactions were open. Only a timeout may have ended those."""
 
     def producer_started(self, producer: RecordedProducer) -> None:
@@ -95,7 +95,7 @@ class OffsetsByTime(_OfOffsets):
             self._violated("wrong-lookup", f"{text}, {problem}", place)
 
     def _problem(
-        self, place: TopicPartition, timestamp: int, found: ListOffsetsPartitionResponse, known: list[Sent]
+        self, place: TopicPartition, timestamp: int, found: ListOffsetsPartitionResponse, known: list[SentRecord]
     ) -> str:
         records = self._model.records
         there = records.log(place).get(found.offset)
@@ -124,7 +124,7 @@ class OffsetsByTime(_OfOffsets):
         return None
 
 
-def _time_of(sent: Sent) -> int:
+def _time_of(sent: SentRecord) -> int:
     return sent.content.timestamp_ms or 0
 
 
@@ -185,7 +185,7 @@ class LeaderEpochs(_OfOffsets):
         if self._one_in(3):
             yield from self._validate(place, state, asked)
         elif state.leader_epoch and self._one_in(4):
-            body = requests.list_offsets(self._prefix + place[0], LATEST, place[1], epoch=state.leader_epoch - 1)
+            body = requests.list_offsets(self._name_prefix + place[0], LATEST, place[1], epoch=state.leader_epoch - 1)
             self._model.violations.tested("wrong-epoch", "requests with an old epoch")
             if (yield from self._ask_about(state.leader_id, body)) is not None:
                 text = f"ListOffsets {asked} named the epoch before for {key_of(place)}, and was not fenced"
@@ -198,7 +198,7 @@ class LeaderEpochs(_OfOffsets):
             return
         epoch = self._chance.between(min(spans), state.leader_epoch)
         wanted = OffsetForLeaderPartition(place[1], state.leader_epoch, epoch)
-        body = OffsetForLeaderEpochRequest(-1, [OffsetForLeaderTopic(self._prefix + place[0], [wanted])])
+        body = OffsetForLeaderEpochRequest(-1, [OffsetForLeaderTopic(self._name_prefix + place[0], [wanted])])
         if (found := (yield from self._ask_about(state.leader_id, body))) is None:
             return
         self.uses += 1

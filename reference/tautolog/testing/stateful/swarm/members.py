@@ -140,21 +140,25 @@ class CommitMetadata(Feature):
         body: Any = request.body
         for entry in body.topics if request.key in {keys.OFFSET_COMMIT, keys.TXN_OFFSET_COMMIT} else ():
             topic = self._topic_of(client, entry)
-            view = client.node.topics.get(self._prefix + topic)
+            view = client.node.topics.get(self._name_prefix + topic)
             for part in entry.partitions:
                 if not part.committed_metadata:  # a retry may have the same body
                     part.committed_metadata = f"commit {self._next_number()}" + "é" * self._chance.pick(self._LENGTHS)
                     _, part.committed_leader_epoch = (view.leaders if view else {}).get(part.partition_index, (-1, -1))
-                key = body.group_id.removeprefix(self._prefix), (topic, part.partition_index), part.committed_offset
+                key = (
+                    body.group_id.removeprefix(self._name_prefix),
+                    (topic, part.partition_index),
+                    part.committed_offset,
+                )
                 self._sent[key][part.committed_metadata] = part.committed_leader_epoch
 
     def _responded(self, client: RecordedClient | None, request: Request, response: Any) -> None:
         if request.key != keys.OFFSET_FETCH or isinstance(response, Failure):
             return
         body: Any = request.body
-        group = (body.groups[0] if body.groups else body).group_id.removeprefix(self._prefix)
+        group = (body.groups[0] if body.groups else body).group_id.removeprefix(self._name_prefix)
         for entry in (response.groups[0] if response.groups else response).topics:
-            topic = entry.name.removeprefix(self._prefix) if client is None else self._topic_of(client, entry)
+            topic = entry.name.removeprefix(self._name_prefix) if client is None else self._topic_of(client, entry)
             for part in entry.partitions if group in {READERS, PROCESSORS} else ():
                 place = topic, part.partition_index
                 # The model of the groups reports an offset that nobody has committed.

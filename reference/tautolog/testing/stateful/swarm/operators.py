@@ -77,7 +77,7 @@ class AddedPartitions(_Operator):
         if sum(session.partitions[name] - first for name, first in PARTITIONS.items()) >= self._MOST:
             return
         count = session.partitions[topic] = session.partitions[topic] + 1
-        body = requests.create_partitions(self._prefix + topic, count, timeout_ms=_TIMEOUT_MS)
+        body = requests.create_partitions(self._name_prefix + topic, count, timeout_ms=_TIMEOUT_MS)
         result = yield from self._change(f"lets {topic} have {count} partitions", body, "results")
         if result.ok:
             session.created[topic] = count
@@ -116,7 +116,7 @@ class Reassignments(_Operator):
         return [brokers.pop(self._chance.below(len(brokers))) for _ in range(count)]
 
     def _move(self, place: TopicPartition, replicas: list[int] | None) -> Script[None]:
-        body = requests.reassign(self._prefix + place[0], place[1], replicas, timeout_ms=_TIMEOUT_MS)
+        body = requests.reassign(self._name_prefix + place[0], place[1], replicas, timeout_ms=_TIMEOUT_MS)
         what = f"moves {key_of(place)} to {replicas}" if replicas else f"cancels the move of {key_of(place)}"
         result = yield from self._change(what, body, "responses.partitions")
         if result.status == "unknown":
@@ -148,7 +148,9 @@ class PreferredElections(_Operator):
             yield from self._elect(places)
 
     def _elect(self, places: list[TopicPartition]) -> Script[None]:
-        topics = [TopicPartitions(self._prefix + topic, indexes) for topic, indexes in by_topic_name(places).items()]
+        topics = [
+            TopicPartitions(self._name_prefix + topic, indexes) for topic, indexes in by_topic_name(places).items()
+        ]
         what = f"elects the preferred leaders of {', '.join(map(key_of, places))}"
         body = ElectLeadersRequest(0, topics, _TIMEOUT_MS)
         result = yield from self._change(what, body, "replica_election_results.partition_result")
@@ -158,7 +160,7 @@ class PreferredElections(_Operator):
         partitions = self._settled()
         if not (places := _displaced(partitions)) or self.is_refused:
             return None
-        self._run(self._elect(places))
+        self._run_script(self._elect(places))
         state = partitions[places[0]]
         text = f"after ElectLeaders, {key_of(places[0])} has the leader {state.leader_id} and the replicas {state.replica_nodes}"
         return Violation("wrong-leader", text, places[0])
@@ -196,7 +198,7 @@ class DeleteRecords(_Operator):
     def _delete(self, place: TopicPartition, state: MetadataResponsePartition, offset: int) -> Script[None]:
         partition, asked = self._model.records.topics[place[0]].partitions[place[1]], self._model.moment()
         before, partition.deleted_below = partition.deleted_below, offset
-        body = requests.delete_records(self._prefix + place[0], offset, place[1], timeout_ms=_TIMEOUT_MS)
+        body = requests.delete_records(self._name_prefix + place[0], offset, place[1], timeout_ms=_TIMEOUT_MS)
         what = f"deletes the records of {key_of(place)} below offset {offset}"
         result = yield from self._change(what, body, "topics.partitions", state.leader_id)
         # A leader also responds with an error if it is deposed while it waits for its followers.
@@ -217,7 +219,7 @@ class DeleteRecords(_Operator):
         for place, state in self._settled().items():
             if (error := self._unfinished.get(place)) and not self.is_refused:
                 offset = self._model.records.topics[place[0]].partitions[place[1]].deleted_below
-                self._run(self._delete(place, state, offset))
+                self._run_script(self._delete(place, state, offset))
                 text = f"DeleteRecords of {self._client_name} for {key_of(place)} below offset {offset} still ends with {error}"
                 return Violation("undeleted-record", text, place)
             offset, asked = self._starts.get(place, (0, 0))

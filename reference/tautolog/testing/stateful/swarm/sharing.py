@@ -75,7 +75,7 @@ class ShareGroups(Feature):
         if name in self._members:
             self._members[name].kill()
             self._lost_fetches += [self._model.moment()] * bool(self._began[name])
-        options = {"group_id": self._prefix + GROUP, "topic": self._prefix + INPUT}
+        options = {"group_id": self._name_prefix + GROUP, "topic": self._name_prefix + INPUT}
         member = self._members[name] = FeatureClient(
             self._session.around,
             self.name,
