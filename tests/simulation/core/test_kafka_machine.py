@@ -97,7 +97,7 @@ def test_subclass_gets_no_fault_that_it_has_removed_and_no_workload_that_it_has_
         background_workload = Workload(library="librdkafka")
 
         def teardown(self):
-            steps.extend(self._cluster._steps if self._cluster else ())
+            steps.extend(self._started_cluster._steps if self._started_cluster else ())
             super().teardown()
 
     for seed in range(1, 50):

@@ -125,7 +125,7 @@ def test_stock_example_that_only_heals_starts_no_cluster():
     stock = KafkaMachine()
     stock.start(0)
     stock.heal()
-    assert stock._cluster is None
+    assert stock._started_cluster is None
 
 
 def test_long_test_says_what_it_has_done_although_pytest_captures_its_output(monkeypatch, request):
