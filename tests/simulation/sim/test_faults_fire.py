@@ -592,10 +592,10 @@ def test_clone_runs_with_the_same_node_id_until_the_end(lab):
 STORE_FAULTS = {
     # kind: amount, the text of the failure, whether the object is stored by then, and whether it is stored later
     "store-down": (0, "refuses", False, False),
-    "store-silent": (0, "no answer", False, False),
-    "store-slow": (20_000, "no answer", False, True),
+    "store-silent": (0, "no response", False, False),
+    "store-slow": (20_000, "no response", False, True),
     "store-errors": (100, "refuses", False, False),
-    "store-lost-answers": (100, "no answer", True, True),
+    "store-lost-answers": (100, "no response", True, True),
     "store-late-writes": (20_000, "has ended", False, True),
 }
 
