@@ -51,3 +51,13 @@ class Event(NamedTuple):
     partition: int = -1
     first: int = -1
     end: int = -1
+
+
+def is_clean_exit(event: Event) -> bool:
+    """Whether a process has ended with exit code 0."""
+    return event.kind == "ended" and event.text.endswith("exit code 0")
+
+
+def is_crash(event: Event) -> bool:
+    """Whether a process has ended with an error. The end of a process that a fault has killed has no text."""
+    return event.kind == "ended" and bool(event.text) and not is_clean_exit(event)

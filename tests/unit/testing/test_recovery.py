@@ -6,8 +6,10 @@ import re
 
 import pytest
 
-from support.application_histories import TIMEOUT, ById, Compared
+from support.application_histories import TIMEOUT, ById, Compared, standing
+from tautolog.testing.application.blocked import is_in_crash_loop
 from tautolog.testing.application.check import Blocked, Lost, NotRecovered, Unfinished
+from tautolog.testing.application.history import Position
 from tautolog.testing.application.recovery import sentences
 
 RESET, KILL, OUTAGE = "reset@before_request:db#1", "kill@before_commit", "outage@from_request:db#1 for 40 s"
@@ -125,3 +127,49 @@ def test_silence_blocks_nothing(after):
     script = after(KILL).send(6)
     failure = script.wait(6, script.fetch).wait(TIMEOUT).failure()
     assert (type(failure), "nothing for 30 s" in str(failure)) == (Unfinished, True)
+
+
+def crash(script, times, words="ends with exit code 1", work=lambda: None):
+    """Let one process after another fetch and end. Each lives for two seconds, and its start resets the timeout."""
+    for _ in range(times):
+        script.fetch()
+        work()
+        script.wait(2).event("ended", words)
+        script.run, script.fetched = script.run + 1, script.committed
+        script.add(Position, [standing("orders", script.sent, "dead", script.committed)], is_starting=True).look()
+    return script
+
+
+def test_crash_loop_on_one_offset_blocks_its_partition(after):
+    script = crash(after(KILL, start_timeout_s=60).send(6), TIMEOUT // 2)
+    assert "the history ends" in str(script.failure())
+    assert is_in_crash_loop(script.check.progress, script.now)
+    assert not is_in_crash_loop(script.check.progress, script.now + TIMEOUT)
+    failure = crash(script, 1).failure()
+    assert isinstance(failure, Blocked)
+    assert re.match(r"(?s)partition 0 of orders is blocked at offset 2 .*exit code 1.*16 processes", str(failure))
+    assert not is_in_crash_loop(crash(script, 2).check.progress, script.now)
+
+
+@pytest.mark.parametrize(("fault", "times"), [(KILL, TIMEOUT // 2), (OUTAGE, (40 + TIMEOUT) // 2 - 2)])
+def test_service_may_crash_for_less_than_the_timeout_and_then_work_slowly(after, fault, times):
+    script = crash(after(fault, start_timeout_s=60).send(6), times).fetch().wait(10)
+    assert "the history ends" in str(script.failure())
+    assert script.process().wait(3).failure() is None
+
+
+@pytest.mark.parametrize("words", ["ends with exit code 0", ""])
+def test_exits_when_idle_and_kills_by_the_test_are_no_crash_loop(after, words):
+    assert not isinstance(crash(after(KILL, start_timeout_s=60).send(6), 20, words).failure(), Blocked)
+
+
+def test_crashes_of_a_service_that_gets_on_without_commits_block_nothing():
+    script = ById(start_timeout_s=60).fault(KILL).send(30)
+    crash(script, 20, work=lambda: script.results.append(len(script.results) + 1))
+    assert "the history ends" in str(script.failure())
+
+
+def test_crashes_before_any_fault_may_come_from_the_setup():
+    script = crash(ById(start_timeout_s=60).send(6), 20)
+    assert not isinstance(script.failure(), Blocked)
+    assert not is_in_crash_loop(script.check.progress, script.now)

@@ -1,13 +1,16 @@
 """Finds a partition that is blocked: although no fault is active, the service fetches one offset again and again for the whole timeout.
 
 That is always a violation, because no later record of the partition will get its result. A service that is only silent may be slow.
+
+One process may repeat the fetch, or each new process of a *crash loop*. A crash loop counts only after a fault, because the service has then
+shown that it can process the test's records. Before that, the usual cause is a wrong setup.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from tautolog.history.consumption import Event
+from tautolog.history.consumption import Event, is_crash
 from tautolog.testing.application import fixes
 from tautolog.testing.application.check import ROUNDS, Blocked
 from tautolog.testing.application.history import Sent
@@ -28,8 +31,47 @@ def _refetches(progress: Progress, now: float) -> list[Event]:
     return next((some for some in fetches.values() if len(some) >= ROUNDS and some[-1].seconds > lately), [])
 
 
+def _crash_loop(progress: Progress, now: float) -> list[Event]:
+    """Return the fetches of one offset of the input since the last progress, one for each process that has then crashed."""
+    if not (progress.settings.injects_faults and progress.struck):
+        return []
+    since, fetches = (
+        max(progress.undisturbed_since(now), progress.advanced_at),
+        dict[tuple[str, int, int], dict[str, Event]](),
+    )
+    crashed = set[str]()
+    for event in (event for event in progress.events if event.seconds >= since):
+        if event.kind == "delivered" and event.topic in progress.settings.topics:
+            fetches.setdefault((event.topic, event.partition, event.first), {}).setdefault(event.actor, event)
+        elif event.kind == "committed":
+            place = event.topic, event.partition
+            fetches = {key: some for key, some in fetches.items() if key[:2] != place or key[2] >= event.end}
+        elif is_crash(event):
+            crashed.add(event.actor)
+    loops = ([event for actor, event in some.items() if actor in crashed] for some in fetches.values())
+    return max(loops, key=len, default=[])
+
+
+def _has_lasted(loop: list[Event], progress: Progress) -> bool:
+    """The time ends at the last fetch that a crash has followed, because the process that runs now may succeed."""
+    return len(loop) >= ROUNDS and loop[-1].seconds - loop[0].seconds >= progress.settings.timeout_s
+
+
+def is_in_crash_loop(progress: Progress, now: float) -> bool:
+    """Whether the crashes may be those of a blocked partition, so that the runner must not yet give up because of their number.
+
+    That ends two crashes after the verdict is due, so a runner that does not ask for the verdict cannot wait for ever.
+    """
+    loop = _crash_loop(progress, now)
+    return (
+        len(loop) > 1 and now - loop[-1].seconds < progress.settings.timeout_s and not _has_lasted(loop[:-2], progress)
+    )
+
+
 def is_stuck(progress: Progress, now: float) -> bool:
     """Whether waiting is of no more use. The repetitions may have begun after the last progress, and get their whole timeout too."""
+    if _has_lasted(_crash_loop(progress, now), progress):  # each start resets the timeout of `progress`
+        return True
     if not progress.is_stuck(now):
         return False
     timeout_s, fetches = progress.settings.timeout_s, _refetches(progress, now) * progress.settings.injects_faults
@@ -38,10 +80,16 @@ def is_stuck(progress: Progress, now: float) -> bool:
 
 def failure(progress: Progress, now: float, sent: Iterable[Sent]) -> Blocked | None:
     """Return the violation, if a partition is blocked. Only a test that injects the faults itself knows that none is active."""
-    fetches = _refetches(progress, now) * progress.settings.injects_faults
-    if not fetches or now - fetches[0].seconds < progress.settings.timeout_s:
+    fetches, loop = _refetches(progress, now) * progress.settings.injects_faults, _crash_loop(progress, now)
+    if _has_lasted(loop, progress):
+        first = loop[0]
+        what = f"Since the last progress, {len(loop)} processes have fetched this offset and then crashed"
+        cause = " Their output may say why; the cause can also be another record of their fetches."
+    elif fetches and now - fetches[0].seconds >= progress.settings.timeout_s:
+        first = fetches[0]
+        what, cause = f"{first.actor} has fetched this offset {len(fetches)} times", ""
+    else:
         return None
-    first = fetches[0]
     place = first.topic, first.partition, first.first
     record = next((record for record in sent if (record.topic, record.partition, record.offset) == place), None)
     events = [event for event in progress.events if event.topic in {"", first.topic}]
@@ -49,7 +97,7 @@ def failure(progress: Progress, now: float, sent: Iterable[Sent]) -> Blocked | N
     story = tell(headline, [record or Sent(first.seconds, *place)], events)
     value = f" Its value is {record.value.decode(errors='backslashreplace')!r:.80}." if record and record.value else ""
     return Blocked(
-        f"{story}\n{first.actor} has fetched this offset {len(fetches)} times in {now - first.seconds:.0f} s, while no fault was "
-        f"active.{value} If the service waits there on purpose, raise --timeout above that wait.\n{fixes.BLOCKED}",
+        f"{story}\n{what} in {now - first.seconds:.0f} s, while no fault was "
+        f"active.{value}{cause} If the service waits there on purpose, raise --timeout above that wait.\n{fixes.BLOCKED}",
         story,
     )

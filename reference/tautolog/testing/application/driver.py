@@ -11,6 +11,7 @@ from typing import Any, Final
 from tautolog.client.backlog import Place
 from tautolog.local.programs.faults import Fault, variable_of
 from tautolog.local.programs.state import ProgramState
+from tautolog.testing.application import blocked
 from tautolog.testing.application.check import Interrupted
 from tautolog.testing.application.history import Excused, FaultArmed, FaultBegan, FaultEnded, Skipped
 from tautolog.testing.application.real import POLL_S, QUICK_POLL_S, Check, Deadline, Monitor
@@ -194,7 +195,8 @@ class Driver(Monitor):
         self.topics_after_error.update(state.topics_after_error)
         for skip in state.skips[len(self.progress.skips) :]:
             self.record(Skipped(self.now(), skip))
-        require_working(state, FAILURES_AT_START if self._is_beginning and len(state.commands) > 1 else FAILURES)
+        if not (state.failures and blocked.is_in_crash_loop(self.progress, self.now())):
+            require_working(state, FAILURES_AT_START if self._is_beginning and len(state.commands) > 1 else FAILURES)
         return state
 
     def look(self) -> None:

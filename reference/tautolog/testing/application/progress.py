@@ -67,6 +67,8 @@ class Progress:
         self.grown_at = -math.inf
         """When a partition that the service reads has last got a record."""
         self.started_at = -math.inf
+        self.advanced_at = -math.inf
+        """The time of the last progress. Unlike the timeout, it does not begin again when a process starts."""
         self.struck: list[Struck] = []
         self.armed_at: float | None = None
         """When the last fault was armed."""
@@ -107,7 +109,7 @@ class Progress:
 
     def moved(self, now: float) -> None:
         """Begin the timeout again. Each check decides which change of its results is progress."""
-        self._moved_at = max(now, self._moved_at)
+        self._moved_at, self.advanced_at = max(now, self._moved_at), max(now, self.advanced_at)
 
     def _note_input(self, record: Sent) -> None:
         place = record.topic, record.partition

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import ProgramState
+from tautolog.testing.application import blocked
 from tautolog.testing.application.check import LATE_START, MISTAKES, ROUNDS, Interrupted, NotProcessed
 from tautolog.testing.application.dead_letters import Unnamed, lines_in
 from tautolog.testing.application.driver import Driver, Feed
@@ -404,7 +405,7 @@ class Trial:
 
     def _require_progress(self) -> None:
         __tracebackhide__ = True
-        if not self._progress.is_stuck(self._driver.now()):
+        if not blocked.is_stuck(self._progress, self._driver.now()):
             return
         self._read()  # a slow program commits nothing, but its results move
         if self._rules.failure():

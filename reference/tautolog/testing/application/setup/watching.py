@@ -9,7 +9,7 @@ from typing import Final
 
 from tautolog.client.backlog import Standing
 from tautolog.core.metadata import names
-from tautolog.history.consumption import Event, actor_prefix, command_of
+from tautolog.history.consumption import Event, actor_prefix, command_of, is_clean_exit
 from tautolog.local.programs.contacts import Contacts
 from tautolog.local.programs.faults import read_dependencies
 from tautolog.testing.application.servers import undeclared
@@ -32,10 +32,6 @@ MOST_ENDS: Final = 2
 
 class Trouble(Exception):  # noqa: N818  # it is a finding, and no error of the test
     """The program does not get to its work. The message says why, and has the evidence."""
-
-
-def _is_clean(end: Event) -> bool:
-    return end.text.endswith("exit code 0")
 
 
 class Watch:
@@ -131,7 +127,7 @@ class Watch:
         """Return the exits, apart from the clean exits of a consumer, which has only run out of records."""
         ends = [event for event in self.events if event.kind == "ended"]
         commands = self.kafka.ask("programs.state", str(self.program.log))["commands"] if ends else {}
-        failures = [end for end in ends if not (_is_clean(end) and commands[command_of(end.actor)]["has_fetched"])]
+        failures = [end for end in ends if not (is_clean_exit(end) and commands[command_of(end.actor)]["has_fetched"])]
         self.exits_when_idle = len(failures) < len(ends)
         return failures
 
@@ -156,7 +152,7 @@ class Watch:
         lines = [f"{command_of(end.actor)} {end.text} {self.stage}{how_often}.", *self.evidence(end.actor)]
         if not self.contacts.connections:
             lines.append(f"If it has ended because it has not found Kafka: {diagnosis.ADDRESS}")
-        elif _is_clean(end):
+        elif is_clean_exit(end):
             lines.append(
                 "It has never fetched. If it exits when it is idle, let it wait long enough to join its group."
             )
