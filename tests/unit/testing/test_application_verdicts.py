@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 
 import pytest
@@ -162,3 +163,31 @@ def test_first_run_waits_for_a_relay_that_polls_seldom(produce_s, needed_s):
     script.results.append(1001)
     script.look().wait(produce_s).event("produced", "sold", "", 0, 0, 1)
     assert first_run_needs_s(script.check.runs[-1], began) == needed_s
+
+
+def repeating(numbers):
+    """The service is killed before it commits 40 records. Its next run repeats one result in each second."""
+    script = ById(allow=["duplicates"]).send(41).fetch()
+    script.results += range(3, 43)
+    script.look().fault("kill@before_commit").fetch()
+    return script.wait(40, lambda: script.results.append(next(numbers)))
+
+
+def test_slow_service_that_repeats_its_batch_after_a_fault_makes_progress():
+    script = repeating(iter(range(3, 43)))
+    fails(script, Unfinished, "the history ends before")
+    script.results.append(43)
+    assert script.commit().look().failure() is None
+
+
+def test_result_is_progress_only_once_for_each_fault():
+    fails(repeating(itertools.cycle([3, 4])), Unfinished, "and then nothing for 30 s")
+
+
+def test_record_is_postponed_while_it_is_committed_without_a_result_after_an_error():
+    script = ById(allow=["reordering"]).add(PartBegan, "dependencies")
+    script.fault("reset@before_request:db#1", lambda: script.process(1, skip=[3])).process(5)
+    assert script.check.has_postponed_record
+    script.dead_letters.append(3)
+    assert not script.look().check.has_postponed_record
+    assert not losing(ById(allow=["reordering"]), KILL).check.has_postponed_record

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import nullcontext
 
 import attrs
@@ -172,6 +173,8 @@ def test_instance_that_never_connects_is_named(survive):
 class Loser(Member):
     """It has committed past the first record after its first fault, which gets its result after `late_s`."""
 
+    begins_after = "kill"
+
     def __init__(self, late_s):
         super().__init__(0, 0)
         self.sent, self.events, self.held, self.late_s = 0, [], None, late_s
@@ -188,7 +191,7 @@ class Loser(Member):
             return super().ask(command, *arguments)
         first, self.sent = self.sent, self.sent + len(arguments[-1])
         self.done += range(first + 1, self.sent + 1)
-        if "kill" in self.steps and not self.held:
+        if self.begins_after in self.steps and not self.held:
             self.held = self.done.pop(first), self.now + self.late_s
         fields = {"seconds": self.now, "actor": "billing #1", "kind": "committed", "topic": "orders"}
         self.events.append(Event(**fields, partition=0, first=0, end=self.sent, text="billing"))
@@ -202,3 +205,29 @@ def test_no_further_fault_delays_the_verdict_on_a_record_that_kafka_will_not_del
     with pytest.raises(Lost, match="has waited 30 s") if late_s > 30 else nullcontext():
         seeds.run(0, ["kill"], ["after_fetch"])
     assert member.steps.count("kill") == kills
+
+
+class Postponer(Loser):
+    """It puts a record aside after an error. A kill loses that record unless the service `stores` it."""
+
+    begins_after = "restart_broker"
+
+    def __init__(self, *, stores):
+        super().__init__(late_s=10)
+        self.command.seen.append("before_produce")
+        self._stores = stores
+
+    def control(self, command, _topic=None, faults=(), *_):
+        if any("under_load" in fault for fault in faults) and not self._stores:
+            self.held = self.held[0], math.inf
+        return super().control(command, _topic, faults)
+
+
+@pytest.mark.parametrize(
+    ("stores", "moments", "kills"), [(False, ["under_load"], 1), (True, ["under_load"], 1), (False, [], 0)]
+)
+def test_service_is_killed_while_it_keeps_a_committed_record_for_a_retry(monkeypatch, stores, moments, kills):
+    seeds = begin(monkeypatch, Postponer(stores=stores), allow=["reordering"])[1]
+    with pytest.raises(Lost) if kills and not stores else nullcontext():
+        seeds.run(0, ["kill", "restart_broker"], ["before_produce", *moments])
+    assert seeds.coverage.struck["kill", "under_load"] == kills

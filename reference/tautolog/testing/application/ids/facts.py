@@ -114,6 +114,8 @@ class Facts:
         self._records: dict[tuple[int, int], Sent] = {}
         self._is_stale = True
         self._steps: object = None
+        self._repeated_after: dict[str, int] = {}
+        """For each id, the number of faults that had struck when it got its last result."""
 
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
@@ -180,6 +182,7 @@ class Facts:
                 self.hangs.note_result()
             self.results, self.dead_letters, self._is_stale = results, dead_letters, False
             self._compare()
+        self._note_repetitions(read)
         commits = [
             (partition, group, self.progress.within_input((self.settings.topics[0], partition), offset))
             for partition, groups in self.traffic.commits.items()
@@ -188,6 +191,17 @@ class Facts:
         if (self.comparison.processed, commits) != self._steps:
             self._steps = self.comparison.processed, commits
             self.progress.moved(read.seconds)
+
+    def _note_repetitions(self, read: IdsRead) -> None:
+        """A fault makes a service repeat what it has not committed, and a slow one needs long for that.
+
+        So one more result of each record is progress after each fault. Further ones are not, or a loop would hold the check for ever.
+        """
+        faults = len(self.progress.struck)
+        for result in (result for change in read.places for result in change.inserted.values()):
+            if self._repeated_after.get(result.id, faults) < faults:
+                self.progress.moved(read.seconds)
+            self._repeated_after[result.id] = faults
 
     def _compare(self) -> None:
         expected: dict[str, list[Sent]] = {}

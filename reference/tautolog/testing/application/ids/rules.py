@@ -232,6 +232,12 @@ class IdCheck:
         )
 
     @property
+    def has_postponed_record(self) -> bool:
+        """Whether the application has committed and skipped a record after an error, and may give its result out of order."""
+        facts, allow = self.facts, self.facts.settings.allow
+        return "reordering" in allow and "loss" not in allow and any(name in facts.errors for name in facts.passed())
+
+    @property
     def awaits_retry(self) -> bool:
         """Whether the application has committed and skipped a record after an error, so that only its own retry can save it."""
         facts = self.facts

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Final
 
 from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.names import UNDER_LOAD
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.check import LATE_START
 from tautolog.testing.application.comparison import id_of, ids_of
@@ -49,6 +50,8 @@ class Survival:
         self._start_s = driver.now() - driver.began
         self._retries_later = False
         """Whether a skipped record has got its result much later. Then the waits for further retries can overlap."""
+        self._may_kill_retries = False
+        """Whether this seed still has a kill for a service that has postponed a record."""
 
     def begin(self, earlier: Sequence[Record]) -> None:
         """Record the ids of the `earlier` records of the topic, and those of the earlier results."""
@@ -78,6 +81,7 @@ class Survival:
         __tracebackhide__ = True
         driver, before = self._driver, len(self.coverage.faults)
         driver.record(Excused(driver.now(), f"seed {seed} begins"))
+        self._may_kill_retries = "kill" in kinds and UNDER_LOAD in moments
         try:
             self._feeder.until_progress()
             if self._announce and not before:
@@ -158,8 +162,23 @@ class Survival:
             return
         self.coverage.faults.append(fault)
         feeder.until_progress()
+        if self._may_kill_retries and check.has_postponed_record:
+            self._kill_before_retry()
         began = driver.now()
         # Each further fault would begin the timeout again, and may need a slow start.
         while check.has_abandoned_record or (check.awaits_retry and not self._retries_later):
             feeder.wait_and_look()
         self._retries_later |= driver.now() > began + SETTLE_S
+
+    def _kill_before_retry(self) -> None:
+        """Kill each command, to see whether a postponed record is only in memory. It is committed, so no redelivery can hide its loss."""
+        __tracebackhide__ = True
+        driver, feeder, commands = self._driver, self._feeder, list(self._driver.state.commands)
+        for name in commands:
+            for instance in range(driver.state.instances):
+                share = (instance + 0.5) / driver.state.instances
+                fault = Fault("kill", UNDER_LOAD, share=share, command=name * (len(commands) > 1))
+                if driver.strike(fault, feeder.steady_load(fault)):
+                    self.coverage.faults.append(fault)
+        self._may_kill_retries = not self._check.has_postponed_record  # the retry may have come before the kill
+        feeder.until_progress()
