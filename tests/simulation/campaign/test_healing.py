@@ -171,7 +171,7 @@ def test_restore_of_one_replica_does_not_excuse_the_silent_reuse_of_its_offsets(
     monkeypatch.setattr(HealingEnding, "_silent_reuse", reuse_a_restored_offset)
     monkeypatch.setattr(Run, "_reported", lambda *_: None)
     faults = [Fault(1000, "copy-directory", ("broker-2",)), Fault(2500, "restore-directory", ("broker-2",), 10)]
-    assert "another record has got the offset" in run(faults, brokers=3).verdict.reason
+    assert "another record has reused the offset" in run(faults, brokers=3).verdict.reason
 
 
 def test_copy_is_not_the_last_one_after_the_other_replica_has_fetched_it_again(monkeypatch):

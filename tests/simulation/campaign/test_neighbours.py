@@ -24,8 +24,8 @@ def test_some_seeds_have_slow_links():
 def test_quick_client_stays_quick_although_the_queues_are_crowded():
     result = run()
     assert not result.outcome, result.verdict.reason
-    assert b"'receiving' was crowded" in result.history
-    assert b"'responses' was crowded" in result.history
+    assert b"'receiving' was congested" in result.history
+    assert b"'responses' was congested" in result.history
     assert run_plan(result.plan).digest == result.digest
 
 

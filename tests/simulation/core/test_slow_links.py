@@ -119,7 +119,7 @@ def test_quick_producer_stays_quick_beside_slow_ones_that_need_more_than_the_que
             assert not any(one.ended for one in slow)
         assert {answer_of(one, PRODUCE, 9).partition_responses[0].error_code for one in slow} == {0}
         assert at.most["receiving"] <= 16 * MB
-        assert "the queue 'receiving' was crowded" in at.warnings[0]
+        assert "the queue 'receiving' was congested" in at.warnings[0]
 
 
 def test_producers_that_are_quick_only_for_their_first_second_leave_room_for_a_quick_one(monkeypatch):
@@ -166,7 +166,7 @@ def test_quick_consumer_stays_quick_beside_slow_ones_that_one_append_wakes(seed,
             assert not any(one.ended for one in slow)
         assert min(map(fetched, slow)) > 300_000
         assert at.most["responses"] <= 4 * MB + 16 * 301_000 + MB
-        assert "the queue 'responses' was crowded" in at.warnings[0]
+        assert "the queue 'responses' was congested" in at.warnings[0]
 
 
 def test_slow_consumers_keep_little_and_leave_large_answers_to_a_quick_one():
