@@ -63,7 +63,8 @@ def test_service_with_replicas_and_a_server_gets_from_its_command_to_a_verdict(t
         assert (code, "Fill in a sample record" in said) == (0, True), said + warned
         assert "would reach your real servers" in warned
         seen = options(tmp_path)
-        assert seen.keys() - {"seeds"} == {"command", "env", "topic", "start-timeout", "dependency"}
+        assert seen.keys() - {"seeds"} == {"command", "env", "topic", "start-timeout", "dependency", "require"}
+        assert "recovery" in seen["require"]
         assert (seen["topic"], seen["dependency"]) == ("orders", {"cache": address})
         answer(tmp_path, "value", "allow")
         assert options(tmp_path)["allow"] == ["duplicates", "late-start"]

@@ -271,7 +271,7 @@ async def test_foreign_record_in_a_wait_topic_becomes_a_dead_letter(world):
     await shop.send([2.1], 9)
     await asyncio.sleep(20)
     assert shop.numbers == [9]
-    assert [(number, why[:24]) for number, why in sorted((await reasons(shop)).items())] == [
+    assert [(number, why[:27]) for number, why in sorted((await reasons(shop)).items())] == [
         (number, "it is not a delayed message") for number in range(3)
     ]
 
