@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from support.application_histories import TIMEOUT, ById, Compared, standing
+from support.application_histories import SETTLE, TIMEOUT, ById, Compared, standing
 from tautolog.testing.application.blocked import is_in_crash_loop
 from tautolog.testing.application.check import Blocked, Lost, NotRecovered, Unfinished
 from tautolog.testing.application.history import Position
@@ -27,7 +27,8 @@ def after(request):
 
 
 def hang(script):
-    return script.send(6).fetch().wait(15).event("hung", HUNG).restart().process().wait(3)
+    seconds = TIMEOUT if script.check.history.settings.require else TIMEOUT // 2
+    return script.send(6).fetch().wait(seconds).event("hung", HUNG).restart().process().wait(3)
 
 
 def give_up(script):
@@ -58,6 +59,34 @@ def test_kill_of_a_process_without_work_is_no_hang(after):
     """The last records come just before the kill."""
     script = after(RESET, require=["recovery"]).process(3).wait(14).send(3).fetch().wait(1)
     assert script.event("hung", HUNG).restart().process().wait(3).failure() is None
+
+
+def test_kill_that_would_fail_the_test_waits_for_the_whole_timeout(after):
+    """Otherwise a service that retries every 20 s would be blamed, although the timeout allows that."""
+    assert after(RESET).check.progress.health_check_s == TIMEOUT / 2
+    script = after(RESET, require=["recovery"])
+    assert script.check.progress.health_check_s == TIMEOUT
+    assert "the history ends" in str(script.send(6).fetch().wait(TIMEOUT + 1).failure())
+
+
+def test_service_with_a_result_in_the_last_half_of_the_timeout_does_not_hang():
+    script = ById(require=["recovery"], allow=["duplicates"]).fault(RESET).send(6).fetch().wait(18)
+    script.results.append(3)
+    assert script.wait(12).event("hung", HUNG).restart().process().failure() is None
+
+
+@pytest.mark.parametrize(
+    ("require", "commits", "kind"),
+    [(["recovery"], 6, NotRecovered), (["recovery"], 1, Unfinished), ([], 6, Unfinished)],
+)
+def test_service_that_only_repeats_a_refused_commit_has_not_recovered(after, require, commits, kind):
+    script = after("pause@after_commit", require=require).send(6).fetch()
+    for _ in range(commits):
+        script.event("refused", "UNKNOWN_MEMBER_ID", "orders", 0, -1, 3).wait((TIMEOUT + 2) // commits)
+    failure = script.wait(2).failure()
+    assert type(failure) is kind
+    words = r"(?s)not recovered from pause at after_commit: .*6 times with UNKNOWN_MEMBER_ID.*Usual fix: .*poll"
+    assert bool(re.search(words, str(failure))) == (kind is NotRecovered)
 
 
 def test_record_whose_commit_has_failed_is_no_sign_of_a_hang():
@@ -93,7 +122,7 @@ def test_dead_letters_count_only_when_the_backoff_after_an_outage_is_over():
 def test_service_may_back_off_for_the_length_of_an_outage_and_the_timeout(after):
     script = after(OUTAGE, require=["recovery"]).send(6).fetch().wait(40 + TIMEOUT - 3)
     assert "the history ends" in str(script.failure())
-    assert "nothing for 30 s" in str(script.wait(4).failure())
+    assert "nothing for 30 s" in str(script.wait(4 + SETTLE).failure())
 
 
 def test_record_that_is_dropped_in_an_outage_may_be_retried_until_then():

@@ -103,7 +103,7 @@ class FaultInjector:
         """The time of day at which the program first had a reason for a dead letter."""
         self._program = program
         self._topic = ""
-        self._timeout_s = 0.0
+        self._health_check_s = 0.0
         self._waiting: deque[Fault] = deque()
         self._passed = 0
         """How often the moment of the first waiting fault has come."""
@@ -133,9 +133,9 @@ class FaultInjector:
         """Whether a fault has begun, and is not over."""
         return bool(self._striking)
 
-    def arm(self, topic: str, faults: Iterable[Fault], timeout_s: float) -> None:
-        """Let faults wait for their moments. The program reads `topic`, and may need `timeout_s` for a step."""
-        self._topic, self._timeout_s, self._waiting = topic, timeout_s, deque(faults)
+    def arm(self, topic: str, faults: Iterable[Fault], health_check_s: float) -> None:
+        """Let faults wait for their moments. The program reads `topic`, and must commit within `health_check_s` after an error."""
+        self._topic, self._health_check_s, self._waiting = topic, health_check_s, deque(faults)
         self.struck, self.topics_after_error = [], set()
         for activity in self.activities.values():
             activity.requests.clear()
@@ -457,7 +457,7 @@ class FaultInjector:
     async def _revive(self, run: Run, backoff_s: float) -> None:
         """Kill a run that has given up after an error, as a health check would. Often only the thread of its consumer has ended."""
         commits = run.commits
-        wait_s = backoff_s + max(self._timeout_s / 2, self.activities[run.command].hold_s)
+        wait_s = backoff_s + max(self._health_check_s, self.activities[run.command].hold_s)
         await asyncio.sleep(wait_s)
         if run.has_ended or run.fault is not None:
             return

@@ -14,7 +14,7 @@ ERRORS: Final = {
     "abort_transaction": "must abort its transaction",
     "restart_broker": "sees the brokers restart",
     "reset": "has its connection reset",
-    "fail_request": "has a request to {dependency} fail",
+    "fail_request": "gets an error response from {dependency}",
     "outage": "cannot reach {dependency} for {lasts_s:g} s",
 }
 """Each fault that the program sees as an error, and its words in a story."""

@@ -11,10 +11,9 @@ import attrs
 from tautolog.local.programs.faults import Fault, choose
 from tautolog.local.programs.names import DEPENDENCY_ERRORS, KINDS, NAMES, OUTAGE_S
 from tautolog.testing.application import check
-from tautolog.testing.application.check import LATE_START, chosen, require_seconds
+from tautolog.testing.application.check import LATE_START, RECOVERY, chosen, require_seconds
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.places import Places, Results
-from tautolog.testing.application.recovery import RECOVERY
 
 VALUE: Final = "{n}"
 ALLOWED: Final = (*check.ALLOWED, LATE_START)

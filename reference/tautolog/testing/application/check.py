@@ -11,6 +11,7 @@ from tautolog.testing.application.story import Story
 
 ALLOWED: Final = ("loss", "duplicates", "reordering")
 LATE_START: Final = "late-start"
+RECOVERY: Final = "recovery"
 MISTAKES: Final = (NameError, TypeError, AttributeError, ImportError)
 """The errors of the function for the results that waiting cannot mend. After others, a table may be locked or not yet there."""
 ROUNDS: Final = 5

@@ -8,7 +8,10 @@ from tautolog.local.programs.faults import Fault
 
 _FIX: Final = "Usual fix: "
 HANG: Final = f"{_FIX}exit the process when its consumer fails, so that it is started again, or reconnect and go on."
-DEAD_LETTERS: Final = f"{_FIX}open a new connection or producer after an error, and do not use the broken one again."
+DEAD_LETTERS: Final = f"{_FIX}after an error, roll back the transaction, and replace a broken connection or producer."
+REFUSED_COMMIT: Final = (
+    f"{_FIX}after a refused commit, poll again instead of retrying it, so that the consumer rejoins its group."
+)
 BLOCKED: Final = (
     f"{_FIX}treat a record that is already stored as done, and write a dead letter for one that always fails."
 )

@@ -1,11 +1,13 @@
 """Decides from a history whether a service has recovered from each fault by itself: a new input must get a real result.
 
 Two things show that it has not. The test had to kill the service because it hung, or healthy inputs became dead letters. Both are
-named beside the verdict, and are violations only if the test requires recovery, because such a service need not lose anything.
+named beside the verdict, and are violations only if the test requires recovery, because such a service need not lose anything. So is a
+service that is stuck and repeats a refused commit; without that requirement, its verdict is unknown.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -13,17 +15,14 @@ from tautolog.client.backlog import Place
 from tautolog.history.consumption import Event
 from tautolog.local.programs.names import ERRORS
 from tautolog.testing.application import fixes
-from tautolog.testing.application.check import NotRecovered
+from tautolog.testing.application.check import RECOVERY, ROUNDS, NotRecovered
 from tautolog.testing.application.history import Entry, FaultEnded, Position
 from tautolog.testing.application.progress import Progress, Struck
 from tautolog.testing.application.story import named, tell_run
 
-RECOVERY: Final = "recovery"
-WAITING_SHARE: Final = 0.25
-"""The share of the timeout for which input must have waited when the test kills a process. That kill comes after half the timeout."""
-ONLY_SLOW: Final = (
-    "If the service is only slow, or backs off for so long, raise --timeout: the kill comes after half of it."
-)
+SLACK_SHARE: Final = 0.25
+"""The share of the timeout after an error within which input must have begun to wait, if a later kill is to count as a hang."""
+ONLY_SLOW: Final = "If the service is only slow, or backs off for so long, raise --timeout."
 
 
 class Setback(NamedTuple):
@@ -56,6 +55,26 @@ def dead_letters_after(progress: Progress, number: int) -> Setback:
     )
     text = f"the service has not recovered from {named(last.fault)}: after that fault, {inputs}"
     return Setback(text, fixes.DEAD_LETTERS, last, progress.events)
+
+
+def refused_commits(progress: Progress, now: float) -> NotRecovered | None:
+    """Return the violation of a stuck service that still repeats a commit which Kafka refuses, although no fault is active."""
+    if not (RECOVERY in progress.settings.require and progress.struck):
+        return None
+    committed_at = max((event.seconds for event in progress.events if event.kind == "committed"), default=-math.inf)
+    since = max(committed_at, progress.undisturbed_since(now))
+    refusals = [event for event in progress.events if event.kind == "refused" and event.seconds >= since]
+    if not refusals or refusals[-1].seconds < now - progress.settings.timeout_s / 2:
+        return None
+    last = refusals[-1]
+    if (times := sum(event._replace(seconds=last.seconds) == last for event in refusals)) < ROUNDS:
+        return None
+    cause = next((struck for struck in progress.struck if struck.ended_at >= committed_at), progress.struck[-1])
+    text = (
+        f"the service has not recovered from {named(cause.fault)}: {last.actor} repeats a commit, "
+        f"which Kafka has refused {times} times with {last.text}"
+    )
+    return Setback(text, fixes.REFUSED_COMMIT, cause, progress.events).failure()
 
 
 class Hangs:
@@ -101,5 +120,5 @@ class Hangs:
 
     def _has_waited(self, now: float) -> bool:
         progress = self._progress
-        latest = now - WAITING_SHARE * progress.settings.timeout_s
+        latest = now - progress.health_check_s + SLACK_SHARE * progress.settings.timeout_s
         return progress.undisturbed_since(now) <= latest and any(since <= latest for _, since in self._waiting.values())

@@ -24,7 +24,7 @@ import attrs
 
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
-from tautolog.testing.application.check import LATE_START, Different, NotProcessed, Unfinished
+from tautolog.testing.application.check import LATE_START, RECOVERY, Different, NotProcessed, Unfinished
 from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.equality.difference import (
@@ -42,7 +42,6 @@ from tautolog.testing.application.equality.links import Links
 from tautolog.testing.application.equality.references import References
 from tautolog.testing.application.equality.task import Baseline, Outcome, Task
 from tautolog.testing.application.progress import late_start
-from tautolog.testing.application.recovery import RECOVERY
 from tautolog.testing.application.story import when
 
 BATCHES: Final = 5

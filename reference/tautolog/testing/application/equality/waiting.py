@@ -19,6 +19,7 @@ from tautolog.testing.application.equality.run import Run
 from tautolog.testing.application.equality.task import QUIET_S, TIMER_S, Baseline, Task
 from tautolog.testing.application.history import CheckSettings
 from tautolog.testing.application.progress import since_last_commit
+from tautolog.testing.application.recovery import refused_commits
 from tautolog.testing.application.story import named, tell, tell_run
 
 LATE_S: Final = 3.0
@@ -66,7 +67,7 @@ class Waiting:
         run, timeout_s = self._run, self._settings.timeout_s
         if not blocked.is_stuck(run.progress, run.now):
             return None
-        if failure := blocked.failure(run.progress, run.now, run.records):
+        if failure := blocked.failure(run.progress, run.now, run.records) or refused_commits(run.progress, run.now):
             return failure
         events, outcome = run.outcome.all_events(), run.outcome
         if run.copies is not None and (item := outcome.sent.get(run.copies.number)):

@@ -22,6 +22,7 @@ from tautolog.testing.application.comparison import Input, id_fields
 from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.ids.facts import Facts
 from tautolog.testing.application.progress import late_start, since_last_commit, waited_in_vain
+from tautolog.testing.application.recovery import refused_commits
 from tautolog.testing.application.story import tell
 
 NAMED: Final = 5
@@ -201,7 +202,7 @@ def stuck(facts: Facts, now: float) -> NotProcessed:
     found, timeout_s = facts.comparison, facts.settings.timeout_s
     if not found.records:
         return Unfinished(f"{facts.settings.topics[0]} has no records to process, so the check proves nothing")
-    if failure := blocked.failure(facts.progress, now, facts.sent.values()):
+    if failure := blocked.failure(facts.progress, now, facts.sent.values()) or refused_commits(facts.progress, now):
         return failure
     for name in found.missing[:NAMED]:
         if rounds := _rounds(facts, now, name):

@@ -18,7 +18,15 @@ from collections.abc import Callable
 from typing import Final
 
 from tautolog.testing.application import blocked
-from tautolog.testing.application.check import Duplicated, Lost, NotProcessed, Reordered, Unexpected, Unfinished
+from tautolog.testing.application.check import (
+    RECOVERY,
+    Duplicated,
+    Lost,
+    NotProcessed,
+    Reordered,
+    Unexpected,
+    Unfinished,
+)
 from tautolog.testing.application.history import (
     CheckSettings,
     Entry,
@@ -34,7 +42,7 @@ from tautolog.testing.application.history import (
 from tautolog.testing.application.ids import explanation
 from tautolog.testing.application.ids.facts import Facts
 from tautolog.testing.application.progress import Progress
-from tautolog.testing.application.recovery import RECOVERY, Setback, dead_letters_after
+from tautolog.testing.application.recovery import Setback, dead_letters_after
 
 MOST_DEAD_LETTERS: Final = 0.9
 """The share of records in dead letters from which a test gets no verdict. The errors of a seed send a far smaller share
