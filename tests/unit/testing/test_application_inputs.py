@@ -52,6 +52,14 @@ def test_what_was_not_tried_comes_with_the_way_to_try_it():
         assert (words in narrow, words in wide) == (True, False)
 
 
+@pytest.mark.parametrize(
+    ("allow", "starts_at_end", "is_named"), [((), True, True), ("late-start", True, False), ((), False, False)]
+)
+def test_consumer_that_starts_at_the_end_does_not_hold_in_silence(allow, starts_at_end, is_named):
+    texts = arguments(allow=allow).not_tried([], 1, [], starts_at_end=starts_at_end)
+    assert any("before the first commit" in text for text in texts) == is_named
+
+
 def test_dependency_without_an_error_response_and_an_excluded_fault_are_named():
     struck = [Fault("fail_request", "before_request", "db"), Fault("reset", "before_request", "search")]
     texts = arguments(exclude_faults="outage").not_tried(struck, 1, ["db", "search"])

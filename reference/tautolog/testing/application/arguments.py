@@ -17,6 +17,10 @@ from tautolog.testing.application.places import Places, Results
 
 VALUE: Final = "{n}"
 ALLOWED: Final = (*check.ALLOWED, LATE_START)
+LATEST: Final = (
+    "a crash before the first commit, which loses records if the program has auto.offset.reset=latest, as it seems to: "
+    "set that to earliest"
+)
 REQUIRED: Final = (RECOVERY,)
 START_TIMEOUT_S: Final = 60.0
 """The default of the time for a start, unless the timeout is longer."""
@@ -120,7 +124,9 @@ class Arguments:
             self.compare or len(self.topics) > 1 or self.load or self.load_command or self.last_value or self.ignore
         )
 
-    def not_tried(self, struck: Collection[Fault], instances: int, dependencies: Collection[str]) -> list[str]:
+    def not_tried(
+        self, struck: Collection[Fault], instances: int, dependencies: Collection[str], *, starts_at_end: bool = False
+    ) -> list[str]:
         """Say what a test that has passed leaves out, and how to try it."""
         named, kinds = (choose(self.faults, self.moments, excluded)[0] for excluded in ((), self.exclude_faults))
         possible = [kind for kind in KINDS if dependencies or kind not in DEPENDENCY_ERRORS]
@@ -140,6 +146,7 @@ class Arguments:
             "the other moments: leave out --moments": self.moments is not None,
             f"{NAMES.listed(never)}: the program has no request at which they can strike": never,
             f"{' and '.join(self.allow)}: leave out --allow": self.allow,
+            LATEST: starts_at_end and not {LATE_START, "loss"} & set(self.allow),
             "the content of the results, beyond their ids: --compare": not self.compares,
             "the order of the results: --last-value, or the check by ids": self.compares and not self.last_value,
             f"the fields {', '.join(self.ignore)}: leave out --ignore": self.ignore,

@@ -355,7 +355,9 @@ class Program:
         for text in coverage.warnings(driver.state):
             warnings.warn(text, stacklevel=2)
         self.not_tried = [server.not_tried for server in self._servers_without_faults()]
-        self.not_tried += arguments.not_tried(coverage.faults, self._instances, self._dependencies)
+        self.not_tried += arguments.not_tried(
+            coverage.faults, self._instances, self._dependencies, starts_at_end=driver.state.starts_at_end
+        )
         self.not_tried += [SHORT_CONNECTIONS] * (not self._control("servers")[1]) + coverage.undecided
         options.note_passed(self.not_recovered, self.not_tried)
         return dict(coverage.struck)
