@@ -111,6 +111,15 @@ def test_first_seed_strikes_each_request_and_no_kill_follows_a_reset():
     assert sum(map(len, runs_of(1, *arguments, is_first=False))) < sum(map(len, runs))
 
 
+def test_first_seed_also_kills_a_service_that_may_keep_a_failed_record_in_memory():
+    arguments = ["kill", "reset"], [*MOMENTS, "from_request"], state(requests={"db": 2, "unused": 0})
+    run = [Fault("reset", "from_request", "db"), Fault("kill", "after_commit")]
+    *others, last = runs_of(0, *arguments, is_first=True)
+    assert last == run
+    assert run[:1] in [faults[:1] for faults in others]  # the same error without a kill, which could repair a loss
+    assert run not in runs_of(1, *arguments, is_first=False)
+
+
 def test_errors_strike_each_topic_and_come_before_the_kills():
     writer = state(seen=["before_produce"], usual_topics=["invoices", "rare"])
     errors, kills = runs_of(0, ["kill", "reject_produce"], ["before_produce"], writer, is_first=True)

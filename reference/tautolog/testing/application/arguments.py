@@ -144,7 +144,7 @@ class Arguments:
             f"error responses of {', '.join(opaque)}: {KNOWN_ERRORS}": opaque,
             f"outages of more than {self.outage_length_s:g} s: --outage SECONDS": "outage" in seen,
             "the other moments: leave out --moments": self.moments is not None,
-            f"{NAMES.listed(never)}: the program has no request at which they can strike": never,
+            f"{NAMES.listed(never)}: no moment has come at which they can strike": never,
             f"{' and '.join(self.allow)}: leave out --allow": self.allow,
             LATEST: starts_at_end and not {LATE_START, "loss"} & set(self.allow),
             "the content of the results, beyond their ids: --compare": not self.compares,

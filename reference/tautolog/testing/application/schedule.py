@@ -17,7 +17,8 @@ each other kind. A `Plan` has five groups:
 The check by ids takes the groups in this order, with a verdict between those with and without errors, because an error can excuse a
 missing result, and a kill cannot. The comparison has a verdict only at the end of a run, so `runs_of` divides the groups into runs. A
 run takes as many faults as its input allows, because a program may need seconds to start. But no kill follows an error in the same run,
-because the records that are delivered again could repair what the error has lost.
+because the records that are delivered again could repair what the error has lost. Only the last run of the first seed repeats an error
+with a kill after the next commit, to find a service that keeps a failed record in memory for a retry.
 """
 
 from __future__ import annotations
@@ -183,8 +184,20 @@ def runs_of(
         planned.first_kind + list(dict.fromkeys(second_produces)) + numbered(at_responses),
         numbered(held) + numbered(errors),
         numbered(pauses) + planned.other_kinds,
+        _before_retries(planned, state) * is_first,
     ]
     return [faults for faults in runs if faults]
+
+
+def _before_retries(planned: Plan, state: ProgramState) -> list[Fault]:
+    """Return a lasting error of each dependency, each followed by a kill after the next commit."""
+    kills = {fault.command: fault for fault in planned.first_kind if fault[:2] == ("kill", "after_commit")}
+    return [
+        fault
+        for error in planned.dependency_errors
+        if error.moment == "from_request" and error.command in kills and requests_for(error, state)
+        for fault in (error, kills[error.command]._replace(share=0.0))
+    ]
 
 
 def _split(faults: Sequence[Fault], test: Callable[[Fault], bool]) -> tuple[list[Fault], list[Fault]]:
