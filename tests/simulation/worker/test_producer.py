@@ -13,7 +13,7 @@ from tautolog.protocol.messages.api_keys import INIT_PRODUCER_ID, PRODUCE
 from tautolog.protocol.records import codecs
 from tautolog.testing import assert_holds, simulated
 from tautolog.worker import SendError, Worker
-from tautolog.worker.connections import batches
+from tautolog.worker.connections import batches, producer
 
 pytestmark = pytest.mark.slow
 calm = simulated(seeds=1, faults=())
@@ -43,6 +43,17 @@ def requests_of_test(world):
 
     world._world.network.observers.append(note)
     return keys
+
+
+def limit_requests(world, most_bytes):
+    """Act like `socket.request.max.bytes`: the connection is closed without an error code, as in an outage."""
+
+    def check(pipe, data):
+        if pipe.link.source == "test" and len(data) > most_bytes:
+            pipe.stalled = True
+            asyncio.get_running_loop().call_soon(pipe.connection.reset)
+
+    world._world.network.observers.append(check)
 
 
 @simulated(seeds=seeds(1, 5), faults=())
@@ -82,8 +93,8 @@ async def test_slow_broker_gets_each_request_once(world):
 
 @pytest.mark.parametrize("epochs", [batches.EPOCHS, 2])
 @calm
-async def test_refused_records_take_no_others_with_them(world, epochs):
-    pytest.MonkeyPatch().setattr(batches, "EPOCHS", epochs)
+async def test_refused_records_take_no_others_with_them(world, epochs, monkeypatch):
+    monkeypatch.setattr(batches, "EPOCHS", epochs)
     cluster = await world.kafka(1, {})
     await cluster.create_topic("orders", 1, {"cleanup.policy": "compact"})
     web, requests, keyless = Worker("web", bootstrap=cluster.bootstrap), requests_of_test(world), {0, 7, 8, 19}
@@ -108,6 +119,43 @@ async def test_record_that_was_never_sent_is_dropped_with_its_call(world):
     cluster.brokers[0].resume()
     await web.send("orders", 3)
     assert await numbers(cluster) == [0, 1, 3]
+
+
+@calm
+async def test_record_that_no_request_can_carry_does_not_block_its_partition(world):
+    cluster = await world.kafka(1, {"orders": 1})
+    limit_requests(world, 20_000)
+    web = Worker("web", bootstrap=cluster.bootstrap, kafka={"request_timeout_ms": 2000})
+    await web.send("orders", 0)
+    with pytest.raises(SendError, match="may still be written"):
+        await web.send("orders", b"1" * 30_000)
+    await web.send("orders", 2)
+    assert await numbers(cluster) == [0, 2]
+
+
+@calm
+async def test_partitions_take_turns_if_one_request_cannot_carry_them_all(world, monkeypatch):
+    monkeypatch.setattr(producer, "REQUEST_BYTES", 19_000)
+    cluster = await world.kafka(1, {"orders": 3})
+    limit_requests(world, 20_000)
+    web = Worker("web", bootstrap=cluster.bootstrap, kafka={"request_timeout_ms": 2000})
+    calls = [web.send("orders", b"1" * 9000, partition=partition) for partition in [0, 1, 2] * 4]
+    await calls[2]
+    assert cluster._cluster.serving("orders", 0).node.replicas.get("orders", 0).log.end_offset < 4
+    await asyncio.gather(*calls)
+
+
+@calm
+async def test_reason_for_a_wait_is_the_current_one(world, caplog):
+    cluster = await world.kafka(1, {"orders": 1}, {"auto.create.topics.enable": False})
+    web = Worker("web", bootstrap=cluster.bootstrap, kafka={"request_timeout_ms": 5000})
+    with pytest.raises(SendError, match="does not exist"):
+        await web.send("missing", 0)
+    assert "wait for Kafka: topic missing does not exist" in caplog.text
+    await web.send("orders", 0)
+    cluster.brokers[0].pause()
+    with pytest.raises(SendError, match=r"may still be written: no answer$"):
+        await web.send("orders", 1)
 
 
 @pytest.mark.parametrize("codec", ["gzip", "lz4", "snappy", "zstd"])

@@ -1,8 +1,8 @@
 """The records that a producer has for one partition, and their sequence numbers. This module does no I/O.
 
-A partition has one batch under way, which is repeated unchanged until Kafka acknowledges or refuses it. So any leader recognizes a
-repetition, and no record overtakes another. If a batch is given up, the next one has a higher producer epoch (KIP-360). Otherwise Kafka
-could take it for a repetition of the old one, or accept a late copy of the old one after it.
+A partition has one batch under way, which is repeated unchanged until Kafka acknowledges or refuses it, or no call waits for it. So
+any leader recognizes a repetition, and no record overtakes another. If a batch is given up, the next one has a higher producer epoch
+(KIP-360). Otherwise Kafka could take it for a repetition of the old one, or accept a late copy of the old one after it.
 """
 
 from __future__ import annotations
@@ -113,6 +113,10 @@ class PartitionQueue:
             return 0.0
         return self._waiting[0].due if self._waiting else None
 
+    def next_size(self) -> int:
+        """About how many bytes the next batch has. Call this only if one is due."""
+        return len(self._encoded) or min(self._waiting_bytes, max(self._room, self._waiting[0].size))
+
     def next_batch(self, producer: ProducerId, codec: codecs.Codec, now_ms: int) -> bytes:
         """The batch to send. Call this only if one is due."""
         if self._sent:
@@ -156,6 +160,11 @@ class PartitionQueue:
         sent = self._give_up_batch()
         self._waiting.extendleft(reversed(sent))
         self._waiting_bytes += sum(entry.size for entry in sent)
+
+    def drop_abandoned_batch(self) -> None:
+        """Do not repeat a batch for which no call waits. It may be the cause of the failure, and would then block the partition for ever."""
+        if all(entry.delivery.result.done() for entry in self._sent):
+            self._give_up_batch()
 
     def take_all(self) -> list[QueuedRecord]:
         entries = [*self._give_up_batch(), *self._waiting]

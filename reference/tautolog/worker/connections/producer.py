@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import math
 import random
@@ -65,6 +66,9 @@ UNKNOWN_TRIES = 6
 SLOW_SECONDS = 3.0
 """Records that have waited this long cause a warning."""
 LONGEST_DELAY = 2.0
+REQUEST_BYTES = 16 << 20
+"""The limit for a request with several batches. Above `socket.request.max.bytes` (100 MiB), a broker just closes the connection."""
+NO_ANSWER = "no answer"
 
 
 class Producer:
@@ -77,7 +81,7 @@ class Producer:
 
     def __init__(self, bootstrap: str, settings: Mapping[str, Any]) -> None:
         self.bootstrap = bootstrap
-        self.problem = "no answer"
+        self.problem = NO_ANSWER
         self._settings = settings
         self._cluster = KnownCluster(bootstrap, settings, (), ask_seconds=math.inf)
         self._codec = Codec[settings["compression_type"] or "uncompressed"]
@@ -155,6 +159,8 @@ class Producer:
                 self._quiet_until = self._loop.time() + WARN_SECONDS
                 log.warning("records for %s wait for Kafka: %s", ", ".join(topics), self.problem)
 
+        if not self._calls and not self._tasks:  # or else an error would name the cause of an earlier wait
+            self.problem = NO_ANSWER
         timer = self._loop.call_later(SLOW_SECONDS, warn)
         self._calls += 1
         try:
@@ -208,9 +214,12 @@ class Producer:
         while True:
             try:
                 await cluster.refresh()
-                if topic in cluster.missing and not await cluster.is_created_for_producers(topic):
-                    cluster.unfollow(topic)
-                    return MissingTopicError(topic)
+                if topic in cluster.missing:
+                    self.problem = describe(MissingTopicError(topic))
+                    if not await cluster.is_created_for_producers(topic):
+                        cluster.unfollow(topic)
+                        return MissingTopicError(topic)
+                    self.problem = NO_ANSWER
                 if (code := cluster.errors.get(topic)) == ErrorCode.INVALID_TOPIC_EXCEPTION:
                     return MissingTopicError(topic)
                 if code or topic not in cluster.topics or not cluster.topics[topic].leaders:
@@ -268,7 +277,7 @@ class Producer:
             self._loop.call_soon(self._dispatch)
 
     def _dispatch(self) -> None:
-        """Send one request to each leader that has none, with the next batch of each of its partitions."""
+        """Send one request to each leader that has none, with the next batch of as many of its partitions as fit."""
         self._is_woken = False
         now, later, ready = self._loop.time(), math.inf, dict[int, list[PartitionQueue]]()
         for queue in list(self._unfinished):
@@ -281,10 +290,12 @@ class Producer:
                 later = min(later, due)
             elif (node := self._leader(queue)) not in self._busy_nodes:
                 ready.setdefault(node, []).append(queue)
-        for node, queues in ready.items():
+        for node, candidates in ready.items():
             self._busy_nodes.add(node)
+            queues = _for_one_request(candidates)
             for queue in queues:
                 queue.is_busy = True
+                self._unfinished[queue] = self._unfinished.pop(queue)  # those that did not fit come first next time
             self._begin(self._send(node, queues))
         if self._timer:
             self._timer.cancel()
@@ -358,12 +369,18 @@ class Producer:
             error = await asyncio.shield(self._lookup(queue.topic, after_failure=True))
         finally:
             queue.is_busy = False
+        queue.drop_abandoned_batch()
         topic = self._cluster.topics.get(queue.topic)
         if error:
             _fail(queue, error)
         elif topic and queue.number not in topic.leaders:  # the topic was created again with fewer partitions
             self._enqueue(queue.take_all())
         self._wake()
+
+
+def _for_one_request(queues: list[PartitionQueue]) -> list[PartitionQueue]:
+    totals = itertools.accumulate(queue.next_size() for queue in queues)
+    return queues[: max(1, sum(total <= REQUEST_BYTES for total in totals))]
 
 
 def _fail(queue: PartitionQueue, error: Exception) -> None:
