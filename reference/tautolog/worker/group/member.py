@@ -23,7 +23,8 @@ from attrs import define
 from tautolog.client.protocol import METADATA, Api, name_of_code
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
-from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages._base import Buffer, Message
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest
 from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from tautolog.protocol.messages.leave_group import LeaveGroupRequest
@@ -49,6 +50,7 @@ SYNC_GROUP = Api(api_keys.SYNC_GROUP, 1, 4)
 HEARTBEAT = Api(api_keys.HEARTBEAT, 1, 4)
 OFFSET_COMMIT = Api(api_keys.OFFSET_COMMIT, 2, 8)
 LEAVE_GROUP = Api(api_keys.LEAVE_GROUP, 0, 2)
+DESCRIBE_GROUPS = Api(api_keys.DESCRIBE_GROUPS, 0, 5)
 MUST_JOIN = ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID
 PASSING = (*NO_COORDINATOR, ErrorCode.REQUEST_TIMED_OUT)
 OTHER_TOPICS_SECONDS = 300.0
@@ -104,6 +106,7 @@ class Member:
         self._generation: _Generation | None = None
         self._subscription: list[str] = []
         self._assigned_sizes: dict[str, int] = {}  # of the topics of all members; empty unless this one is the leader
+        self._may_inherit = self._instance_id is not None  # the assignment of a predecessor, without a rebalance
         self._must_join, self._must_look = asyncio.Event(), asyncio.Event()
         self._committing: asyncio.Task[Any] | None = None
 
@@ -195,15 +198,42 @@ class Member:
                 self._group, joined.generation_id, joined.member_id, self._instance_id, assignments=assignments
             )
             synced = await self._ask(SYNC_GROUP, request, self._rebalance_timeout_ms / 1000)
+            if not self._is_accepted(synced.error_code):
+                return None
+            assignment = _assignment(synced.assignment)
+            if self._may_inherit and not assignments and await self._is_outdated(assignment):
+                await self._force_rebalance()
+                return None
         except NoAnswerError:
             return None
-        if not self._is_accepted(synced.error_code):
-            return None
-        assignment = ConsumerProtocolMemberAssignment(0, [], b"")
-        if synced.assignment:
-            assignment = ConsumerProtocolMemberAssignment.decode(bytes(synced.assignment))
+        self._may_inherit = False
         assignor.on_assignment(assignment)
         return _Generation(joined.generation_id, joined.member_id, frozenset(assignment.partitions()))
+
+    async def _is_outdated(self, assignment: Any) -> bool:
+        """Whether a partition has no owner, or one that does not read it.
+
+        The coordinator gives a restarted static member its old assignment, even if its topics or their partitions have changed.
+        """
+        if any(partition.topic not in self._names for partition in assignment.partitions()):
+            return True
+        (group,) = (await self._ask(DESCRIBE_GROUPS, DescribeGroupsRequest([self._group]))).groups
+        if not self._is_accepted(group.error_code):
+            raise NoAnswerError(name_of_code(group.error_code))
+        if group.group_state != "Stable":  # a rebalance has begun anyway
+            return False
+        owned = {name for member in group.members for name in _assignment(member.member_assignment).partitions()}
+        sizes = self._assigned_sizes | self.sizes
+        return any((topic, number) not in owned for topic, size in sizes.items() for number in range(size))
+
+    async def _force_rebalance(self) -> None:
+        """Leave the group, because it ignores a follower that only joins again. The next join shows whether the member id is still valid."""
+        log.info("the assignment in group %s is outdated, so this worker causes a rebalance", self._group)
+        code = (await self._ask(LEAVE_GROUP, LeaveGroupRequest(self._group, self._identity.member_id))).error_code
+        if code in PASSING:
+            self._coordinator = None
+        else:  # only once, because an assignor may leave partitions out on purpose
+            self._may_inherit = False
 
     async def _join(self) -> Any:
         protocols = [
@@ -341,6 +371,12 @@ class Member:
 
 def _sizes(metadata: Any) -> dict[str, int]:
     return {topic.name: len(topic.partitions) for topic in metadata.topics if not topic.error_code}
+
+
+def _assignment(encoded: Buffer) -> Any:
+    if not encoded:
+        return ConsumerProtocolMemberAssignment(0, [], b"")
+    return ConsumerProtocolMemberAssignment.decode(bytes(encoded))
 
 
 def _encoded(message: Any) -> bytes:
