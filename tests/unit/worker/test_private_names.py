@@ -86,8 +86,6 @@ NAMES = {
         "aiokafka.protocol.transaction:EndTxnRequest": ["API_KEY = 26"],
         "aiokafka.coordinator.assignors.abstract": ["def assign", "def metadata", "def on_assignment"],
         "aiokafka.coordinator.protocol": ["user_data", "class ConsumerProtocolMemberMetadata", "def partitions"],
-        "aiokafka.cluster:ClusterMetadata": ["def update_metadata"],
-        "aiokafka.protocol.metadata": ["class MetadataResponse_v1"],
         "aiokafka.partitioner": ["class DefaultPartitioner"],
     },
     # Its own server needs threads and real sockets: tests/simulation/testing/test_applications.py

@@ -13,17 +13,14 @@ from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple, Protocol
 
 from aiokafka import TopicPartition
-from aiokafka.cluster import ClusterMetadata
-from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment, ConsumerProtocolMemberMetadata
 from aiokafka.errors import CommitFailedError, KafkaError
-from aiokafka.protocol.metadata import MetadataResponse_v1
 from aiokafka.structs import OffsetAndMetadata
 from attrs import define
 
 from tautolog.client.protocol import METADATA, Api, name_of_code
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
-from tautolog.protocol.messages._base import Buffer, Message
+from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest
 from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -41,6 +38,7 @@ from tautolog.worker.connections.connection import UnsupportedError
 from tautolog.worker.connections.kafka import LEAVE_SECONDS
 from tautolog.worker.connections.refusals import DENIED, NoAnswerError, describe, error_of, topic_error
 from tautolog.worker.errors import WorkerError, first_of
+from tautolog.worker.group.assignors import AssignorCluster, MemberAssignment, MemberSubscription
 
 log = logging.getLogger("tautolog.worker")
 
@@ -200,7 +198,7 @@ class Member:
             synced = await self._ask(SYNC_GROUP, request, self._rebalance_timeout_ms / 1000)
             if not self._is_accepted(synced.error_code):
                 return None
-            assignment = _assignment(synced.assignment)
+            assignment = MemberAssignment.decode(synced.assignment)
             if self._may_inherit and not assignments and await self._is_outdated(assignment):
                 await self._force_rebalance()
                 return None
@@ -210,7 +208,7 @@ class Member:
         assignor.on_assignment(assignment)
         return _Generation(joined.generation_id, joined.member_id, frozenset(assignment.partitions()))
 
-    async def _is_outdated(self, assignment: Any) -> bool:
+    async def _is_outdated(self, assignment: MemberAssignment) -> bool:
         """Whether a partition has no owner, or one that does not read it.
 
         The coordinator gives a restarted static member its old assignment, even if its topics or their partitions have changed.
@@ -222,7 +220,9 @@ class Member:
             raise NoAnswerError(name_of_code(group.error_code))
         if group.group_state != "Stable":  # a rebalance has begun anyway
             return False
-        owned = {name for member in group.members for name in _assignment(member.member_assignment).partitions()}
+        owned = {
+            name for member in group.members for name in MemberAssignment.decode(member.member_assignment).partitions()
+        }
         sizes = self._assigned_sizes | self.sizes
         return any((topic, number) not in owned for topic, size in sizes.items() for number in range(size))
 
@@ -252,9 +252,7 @@ class Member:
                 return response
 
     async def _assign(self, assignor: Any, joined: Any) -> list[SyncGroupRequestAssignment]:
-        members = {
-            member.member_id: ConsumerProtocolMemberMetadata.decode(bytes(member.metadata)) for member in joined.members
-        }
+        members = {member.member_id: MemberSubscription.decode(member.metadata) for member in joined.members}
         names = sorted({name for member in members.values() for name in member.subscription})
         metadata = await self._describe(sorted({*names, *self._names}))
         sizes = _sizes(metadata)
@@ -263,7 +261,7 @@ class Member:
         if joined.skip_assignment:  # a static leader has returned to a stable group (KIP-814)
             return []
         try:
-            assignments = assignor.assign(_for_assignors(metadata), members)
+            assignments = assignor.assign(AssignorCluster(metadata), members)
         except Exception as error:  # the assignor may be code of the user
             raise KafkaError(f"the assignor {assignor.name} has failed: {error!r}") from error
         return [SyncGroupRequestAssignment(member, _encoded(assignment)) for member, assignment in assignments.items()]
@@ -373,26 +371,5 @@ def _sizes(metadata: Any) -> dict[str, int]:
     return {topic.name: len(topic.partitions) for topic in metadata.topics if not topic.error_code}
 
 
-def _assignment(encoded: Buffer) -> Any:
-    if not encoded:
-        return ConsumerProtocolMemberAssignment(0, [], b"")
-    return ConsumerProtocolMemberAssignment.decode(bytes(encoded))
-
-
 def _encoded(message: Any) -> bytes:
     return message if isinstance(message, bytes) else bytes(message.encode())
-
-
-def _for_assignors(metadata: Any) -> ClusterMetadata:
-    def partition(part: Any) -> tuple[Any, ...]:
-        return part.error_code, part.partition_index, part.leader_id, part.replica_nodes, part.isr_nodes
-
-    brokers = [(broker.node_id, broker.host, broker.port, broker.rack) for broker in metadata.brokers]
-    topics = [
-        (0, topic.name, False, list(map(partition, topic.partitions)))  # the worker also reads internal topics
-        for topic in metadata.topics
-        if not topic.error_code
-    ]
-    cluster = ClusterMetadata()
-    cluster.update_metadata(MetadataResponse_v1(brokers, metadata.controller_id, topics))
-    return cluster
