@@ -16,8 +16,9 @@ FEATURES = frozenset("abcdefgh")
 
 
 def example(work=(), failure=None, skipped=(), also_broken=()):
-    found = failure and Failure(failure.partition(":")[0], failure, {})
-    return Example({}, Counter(dict(work)), frozenset(), dict(skipped), found, frozenset(also_broken))
+    found = failure and Failure(failure.partition(":")[0], failure, {"txt": b"the report\n"})
+    broken = [(finding.partition(":")[0], finding) for finding in also_broken]
+    return Example({}, Counter(dict(work)), frozenset(), dict(skipped), found, broken)
 
 
 def rows_of(totals, *examples):
@@ -56,7 +57,27 @@ def test_known_failure_excuses_only_findings_with_its_text():
     rows = rows_of(totals, example(failure="moved-record: 1 is at the offsets 0 and 1"), example(failure="KAFKA-17754"))
     assert (rows["moved-record"][0], totals.has_new_failure) == ("violated", False)
     assert list(map(str, totals.known_but_not_shown())) == ["zombie-commit"]
-    assert totals.add(example(failure="moved-record: 1 was replaced")).name == "moved-record-2"
+    assert [found.name for found in totals.add(example(failure="moved-record: 1 was replaced"))] == ["moved-record-2"]
+    assert totals.has_new_failure
+
+
+@pytest.mark.parametrize("second", ["forbidden-record: 2 was aborted", "moved-record: 2 was replaced"])
+def test_known_failure_does_not_excuse_the_rest_of_its_example(second):
+    totals, kind = Totals(known.parse("moved-record twice"), is_real=True), second.partition(":")[0]
+    failed = example(failure="moved-record: 1 twice", also_broken=["moved-record: 3 twice", second])
+    rows = rows_of(totals, example({(kind, "records"): 1}), failed)
+    assert (rows[kind][0], totals.has_new_failure) == ("violated", True)
+    assert rows[kind][1].endswith("; after moved-record, perhaps as a consequence")
+    assert second.encode() in totals.findings[-1].failure.files["txt"]
+
+
+def test_known_consequence_is_excused_only_after_its_cause():
+    totals = Totals(known.parse("moved-record\nskipped-record after moved-record"), is_real=True)
+    failed = example(failure="moved-record: 1 twice", also_broken=["skipped-record: 1 again"])
+    rows = rows_of(totals, example({("skipped-record", "records"): 1}), failed)
+    assert rows["skipped-record"] == ("holds", "records: 1; it broke only after moved-record, perhaps as a consequence")
+    assert (totals.has_new_failure, totals.known_but_not_shown()) == (False, [])
+    totals.add(example(failure="skipped-record: 1 again"))
     assert totals.has_new_failure
 
 

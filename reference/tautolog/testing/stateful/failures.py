@@ -194,10 +194,14 @@ class Findings:
         return FLAW_NAME if f"({FLAW})" in self.cause.text else guarantee_name(self.cause.name)
 
     @property
-    def broken_guarantees(self) -> set[str]:
-        """The keys of `GUARANTEES` that the brokers have broken, whether as the cause or after it."""
-        names = {violation.name for violation in self._blame.of_brokers} | {*self.of_checkers.forbidden}
-        return set(map(guarantee_name, names))
+    def broken_guarantees(self) -> list[tuple[str, str]]:
+        """Each finding against the brokers, after its key of `GUARANTEES`. The checkers add only the guarantees that the model lacks."""
+        broken = [(violation.name, f"{violation.name}: {violation}") for violation in self._blame.of_brokers]
+        of_model = {kind for kind, _ in broken}
+        for name in self.of_checkers.forbidden:
+            if (kind := guarantee_name(name)) not in of_model:
+                broken += [(kind, f"{name}: {anomaly.text}") for anomaly in self.of_checkers.examples[name]]
+        return broken
 
     @property
     def steps(self) -> list[dict[str, Any]]:

@@ -138,7 +138,7 @@ class Run:
                     for example in run_all(run, tasks()):
                         kind = example.failure and example.failure.kind
                         suspects.add(example.used, None if kind == FLAW_NAME else kind)
-                        if (finding := totals.add(example)) is not None:
+                        for finding in totals.add(example):
                             saved[finding.name] = self._save(finding.name, finding.failure)
                             printing.above_status(f"found {in_options(finding.failure.finding)}")
                         if time.time() >= end:

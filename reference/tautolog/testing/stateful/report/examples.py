@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 import warnings
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from math import inf
 from typing import Any, Final, cast
@@ -47,7 +47,7 @@ class Failure:
 class Example:
     """What an example has tested and found. `work` is by guarantee and unit, and `skipped` has the reason for each missing feature.
 
-    `also_broken` has the guarantees that it has broken after its failure. That proves nothing, because they may be its consequences.
+    `also_broken` has the kind and the text of each further finding. They may be consequences of its failure, or other bugs.
     """
 
     counts: Mapping[str, int]
@@ -55,7 +55,7 @@ class Example:
     used: frozenset[str]
     skipped: Mapping[str, str]
     failure: Failure | None = None
-    also_broken: frozenset[str] = frozenset()
+    also_broken: Sequence[tuple[str, str]] = ()
 
 
 @attrs.frozen
@@ -119,7 +119,10 @@ def _summed_up(task: PlannedExample, target: Target, trial: TrialCluster, findin
     work["wrong-response", "examples"] = 1
     work["broker-failed", "examples"] = isinstance(task.target, SimulatedKafka)
     work["unconverged", "examples"] = kind in {None, FLAW_NAME}
-    broken = findings.broken_guarantees
+    found = findings.broken_guarantees
+    broken = dict(found)
+    # The cause is the first finding of the model, or else the checkers' own wording for their findings of its kind.
+    later = found[1:] if session.model.blame().of_brokers else [entry for entry in found if entry[0] != kind]
     skipped = dict(trial.skipped)
     for feature, suspected in task.left_out.items():
         offered = [name for name in with_dependents([feature]) if skipped.get(name, LEFT_OUT) == LEFT_OUT]
@@ -130,7 +133,7 @@ def _summed_up(task: PlannedExample, target: Target, trial: TrialCluster, findin
         _used(trial, findings),
         skipped,
         None if kind is None else failure_of(findings, target),
-        frozenset(broken - {kind}),
+        later,
     )
 
 

@@ -48,33 +48,46 @@ class Totals:
         self.skipped = {"simulator": "only there can the test look into a broker"} if is_real else {}
         """The last reason why an example has not used a feature."""
         self._known = known
+        self._shown: set[KnownFailure] = set()
         self._work: Counter[tuple[str, str]] = Counter()
         self._used: set[str] = set()
         self._broken_after: dict[str, str] = {}
         self._broken_by_flaw: set[str] = set()
 
-    def add(self, example: Example) -> Finding | None:
-        """Return the finding, unless an earlier one is like it."""
+    def add(self, example: Example) -> list[Finding]:
+        """Return its findings, except those that are like earlier ones."""
         self.counts.update(example.counts, examples=1)
         self.skipped |= example.skipped
         self._work += example.work
         self._used |= example.used - example.skipped.keys()
         if (failure := example.failure) is None:
-            return None
-        self._broken_after |= dict.fromkeys(example.also_broken, failure.kind)
+            return []
+        self._broken_after |= {kind: failure.kind for kind, _ in example.also_broken}
         if failure.kind == FLAW_NAME:
             self._broken_by_flaw.add(failure.finding.partition(":")[0])
-        entries = [*self._known, KnownFailure(FLAW_NAME)]
-        known = next((entry for entry in entries if entry.matches(failure.kind, failure.finding)), None)
+        before = len(self.findings)
+        self._note(failure, known := self._excuse(failure.kind, failure.finding))
+        if known is not None:  # nothing tells its consequences from a new bug, so each needs a line of its own
+            later = [(kind, f"{text}; {_after(failure.kind)}") for kind, text in example.also_broken]
+            for kind, text in [entry for entry in later if self._excuse(*entry) is None][:1]:
+                report = f"{text}\nit follows this known failure:\n".encode() + failure.files["txt"]
+                self._note(Failure(kind, text, {**failure.files, "txt": report}), None)
+        return self.findings[before:]
+
+    def _excuse(self, kind: str, finding: str) -> KnownFailure | None:
+        entries = [entry for entry in (*self._known, KnownFailure(FLAW_NAME)) if entry.matches(kind, finding)]
+        self._shown.update(entries)
+        return next(iter(entries), None)
+
+    def _note(self, failure: Failure, known: KnownFailure | None) -> None:
         earlier = self._of(failure.kind)
         alike = [finding for finding in earlier if finding.known == known]
         if known is None and len(alike) < MOST_WORDINGS:
             alike = [finding for finding in alike if _wording(finding.failure) == _wording(failure)]
         if alike:
             alike[0].examples += 1
-            return None
+            return
         self.findings.append(Finding(f"{failure.kind}-{len(earlier) + 1}" if earlier else failure.kind, failure, known))
-        return self.findings[-1]
 
     def _of(self, kind: str) -> list[Finding]:
         return [finding for finding in self.findings if finding.failure.kind == kind]
@@ -86,7 +99,7 @@ class Totals:
 
     def known_but_not_shown(self) -> list[KnownFailure]:
         """The known failures that no example has met."""
-        return [entry for entry in self._known if all(finding.known != entry for finding in self.findings)]
+        return [entry for entry in self._known if entry not in self._shown]
 
     def never_used(self) -> dict[str, str]:
         """The features that were skipped, and that no other example has used, each with its reason."""
@@ -107,13 +120,17 @@ class Totals:
         if work:
             detail = ", ".join(f"{unit}: {count}" for unit, count in work.items())
             detail += f"; apart from {FLAW_NAME}" * (name in self._broken_by_flaw)
-            return Row(name, "holds", detail + f"; not counting examples with {after}" * bool(after), work)
+            return Row(name, "holds", f"{detail}; it broke only {_after(after)}" if after else detail, work)
         if after:
-            return Row(name, "not tested", f"it broke only after {after}, perhaps as a consequence", work)
+            return Row(name, "not tested", f"it broke only {_after(after)}", work)
         for feature in NEEDED_FEATURES.get(name, ()):
             if feature in self.skipped:
                 return Row(name, "not tested", f"{feature}: {self.skipped[feature]}", work)
         return Row(name, "not tested", "no example has exercised it", work)
+
+
+def _after(kind: str) -> str:
+    return f"after {kind}, perhaps as a consequence"
 
 
 def _wording(failure: Failure) -> str:
