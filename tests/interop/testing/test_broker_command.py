@@ -16,7 +16,7 @@ from tautolog.sim.plan import Plan
 from tautolog.testing import Cluster, ExternalKafka, Kafka
 from tautolog.testing.stateful.contents import content_of
 from tautolog.testing.stateful.report import examples
-from tautolog.testing.stateful.report.trial import Stopped
+from tautolog.testing.stateful.report.trial import Stopped, TrialCluster
 
 LONG = {"timeout_ms": 60_000}
 SET_UP = [("create_topic", {"topic": "orders"}), ("start_producer", {"producer": "shop", "idempotent": False})]
@@ -107,6 +107,21 @@ def test_sigterm_starts_the_stopped_broker_and_deletes_the_topics(broker, other)
     assert command("test-broker", other.bootstrap, "--replay", steps, "--prefix", "gone-", *lines)[0] == 130
     assert Path("started-1").exists()
     wait_for(lambda: not names(broker, "gone-"))
+
+
+def test_static_members_leave_for_good_so_that_their_groups_can_be_deleted_at_once(other):
+    def note_epoch(key, request):
+        if key == keys.CONSUMER_GROUP_HEARTBEAT:
+            epochs.add(request.member_epoch)
+
+    epochs, other.on_request = set(), note_epoch
+    cluster = TrialCluster(ExternalKafka(other.bootstrap), 0, None)
+    cluster.leave_out(["transactions"])
+    cluster.start_workload(group_protocol="consumer", features=["static members"])
+    while not any(member.instance_id and member.node.positions for member in cluster._session.consumers.values()):
+        cluster.wait(100)
+    cluster.abandon()
+    assert {epoch for epoch in epochs if epoch < 0} == {-1}
 
 
 def test_shell_line_that_fails_is_quoted_and_is_no_verdict(other):

@@ -272,9 +272,11 @@ class RecordedConsumer(RecordedClient):
         if self.is_alive:
             self.host.act(go_on)
 
-    def close(self) -> None:
-        """Leave the group, and read no more."""
+    def close(self, *, for_good: bool = False) -> None:
+        """Leave the group, and read no more. A static member keeps its place until its session ends, unless it leaves `for_good`."""
         self.has_left = True
+        if for_good and self._node.membership is not None:
+            self._node.membership.instance_id = self._node.membership.joined_as = None
         self._act(self._node.close)
 
     def _refused(self, error: BrokerError) -> None:

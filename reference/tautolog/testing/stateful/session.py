@@ -464,7 +464,7 @@ class Session:
         for producer in self.producers.values():
             producer.kill()
         for consumer in self.consumers.values():
-            consumer.close()
+            consumer.close(for_good=True)
         if self._reader is not None:
             self._reader.kill()
         self.nemesis.end_all()
