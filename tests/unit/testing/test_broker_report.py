@@ -1,11 +1,17 @@
 """The rows of `tautolog test-broker` say what was tested, and one bug does not hide the others."""
 
+import warnings
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 import pytest
 
 from support.command import command
+from support.served import wait_for
+from tautolog.cli.testing.broker.running import Run
+from tautolog.testing import ExternalKafka
+from tautolog.testing.stateful.real import shell
 from tautolog.testing.stateful.report import known
 from tautolog.testing.stateful.report.examples import Example, Failure
 from tautolog.testing.stateful.report.rows import Totals
@@ -125,6 +131,20 @@ def test_shrinking_removes_the_features_that_are_not_needed():
 
     steps = [{"call": "start_workload", "arguments": {"features": ["old versions", "codecs", "share groups"]}}]
     assert remove_steps(steps, with_codecs, lambda _: 1)[0]["arguments"] == {"features": ["codecs"]}
+
+
+def test_shell_line_that_hangs_is_named_and_the_second_signal_ends_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(shell, "PATIENCE_SECONDS", 0)
+    line = shell.ShellLine("sleep 60")
+    run = Run(ExternalKafka("127.0.0.1:1", pause=line, resume=line), tmp_path, "", as_json=False)
+    with warnings.catch_warnings(record=True, action="always") as said, ThreadPoolExecutor() as threads:
+        running = threads.submit(line, 1)
+        wait_for(lambda: said)
+        assert "`sleep 60` is still running" in str(said[0].message)
+        run._interrupt()
+        with pytest.raises(KeyboardInterrupt):
+            run._interrupt()
+        assert "exit code -9" in str(running.exception())
 
 
 @pytest.mark.parametrize(

@@ -77,8 +77,14 @@ class Run:
     def _interrupt(self, *_: object) -> None:
         """An exception at an arbitrary place could leave a broker stopped. So only a second signal raises one there."""
         if self._ending.is_interrupted or isinstance(self._target, SimulatedKafka):
+            for shell in self._shell_lines().values():
+                shell.kill()  # otherwise it could pause a broker after its resumption, and the exit would wait for it
             raise KeyboardInterrupt
         self._ending.is_interrupted = True
+
+    def _shell_lines(self) -> dict[str, ShellLine]:
+        functions = {name: getattr(self._target, name, None) for name in ("stop", "start", "pause", "resume")}
+        return {name: function for name, function in functions.items() if isinstance(function, ShellLine)}
 
     def _on_turn(self) -> None:
         if self._ending.is_interrupted:
@@ -104,8 +110,8 @@ class Run:
         )
         trial = TrialCluster(target, 0, None)
         trial.abandon()
-        for name in ("stop", "start", "pause", "resume") if trial.brokers[1:] else ():
-            if isinstance(shell := getattr(target, name), ShellLine) and NODE_ID not in shell.line:
+        for name, shell in self._shell_lines().items():
+            if trial.brokers[1:] and NODE_ID not in shell.line:
                 raise Usage(f"--{name} needs {NODE_ID} for the node id, because there are {len(trial.brokers)} brokers")
 
     def _save(self, name: str, failure: Failure) -> tuple[dict[str, Path], str]:

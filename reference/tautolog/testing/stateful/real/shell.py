@@ -6,6 +6,8 @@ import os
 import signal
 import subprocess
 import tempfile
+import warnings
+from contextlib import suppress
 from typing import Final
 
 import attrs
@@ -14,6 +16,8 @@ from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 NODE_ID: Final = "{id}"
 TIMEOUT_SECONDS: Final = 300
+PATIENCE_SECONDS: Final = 15
+"""After this time, a warning says which line the test is waiting for."""
 _QUOTED_CHARACTERS: Final = 500
 
 
@@ -22,6 +26,13 @@ class ShellLine:
     """A function for `ExternalKafka`. It runs `line` with the node id in place of `{id}`, and raises `UnusableKafkaError` if that fails."""
 
     line: str
+    _running: set[int] = attrs.field(factory=set, init=False, eq=False, repr=False)
+
+    def kill(self) -> None:
+        """End the calls that are running, with their child processes."""
+        for group in list(self._running):
+            with suppress(ProcessLookupError):
+                os.killpg(group, signal.SIGKILL)
 
     def __call__(self, node_id: int) -> None:
         """Run the line for one broker."""
@@ -33,12 +44,20 @@ class ShellLine:
                 line, shell=True, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
             ) as shell,
         ):
+            self._running.add(shell.pid)
             try:
-                code = shell.wait(TIMEOUT_SECONDS)
+                with suppress(subprocess.TimeoutExpired):
+                    shell.wait(PATIENCE_SECONDS)
+                if shell.returncode is None:
+                    advice = "a broker must run in the background, and a second Ctrl-C ends the line"
+                    warnings.warn(f"`{line}` is still running; {advice}", stacklevel=1)
+                code = shell.wait(TIMEOUT_SECONDS - PATIENCE_SECONDS)
             except subprocess.TimeoutExpired:
                 os.killpg(shell.pid, signal.SIGKILL)
                 problem = f"has not ended within {TIMEOUT_SECONDS} s; a broker must run in the background"
                 raise UnusableKafkaError(f"`{line}` {problem}") from None
+            finally:
+                self._running.remove(shell.pid)
             if code:
                 output.seek(0)
                 said = " ".join(output.read().decode(errors="replace").split())[-_QUOTED_CHARACTERS:]
