@@ -62,6 +62,7 @@ QUICK = {
     "demo": "worker",
     "prove": "prove",
     "test --topic orders --results done.txt -- true": "testing",
+    "test-broker {address}": "testing",
     "experiment burst --tcp": "worker",
     **{f"experiment {name} --set no=1": 64 for name in ("broker-crash", "burst", "cut-off-consumer", "systems")},
 }

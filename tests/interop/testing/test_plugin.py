@@ -223,7 +223,7 @@ import sys
 
 def test_modules():
     used = {name for name in sys.modules if name.startswith("tautolog")}
-    plugin = ("plugin", "simulation", "simulation.sim_options", "simulation.sim_hooks", "application", "application.options")
+    plugin = ("plugin", "simulation", "simulation.sim_options", "simulation.sim_hooks", "application", "application.options", "terminal")
     assert used == {"tautolog", "tautolog.testing", *(f"tautolog.testing.{name}" for name in plugin)}
 """)
     result.assert_outcomes(passed=1)

@@ -212,7 +212,7 @@ def test_code_that_pytest_runs_around_a_test_counts_and_no_other(pytester):
     result.assert_outcomes(passed=2, warnings=5)
     result.stdout.fnmatch_lines([
         f"*test_a.py*{TWO_COPIES}fees, bank. *",
-        "*test_a.py*The fixture capsys gets nothing*",
+        "*test_a.py*The fixture capsys captures nothing*",
         "*test_a.py*a/inner/conftest.py:* reads the calls of a mock after the seeds*",
         "*test_a.py*a/inner/conftest.py:* reads caplog after the seeds*",
         f"*test_b.py*{TWO_COPIES}bank, ledger. *",
