@@ -171,7 +171,7 @@ def test_tail_pauses_and_shows_decoded_values(tab, served, url, registry):
     tab.shows('{"id": 7, "item": "tea"}')
     tab.run("document.querySelectorAll('details').forEach((one) => { one.open = true; })")
     tab.shows(f"Avro, id {int.from_bytes(prefix)}")
-    tab.shows("It does not fit schema")
+    tab.shows("It does not match schema")
 
 
 @pytest.mark.slow

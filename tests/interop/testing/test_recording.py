@@ -97,7 +97,7 @@ KEPT = []
 
 
 def test_empty_history_proves_nothing(kafka):
-    with pytest.raises(AssertionError, match="the history proves nothing"):
+    with pytest.raises(AssertionError, match="inconclusive"):
         assert_holds(kafka.history())
 
 
