@@ -309,9 +309,9 @@ def test_user_without_create_works_with_the_tables_of_an_administrator(postgresq
 @pytest.mark.parametrize(
     ("url", "problem"),
     [
-        ("nobody:secret@127.0.0.1:PORT/postgres", "refused the worker .* password authentication failed"),
+        ("nobody:secret@127.0.0.1:PORT/postgres", "refused the worker.* password authentication failed"),
         ("127.0.0.1:PORT/postgres?user=nobody&password=secret", "refused the worker"),
-        ("postgres:secret@127.0.0.1:PORT/none", 'refused the worker .* database "none" does not exist'),
+        ("postgres:secret@127.0.0.1:PORT/none", 'refused the worker.* database "none" does not exist'),
         ("postgres:a@secret@127.0.0.1:PORT/postgres", "write @ as %40"),
         ("postgres:secret/a@127.0.0.1:PORT/postgres", "write @ as %40"),
         ("postgres:secret%zz@127.0.0.1:PORT/postgres", "write % as %25"),

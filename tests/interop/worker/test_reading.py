@@ -169,8 +169,10 @@ def test_error_instead_of_the_committed_offsets_is_not_read_as_no_offset(env, mo
     worker, seen = collecting(env)
     real, loading = KnownCluster.ask, [(7, OffsetFetchResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))]
 
-    async def answer(cluster, node, api, *rest):
-        return loading.pop() if loading and api.name == "OffsetFetch" else await real(cluster, node, api, *rest)
+    async def answer(cluster, node, api, *rest, **options):
+        if loading and api.name == "OffsetFetch":
+            return loading.pop()
+        return await real(cluster, node, api, *rest, **options)
 
     async def scenario():
         await env.create()
