@@ -121,17 +121,17 @@ def test_send_names_a_missing_permission_and_a_wrong_password(tmp_path):
             await client.create_topic("invoices", 1)
         await root.send("invoices", "allowed")
         with pytest.raises(SendError, match=r"permission denied for the (topic invoices|cluster)"):
-            await worker_with(broker.client_config("SASL_SSL", user="billing", password="secret")).send(
-                "invoices", "denied"
-            )
-        stranger = worker_with(broker.client_config("SASL_SSL", password="a typo"))
-        stranger.kafka["request_timeout_ms"] = 2000
+            await billing.send("invoices", "denied")
         with pytest.raises(SendError, match="the user admin or its password"):
             await stranger.send("invoices", "refused")
 
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
     with Secured(tmp_path, {"authorizer.class.name": authorizer, "super.users": "User:admin"}) as broker:
+        # The workers outlive the event loop, whose end closes their connections. Garbage collection would warn of them.
         root = worker_with(broker.client_config("SASL_SSL"))
+        billing = worker_with(broker.client_config("SASL_SSL", user="billing", password="secret"))
+        stranger = worker_with(broker.client_config("SASL_SSL", password="a typo"))
+        stranger.kafka["request_timeout_ms"] = 2000
         config = broker.client_config("SASL_SSL")
         options = ["--bootstrap", config.pop("bootstrap.servers")]
         options += [text for pair in config.items() for text in ("-X", "=".join(pair))]
