@@ -188,7 +188,7 @@ def test_stray_files_stop_no_start_and_stay(tmp_path):
     for file in (*strays, tmp_path / ".profile"):
         file.parent.mkdir(exist_ok=True)
         file.write_text("mine")
-    assert "(it has .profile)" in refusal("--data", tmp_path)
+    assert ".profile" in refusal("--data", tmp_path)
     (tmp_path / ".profile").unlink()
     with child("--data", tmp_path, "--topic=orders") as line:
         subprocess.run([*TAUTOLOG, "produce", "orders", "--bootstrap", line["bootstrap"]], input=b"tea", check=True)

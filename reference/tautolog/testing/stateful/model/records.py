@@ -417,6 +417,10 @@ class RecordsModel:
         """The highest age that a broker may compute."""
         return self._now_ms() - sent.sent_ms + self.clock_error_ms
 
+    def has_deletions(self, place: TopicPartition) -> bool:
+        """Whether DeleteRecords may have moved the start of the partition."""
+        return self._partition(place).deleted_below > 0
+
     def may_have_expired(self, sent: SentRecord) -> bool:
         """Whether retention or DeleteRecords may have moved the start of its partition past it."""
         topic = self.topics[sent.place[0]]
