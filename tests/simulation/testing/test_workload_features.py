@@ -99,6 +99,18 @@ def test_check_notices_a_wrong_response(busy, lie, feature, needs, key, change, 
     assert re.match(finding, first_finding(cluster))
 
 
+def test_search_by_time_may_find_nothing_after_a_deletion_of_unseen_records(busy, lie):
+    """Apache Kafka searches only one segment, which it may choose for the timestamp of a deleted marker."""
+    cluster = busy("offsets by time", ("groups",))
+    model = cluster._session.model
+    for name in ("background-input", "background-output"):
+        for partition in model.records.topics[name].partitions.values():
+            partition.deleted_below = 1
+    lie(keys.LIST_OFFSETS, sets(by_time, offset=-1))
+    wait_until(cluster, lambda: cluster.features["offsets by time"] > 20)
+    assert not model.violations
+
+
 @pytest.mark.parametrize("field", [{"metadata": ""}, {"committed_leader_epoch": -1}])
 def test_committed_offset_must_keep_its_metadata_and_its_epoch(busy, lie, field):
     cluster = busy("commit metadata", ["groups"])
