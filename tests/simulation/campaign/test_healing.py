@@ -157,7 +157,7 @@ def test_first_disk_of_a_replica_that_has_missed_all_records_is_not_new():
     faults = [Fault(0, "kill", ("broker-3",), 2600), Fault(2500, "wipe", ("broker-2",), 10)]
     result = run(faults, brokers=3, clients=("producer-1", "founder", "writer"))
     assert not result.outcome, result.verdict.reason
-    assert b"pairs-1: broker 3 leads, and may lack committed records" in result.history
+    assert b"pairs-1: broker 3 is now the leader, and may lack committed records" in result.history
 
 
 def test_restore_of_one_replica_does_not_excuse_the_silent_reuse_of_its_offsets(monkeypatch):
