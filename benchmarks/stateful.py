@@ -61,8 +61,9 @@ def measure(seconds: float, seed: int) -> dict[str, float]:
     class Counting(KafkaMachine):
         def teardown(self) -> None:
             super().teardown()
-            if self._cluster is not None:
-                counts.update(_count(self._cluster._session.history.lines()))  # noqa: SLF001  # 0.6 has no other way
+            cluster = vars(self).get("_started_cluster") or vars(self).get("_cluster")  # its name up to 0.7
+            if cluster is not None:
+                counts.update(_count(cluster._session.history.lines()))  # noqa: SLF001  # 0.6 has no other way
             if time.process_time() - began > seconds:
                 raise _TimeOver
 

@@ -76,7 +76,7 @@ def restart_each_in_turn(brokers, recorder):
     """SIGTERM: the leaders move first, then the process ends with exit code 0. The next one follows when all replicas are in sync."""
     log = brokers.folder / "broker.log"
     for number in (1, 2, 3):
-        ended = f"broker {number} has ended (exit code 0)"
+        ended = f"broker {number} has exited (exit code 0)"
         recorder.event("nemesis", "info", "stop", f"broker-{number}")
         brokers.send(signal.SIGTERM, number)
         wait_for(lambda ended=ended: ended in log.read_text(encoding="utf-8"))
