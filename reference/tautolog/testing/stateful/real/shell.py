@@ -26,11 +26,11 @@ class ShellLine:
     """A function for `ExternalKafka`. It runs `line` with the node id in place of `{id}`, and raises `UnusableKafkaError` if that fails."""
 
     line: str
-    _running: set[int] = attrs.field(factory=set, init=False, eq=False, repr=False)
+    _running_lines: set[int] = attrs.field(factory=set, init=False, eq=False, repr=False)
 
     def kill(self) -> None:
         """End the calls that are running, with their child processes."""
-        for group in list(self._running):
+        for group in list(self._running_lines):
             with suppress(ProcessLookupError):
                 os.killpg(group, signal.SIGKILL)
 
@@ -44,7 +44,7 @@ class ShellLine:
                 line, shell=True, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
             ) as shell,
         ):
-            self._running.add(shell.pid)
+            self._running_lines.add(shell.pid)
             try:
                 with suppress(subprocess.TimeoutExpired):
                     shell.wait(PATIENCE_SECONDS)
@@ -57,7 +57,7 @@ class ShellLine:
                 problem = f"has not ended within {TIMEOUT_SECONDS} s; a broker must run in the background"
                 raise UnusableKafkaError(f"`{line}` {problem}") from None
             finally:
-                self._running.remove(shell.pid)
+                self._running_lines.remove(shell.pid)
             if code:
                 output.seek(0)
                 said = " ".join(output.read().decode(errors="replace").split())[-_QUOTED_CHARACTERS:]
