@@ -12,10 +12,9 @@ from benchmarks.bugs.sets import bugs_of
 
 from support.bugs import each_bug, find
 from support.sizes import size
-from tautolog.campaign import run as runs
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.swarm.ending import SwarmEnding
-from tautolog.invariants import Check, loading, steps
+from tautolog.invariants import Check, attaching, loading, steps
 from tautolog_modelcheck.conform.trace_file import parse_trace
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load
@@ -52,6 +51,6 @@ def test_trace_has_the_whole_life_of_a_record_and_conforms():
 )
 def test_model_alone_finds_a_known_bug(monkeypatch, name, action):
     monkeypatch.setattr(steps, "RULES", ())
-    monkeypatch.setattr(runs, "RemoteObjects", lambda _: Check())
+    monkeypatch.setattr(attaching, "RemoteObjects", lambda _: Check())
     reasons = (run_plan(attrs.evolve(known_bug(name), seed=seed)).verdict.reason for seed in range(10))
     assert any(f"model remote-storage: {action}" in reason for reason in reasons)
