@@ -1,4 +1,4 @@
-"""Compares Tautolog with Apache Kafka and other queues, or two commits of Tautolog. It needs Linux.
+"""Compares Tautolog with Apache Kafka and other queues, or two commits of Tautolog. It needs an otherwise idle Linux machine.
 
   python -m benchmarks                              all rows, with all systems that are installed
   python -m benchmarks --only single --alone        one row, only Tautolog
@@ -6,6 +6,8 @@
   python -m benchmarks --missing                    the rows that the saved results lack, or that failed
 
 Each row is saved when it ends, and replaces that row in the file. `python -m benchmarks.publish` writes the tables of the docs from the file.
+A system that is not installed is left out, with a line that says how to install it. A figure with † is from a system whose share of
+--minutes ended before it was warm; such a row has no ratio, and is not published.
 The exit code is 1 if a row failed, or if the time ended before a row that is not optional.
 """
 

@@ -66,7 +66,6 @@ nav:
       - reference/removals.md
       - explanation/security.md
       - explanation/benchmarks.md
-      - explanation/benchmark-method.md
       - explanation/models
   - Reference:
       - reference/cli.md

@@ -1,7 +1,8 @@
 """Compares servers under one load. Every comparison of brokers uses it: `tautolog experiment systems` and `python -m benchmarks`.
 
-Each server is first warmed with the load itself. Then the servers take turns, in an order that changes with each round, so that a machine
-whose speed changes favours none. A turn begins when the data of the last turn is deleted, no page is dirty, and the servers are idle.
+Each server is first warmed with the load itself, and a JVM until it `is_steady`, because it is several times slower before it has compiled
+its code. Then the servers take turns, in an order that changes with each round, so that a machine whose speed changes favours none.
+A turn begins when the data of the last turn is deleted, no page is dirty, and the servers are idle.
 A server that fails gets no more turns, and the others continue.
 """
 
