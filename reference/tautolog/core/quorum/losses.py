@@ -1,11 +1,13 @@
-"""Tells a loss in the metadata log from a torn write, before a start cuts that log (decision 21).
+"""Tells a loss in the metadata log from a torn write, before a start cuts that log.
 
 A start used to cut the log at one wrong bit, and go on. Committed changes vanished, such as `retention.ms=-1`, and the records followed.
 Such a voter could also form a majority with one that had missed these changes, and lead ("Protocol-Aware Recovery for Consensus-Based
 Storage").
 
 So the file `required-end` has a position that the log must reach: the end of the records that are committed and synced. It is written
-after that sync, unlike the file `committed`, which a power cut can leave beyond the log.
+after that sync, unlike the file `committed`, which a power cut can leave beyond the log. `committed` counts only if `required-end` is
+corrupt, or in the directory of an older release without a power cut. The manifest cannot have the position, because this log opens before
+it, and must not wait for a sync of records. A loss goes unnoticed for about 200 ms after a voter has learned of a commit.
 
     a start finds                                                              verdict
     a log that ends before the required end, with or without an invalid batch   loss
@@ -16,7 +18,8 @@ No checksum covers the offset and the epoch of a batch. But this log has no gaps
 
 The bytes behind the cut go to a file `INVALID`. A loss also raises the required end to the end that the log has had, because this voter may
 have confirmed those records, too. Until its log is there again, the voter does not stand for election, and votes as if it still had them
-(`Member.may_campaign`, `answer_vote`). So each leader has all committed records, and one intact voter is enough.
+(`Member.may_campaign`, `answer_vote`). So each leader has all committed records, and one intact voter is enough. The model
+`quorum-damage` proves these rules.
 
 An operator may put an older copy of the folder back, which has an older `required-end`, too. So after each change of a config that decides
 removals, the file `metadata-end` repeats the position outside of the folder, and the higher of the two counts. Other changes
@@ -24,7 +27,8 @@ do not move it, because a file-by-file copy of a running node would then always 
 Only a sync of records makes this file durable.
 
 If the whole folder of one of several voters is gone while partitions or that file remain, the required end is `UNKNOWN`. The voter then takes the committed ends of the other
-voters for its own, so it votes only while all of them respond (`Member.least_for_vote`).
+voters for its own, so it votes only while all of them respond (`Member.least_for_vote`). No model covers this, and a node
+with neither partitions nor that file cannot notice it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The checkpoint of a log: a small file that lists its segments, and says where the scan of the log starts after a crash.
 
-It is written when all data below its recovery point is durable. It is a text file with one field in each line.
+It is written when all data below its recovery point is durable: before segments are deleted or replaced, before committed records are
+given up, and about once a minute. It is a text file with one field in each line.
 The last line has a checksum. If the file is missing or corrupt, the whole log is scanned.
 """
 

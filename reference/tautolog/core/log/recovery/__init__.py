@@ -8,6 +8,8 @@ and an arbitrary part of the later writes. Two files say how much of a log must 
                               (the checkpoint)        (the manifest)
 
 Both offsets cover only records that are synced and committed. The synced end is usually ahead, because it is written more often.
+The checkpoint and its list of segments are in the log's own folder, so one atomic write announces a change, and the list moves with the
+files. RocksDB's MANIFEST and the persist records of "Protocol-Aware Recovery for Consensus-Based Storage" solve the same problem.
 
 The batches after the recovery point are the *tail*. Recovery scans the tail, and truncates the log at the first invalid batch. Beyond
 the synced end, that is normally a *torn write*: an append that the crash or the power cut has interrupted. The invariant is:
@@ -17,6 +19,29 @@ the synced end, that is normally a *torn write*: an append that the crash or the
 A replica reports a loss before it can lead, so that the other replicas do not truncate their intact logs to match. Recovery can itself
 be interrupted, so it makes a loss durable before it removes the evidence, and a copy before it removes the original. A log that is not
 `LogFacts.restorable` records no loss here; the metadata log keeps its own record (`core/quorum/losses.py`).
+
+| recovery finds | verdict | then |
+|---|---|---|
+| valid batches and segments in the tail | valid | They belong to the log. |
+| an invalid batch or the end of the log below the synced end | loss | The log is truncated there. |
+| an invalid batch of full length in the tail, without a power cut since the last recovery | loss | The log is truncated there. |
+| any other invalid batch in the tail | torn write | The log is truncated there, with a warning. |
+| a listed segment, other than the last, that is missing or too short | corrupt | Its offsets wait for a repair. |
+| a segment below the recovery point that is not listed, or a rewritten one that is not announced | foreign | It is set aside. |
+| a compacted segment that is longer than listed | not cleaned | It may predate its compaction, so the cleaner reads its keys again. |
+
+Corruption below the recovery point waits for a repair, too, once a read finds it. So do the offsets of a foreign file that no listed file has.
+The high watermark begins at the synced end. If the same process opens a log again after an exception, its former high watermark counts like
+the synced end. For a leader with followers the whole log does, because it must not give out an offset twice in one epoch.
+
+A loss stays in the manifest until the log has these offsets again, or its replica is in sync without them. It concerns this log alone, so
+the broker stays eligible for its other partitions. A sole replica waits for its files or for an operator. But it goes on if the records that
+it has set aside reach the synced end, because health names them and the corrupt batches among them. A missing or shortened file before
+them is a loss all the same.
+
+The last acknowledged batches are beyond the synced end, because no response waits for a second sync. If they are corrupted during a power
+cut, or removed after a crash, that passes for a torn write (`docs/reference/removals.md` says for how long). After a power cut, a replica
+therefore does not count as complete until an election has compared it with the others. A sole replica goes on.
 
 Each step looks at the files, gets a verdict from a pure function, and then acts. `tautolog fsck` runs the same steps on an overlay that
 keeps their writes in memory. Read the modules in this order:
@@ -45,5 +70,6 @@ The two files can themselves be lost:
 
 While a broker of release 0.3 or older runs, no log is reported, so a replica with a loss can be elected, as in Kafka.
 
-`docs/decisions/0021-a-node-knows-what-it-has-stored.md` gives the reasons for this design, and its limits.
+A restored snapshot restores both files, too. Only the other replicas can show that, or for a sole replica the metadata
+(`core/partition/losses/synced_ends.py`).
 """

@@ -13,4 +13,13 @@ into a folder from which an operator can save them. Read in this order:
 3. `truncation_guard` decides whether a follower may truncate, and `set_aside_truncation` truncates without deleting.
 4. `former_replicas` makes the same decision for a replica that a reassignment has removed.
 5. `set_aside_store` keeps track of what was set aside.
+
+Records that are set aside are an error, unless the replica knows of no commit among them, and an ordinary event explains them:
+
+* a power cut has torn the tail before them;
+* the replica has led, has noted that it has not committed them, and each later leader seemed complete;
+* the replica was behind those that were elected;
+* their file is foreign (`core/log/recovery/restored/`), and the log has its offsets.
+
+An error from recovery becomes a warning when the replica is in sync again, if each election since was clean.
 """
