@@ -46,7 +46,7 @@ def test_page_quotes_the_transcripts():
     assert len(quotes) == PAGE.count("```text")
     for name, quote in quotes:
         assert quote in re.sub(r"^(#.*)?\n", "", TRANSCRIPTS[name], flags=re.MULTILINE), name
-    assert {name for name, _ in quotes} | set(DRAWN) == set(TRANSCRIPTS)
+    assert {*re.findall(r"`(\w+)\.txt`", PAGE), *DRAWN} == set(TRANSCRIPTS)
 
 
 @pytest.mark.parametrize("name", DRAWN)
