@@ -11,4 +11,16 @@ Read in this order:
 4. `sessions`: incremental fetches.
 
 The others only save time (`shared_reads`, `read_ahead`) or bound the memory (`large_batches`).
+
+A broker reads the records of a response into memory. Unlike Apache Kafka, it does not use `sendfile`, for these reasons:
+
+* `sendfile` gives the socket the pages of the file, not a copy. If the log is truncated before the peer has read them, the peer gets
+  zeros or the next batches instead, although the call has returned.
+* The broker needs the bytes anyway, for TLS and for checksums.
+* A response in memory needs no file descriptor, so a slow reader delays neither compaction nor the deletion of a segment. An error of
+  the disk becomes an error code for one partition, and not a broken connection.
+* A read of a page that is not cached blocks `sendfile`, too.
+
+The two copies are about a third of the broker's CPU time for a consumer without TLS, and less than a fifth of the time that librdkafka
+needs for the same records. `read_ahead`, `core/log/segments/reader.py` and `net/allocator.py` keep that cost low.
 """
