@@ -17,6 +17,14 @@ producers from the store (`restarting.py`). If it is elected, it leads only afte
 
 Some choices need a reason:
 
+* The metadata log has the list of remote segments (`segments.py`). Apache Kafka keeps it in an internal topic, which knows nothing of
+  elections, so each reader must work out from the leader epochs which segments belong to the current history. Here one log orders
+  elections and publications: the controller accepts only the current leader epoch, and only a segment that begins at the end of the list.
+  A broker that knows that it leads also knows all segments of earlier leaders, and a deposed leader can publish nothing.
+  A segment costs about 90 bytes in a snapshot, and a terabyte has 7,500 segments of 128 MiB. An idle cluster with tiered topics adds
+  about 3 MB a day to its metadata log, and nothing to a snapshot.
+* The metadata does not name the store, so that an operator can move the objects. Therefore the claim must detect a broker with another
+  store, and a copy of the cluster with the same one (`claims.py`).
 * Only segments below the last stable offset are uploaded. So the index of a segment names all its aborted transactions, and a read with
   `read_committed` needs no other segment.
 * A segment has parts of 8 MiB, and there is no multipart upload. So each put is one request from memory, no step is long, and a crash
