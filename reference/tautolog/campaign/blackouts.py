@@ -1,5 +1,9 @@
 """Checks the runs in which the power of one broker or of all fails with `--fsync interval`, which is the default of `tautolog serve`.
 
+These are the runs of the profile `blackout`, about an eighth of `swarm`, and half of the runs of the other profiles with disk faults, if
+they get `--fsync interval` and write no traces. The power sometimes fails soon after a kill. These runs have no operators, the clients
+of `swarm` that send valid and invalid admin requests.
+
 Such a cluster may lose recent records, and gives their offsets out again. The checkers of histories would report that in a dozen ways. So
 `allowances.py` permits those anomalies for the lost records, and these checks take their place. They read the history and the record of the
 disks' losses, and know nothing of the order in which a broker syncs.

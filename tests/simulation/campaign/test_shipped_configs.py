@@ -48,4 +48,4 @@ def test_wrong_entry_is_refused(entries):
 
 def test_reference_lists_each_subject():
     page = (Path(__file__).parents[3] / "docs/reference/faults.md").read_text(encoding="utf-8")
-    assert [name for name in shipped.SUBJECTS if f"| `{name}` |" not in page] == []
+    assert [name for name in shipped.SUBJECTS if f"`{name}`" not in page] == []

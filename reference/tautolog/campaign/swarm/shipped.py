@@ -2,6 +2,21 @@
 
 A bug may need the default, as torn transactions needed `--fsync interval`. With all defaults at once, a run of a few seconds would
 see no timeout. So a seed takes those of one or two subjects. The configs of a subject limit each other, and change together.
+
+| setting | `serve` | typical in `swarm` | seeds with the shipped value |
+|---|---|---|---|
+| `--fsync` | `interval` | `always` | the focus `blackout`, and half of those with `late-syncs` |
+| broker heartbeats and sessions, `disk.stall.timeout.ms` | 2, 9 and 5 s | 0.2 to 3 s; a stall up to 20 s | `broker-sessions` |
+| follower lag, wait, backoff and timeout | 0.5 to 30 s | up to 4 s | `replication` |
+| retention, segment age, dirty ratio | 7 days, 7 days, 0.5 | none, up to 3 s, up to 0.3 | `logs` |
+| future timestamp limit, upload interval | 1 hour, 30 s | none, up to 1 s | `logs` |
+| partitions of internal topics | 50 | 1 or 2 | `internal-topics` |
+| initial rebalance delay, assignment interval | 3 s, 1 s | up to 0.5 s | `rebalances` |
+| member heartbeats and sessions, share group locks | 5, 45 and 30 s | up to 3 s | `group-sessions` |
+| `clock.settle.ms` | 5 minutes | up to 2 s | the focus `healing` |
+
+Scrubbing, expiry, quotas, authentication, racks, dead-letter topics and the limits that are no configs differ only if a feature needs them.
+Replication factors, `min.insync.replicas`, topic creation, quorum timeouts, fetch and index sizes, flushes and compression are random.
 """
 
 from __future__ import annotations
