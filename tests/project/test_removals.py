@@ -20,5 +20,5 @@ def test_each_module_that_removes_data_is_listed_and_each_listed_one_exists():
     modules = [path for folder in ("core", "net") for path in (PACKAGE / folder).rglob("*.py")]
     removing = {path.relative_to(PACKAGE).as_posix() for path in modules if REMOVES.search(path.read_text("utf-8"))}
     examples = {"core/runtime/slices.py"}  # only in its docstring
-    assert removing - examples - listed == set(), "list it, and say in removals.md on which evidence it acts"
+    assert removing - examples - listed == set(), "list it, and say on which evidence it acts"
     assert {name for name in listed if not (PACKAGE / name).exists()} == set()

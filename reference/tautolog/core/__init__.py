@@ -1,7 +1,7 @@
 """The deterministic broker. It gets its clock, its random numbers and its storage as arguments, and uses no sockets.
 
-`docs/reference/removals.md` says when a broker removes or overwrites data. These modules have the exact conditions, and a test
-fails if a module that removes data is missing here.
+These are all modules that remove or overwrite stored data; a test fails if one is missing. `docs/reference/removals.md` says when the
+removals that an operator meets happen, and this list says it for the others.
 
 At your command:
 
@@ -19,7 +19,7 @@ Retention and compaction:
 * old segments: `core/partition/storage/maintenance.py`, `core/log/retention/start_offset.py`
 * a follower's records below its leader's log start offset: `core/partition/follower/fetcher.py`,
   `core/partition/losses/truncation_guard.py`
-* the files of these segments: `core/log/retention/deletion.py`, `core/log/segments/segment.py`
+* the files of these segments, once the new log start offset is synced: `core/log/retention/deletion.py`, `core/log/segments/segment.py`
 * older values of a key, aborted records: `core/log/compaction/cleaner.py`, `core/log/compaction/swap.py`
 * tombstones and markers: `core/log/compaction/cleaner.py`
 * idle producers, committed offsets, transactional ids: `core/log/producers/states.py`, `core/groups/offsets.py`,
@@ -27,15 +27,21 @@ Retention and compaction:
 
 After a failure:
 
-* the tail of a log, at startup: `core/log/recovery/tail.py`, `core/log/recovery/corrupt/salvage.py`
-* segments that the checkpoint does not list, at startup: `core/log/recovery/loader.py`, `core/log/recovery/interrupted.py`,
+* the tail of a log, at startup, if it follows a torn write or corruption. Its intact records are set aside:
+  `core/log/recovery/tail.py`, `core/log/recovery/corrupt/salvage.py`
+* segments that the checkpoint does not list, at startup, if they are left over from an interrupted deletion or truncation. Files that may
+  come from an older copy of the directory are set aside: `core/log/recovery/loader.py`, `core/log/recovery/interrupted.py`,
   `core/log/recovery/restored/foreign.py`
-* the tail of a follower's log: `core/partition/losses/truncation_guard.py`, `core/partition/losses/set_aside_truncation.py`,
+* the tail of a follower's log, if the leader lacks it and it cannot have been committed. Otherwise the controller holds a new election, or
+  the records are set aside: `core/partition/losses/truncation_guard.py`, `core/partition/losses/set_aside_truncation.py`,
   `core/log/truncation/tail.py`, `core/log/segments/local.py`
-* a follower's whole compacted log: `core/log/log.py`, `core/log/truncation/full.py`
-* corrupt bytes: `core/repair/overwriting.py`, `core/log/corruption/repair.py`
-* the segments of a corrupt log: `core/repair/recopying.py`, `core/repair/replacing.py`
-* records that are set aside: `core/partition/losses/set_aside_store.py`
+* a follower's whole compacted log, if it must truncate committed records, because compaction may have removed the values before them. Its
+  files are set aside, and it copies the leader's log: `core/log/log.py`, `core/log/truncation/full.py`
+* corrupt bytes, when another replica has sent the same batches intact: `core/repair/overwriting.py`, `core/log/corruption/repair.py`
+* the segments of a corrupt log, when a repair has copied them from a replica with the same history, and has synced the copy:
+  `core/repair/recopying.py`, `core/repair/replacing.py`
+* records that are set aside, when the log has committed the same records again. Or retention or compaction has passed their offsets, and
+  the leader epochs show that the log once had all of those that were committed: `core/partition/losses/set_aside_store.py`
 
 Tiered storage:
 
@@ -43,15 +49,18 @@ Tiered storage:
 * local records up to the end of a corrupt range: `core/repair/repairs.py`
 * a local log that is behind the store, or differs from it: `core/remote/restarting.py`
 * objects: `core/remote/deletions.py`, `core/remote/leading.py`, `net/stores/cloud.py`, `net/stores/directory.py`
-* the description of a partition in the store: `core/remote/upkeep.py`, `core/remote/foreign.py`
+* the description of a partition in the store, once the current leader has written its own: `core/remote/upkeep.py`, `core/remote/foreign.py`
 
 Metadata:
 
-* the tail of the log, at startup: `core/quorum/losses.py`
-* the tail of a voter's log: `core/quorum/follower.py`, `core/quorum/log.py`
-* a node's whole metadata log: `core/quorum/committed.py`, `core/quorum/log.py`
-* the log below a snapshot, older snapshots: `core/quorum/log.py`
-* corrupt metadata files: `core/repair/metadata.py`
+* the tail of the log, at startup, if it follows a torn write or corruption. If it is a loss or has an intact batch, it goes to a
+  `*.log.invalid` file, which stays until a snapshot has passed it: `core/quorum/losses.py`
+* the tail of a voter's log, if the active controller lacks it and this node has never known it to be committed. Otherwise health reports
+  `metadata-conflict`: `core/quorum/follower.py`, `core/quorum/log.py`
+* a node's whole metadata log, when the controller has sent a snapshot that covers all its committed records. The node checks that this is
+  the same history, unless it has missed over 1,000 epochs: `core/quorum/committed.py`, `core/quorum/log.py`
+* the log below a snapshot, and older snapshots, once the snapshot is synced: `core/quorum/log.py`
+* corrupt metadata files, which the running node rewrites from memory: `core/repair/metadata.py`
 
 Files without records:
 
