@@ -389,6 +389,12 @@ OTHERS: dict[str, list[Other]] = {
             "describes each",
             Why.LIMIT,
         ),
+        Other(
+            "A reassignment replaces a running one, and keeps a replica that the first one removes",
+            "keeps that replica",
+            "can still [remove it](../how-to/test-a-broker.md#findings)",
+            Why.LOSS,
+        ),
         Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never responds", Why.HANG),
         Other(
             "A new thread count in a dynamic config",

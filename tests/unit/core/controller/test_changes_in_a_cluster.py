@@ -78,6 +78,22 @@ def test_reassignment_cannot_be_cancelled_if_only_new_replicas_are_in_sync():
     assert state(world).leader == new
 
 
+def test_replaced_reassignment_keeps_a_replica_that_the_first_one_would_remove():
+    """Apache Kafka 4.4.0 still removes it."""
+    world = ClusterWorld(3, brokers=5, min_insync_replicas=1).start()
+    world.create("orders", factor=1)
+    old = state(world).leader
+    new, dead, other, _ = [node for node in world.processes if node != old]
+    world.processes[dead].kill()
+    world.run(3000)
+    assert reassign(world, other, [new, dead]).error_code == 0
+    assert world.run(1000, lambda: state(world).removing == [old])
+    assert reassign(world, other, [old, new, dead]).error_code == 0
+    world.processes[dead].start()
+    assert world.run(10_000, lambda: not state(world).adding)
+    assert (state(world).replicas, state(world).removing) == ([old, new, dead], [])
+
+
 @pytest.mark.parametrize("adds", [False, True])
 def test_smaller_replication_factor_waits_for_all_replicas_that_stay(adds):
     world = ClusterWorld(1, brokers=5).start()
