@@ -2,6 +2,9 @@
 
 A power cut or an unclean election can truncate a log, and new records then get the offsets of the lost ones. So an offset identifies
 records only together with a leader epoch. If that epoch ends before the offset in the current log, the records in between are new.
+
+So a worker saves the epoch with its progress: in the store, in the metadata of its commits (except with `inbox`), and with the positions
+in a wait topic.
 """
 
 from __future__ import annotations

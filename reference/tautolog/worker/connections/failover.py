@@ -2,6 +2,9 @@
 
 Such a request cannot be hedged (`client/hedging.py`), because only one broker can serve it. Silence proves nothing either, because the
 broker may be slow. But the controller fences a broker that misses its heartbeats, and the metadata then no longer lists it.
+
+A fetch, a heartbeat, a rebalance and a commit are then repeated at the successor. So is a record, because its producer is idempotent. A
+transaction is repeated with a new producer, which fences the old one.
 """
 
 from __future__ import annotations
