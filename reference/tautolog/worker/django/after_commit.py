@@ -1,7 +1,8 @@
 """Runs an `on_commit` callback of `atomic(message)` with the tenant of its own handler.
 
 The callback runs after the worker's commit, in any free thread. The connections of that thread, and those of Django's pool, may still
-have the tenant of another message. So the callback gets a new connection, unless that of the thread has the right settings.
+have the tenant of another message. So the callback gets a new connection, unless that of the thread has the right settings,
+and neither a pool nor a backend for tenants.
 """
 
 from __future__ import annotations

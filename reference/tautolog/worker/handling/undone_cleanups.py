@@ -4,6 +4,10 @@ A Django handler claims a job on Django's own connection, which commits at once.
 which is undone with the attempt. The retry finds the job taken and returns, so the message would be finished without its effect. It
 becomes a dead letter instead.
 
+Besides the writes in `except` and `finally`, a write after the block counts as a clean-up if it may change what the handler wrote before
+the block: the same column, or for an insert or a delete the same table. After a timeout or a broken connection, any write before the block
+counts as a claim.
+
 In a batch, a block may stand for its own message or for all of them. If the retry enters other blocks, they are committed, because a
 rollback would undo their clean-ups, too. If it enters none, each message of the batch must enter a block when it runs alone.
 

@@ -4,7 +4,8 @@ On a direct connection, `RESET ALL` does that. It is cheap, and it alone reaches
 
 Behind a pooler, it would also erase what the pooler has set, such as the schema in PgBouncer's `connect_query`, for all its clients. There
 the settings are read before the handler's first statement, and those that differ after the commit are set again. A rollback restores
-them by itself.
+them by itself. This costs up to two reads of `pg_settings` for each attempt of a plain handler. A pooler shows by a process id that is not
+the server's, or by a built-in setting that is already changed in a new session.
 
 PostgreSQL does not list custom settings such as `app.tenant`. Their names come from the functions and policies of the database, and from
 each statement before it runs.
