@@ -12,6 +12,8 @@ The stored offset never changes. An ordinary election or restart limits nothing,
 A consumer that outlives the power cut may commit lost records after the election. Such a *late commit* is limited only if it is beyond
 the end of the log. The client's leader epoch alone proves nothing, because some clients always send 0. A coordinator that leads the partition
 sees the end at the commit. Any other one asks for it at OffsetFetch, so that no commit waits for another broker.
+Either the commit's leader epoch or the group's previous commit must also predate the loss. If the coordinator does not lead the partition,
+only the leader epoch counts, and the offset must still be beyond the end when the group resumes.
 
 If the leader does not respond, a consumer must try again only if the metadata shows a possible loss, because it cannot read its other
 partitions meanwhile. An absent leader is no sign of a loss, unless the operator has set `offsets.leader.wait.ms`. An offset that no leader

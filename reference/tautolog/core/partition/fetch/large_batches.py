@@ -1,7 +1,8 @@
 """Bounds the memory for batches that exceed the limit of their fetch. A consumer must get such a batch whole, or it would be stuck.
 
 All readers of a batch share one buffer, which counts once in the queue of responses. If the queue has no room for it, the fetch
-continues with its other partitions, or waits here. So only the readers of large batches wait for each other.
+continues with its other partitions, or waits here. So only the readers of large batches wait for each other. That happens when slow
+consumers hold so many different ones that the queue approaches `queues.CEILING` times its size.
 """
 
 from __future__ import annotations
