@@ -96,7 +96,7 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "Records below a committed offset are lost in a power cut",
             "with `--fsync interval`, OffsetFetch returns the offset at which the log resumed; it responds with "
-            "COORDINATOR_LOAD_IN_PROGRESS for a limited time while the leader of a requested partition is offline",
+            "COORDINATOR_LOAD_IN_PROGRESS for a limited time if it knows of a possible loss and the partition's leader is offline",
             "returns the committed offset, so a consumer that does not validate it skips new records",
             Why.LOSS,
         ),
