@@ -1,5 +1,6 @@
 """Whatever config the seeds of `swarm` change, some of them have the value that `tautolog serve` ships."""
 
+import re
 from pathlib import Path
 
 import attrs
@@ -48,4 +49,5 @@ def test_wrong_entry_is_refused(entries):
 
 def test_reference_lists_each_subject():
     page = (Path(__file__).parents[3] / "docs/reference/faults.md").read_text(encoding="utf-8")
-    assert [name for name in shipped.SUBJECTS if f"`{name}`" not in page] == []
+    (paragraph,) = (text for text in page.split("\n\n") if "`shipped`" in text)
+    assert set(re.findall(r"`([\w-]+)`", paragraph.partition("`shipped`")[2])) == set(shipped.SUBJECTS)
