@@ -16,7 +16,8 @@ see no timeout. So a seed takes those of one or two subjects. The configs of a s
 | `clock.settle.ms` | 5 minutes | up to 2 s | the focus `healing` |
 
 Scrubbing, expiry, quotas, authentication, racks, dead-letter topics and the limits that are no configs differ only if a feature needs them.
-Replication factors, `min.insync.replicas`, topic creation, quorum timeouts, fetch and index sizes, flushes and compression are random.
+Replication factors, `min.insync.replicas`, topic creation, quorum timeouts, fetch and index sizes, flushes and compression are random
+(`settings.py`).
 """
 
 from __future__ import annotations

@@ -7,7 +7,8 @@ Storage").
 So the file `required-end` has a position that the log must reach: the end of the records that are committed and synced. It is written
 after that sync, unlike the file `committed`, which a power cut can leave beyond the log. `committed` counts only if `required-end` is
 corrupt, or in the directory of an older release without a power cut. The manifest cannot have the position, because this log opens before
-it, and must not wait for a sync of records. A loss goes unnoticed for about 200 ms after a voter has learned of a commit.
+it, and must not wait for a sync of records. The file follows about 200 ms after a voter has learned of a commit, and until then
+the loss of that commit passes for a torn write.
 
     a start finds                                                              verdict
     a log that ends before the required end, with or without an invalid batch   loss

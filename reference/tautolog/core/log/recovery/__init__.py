@@ -30,7 +30,9 @@ be interrupted, so it makes a loss durable before it removes the evidence, and a
 | a segment below the recovery point that is not listed, or a rewritten one that is not announced | foreign | It is set aside. |
 | a compacted segment that is longer than listed | not cleaned | It may predate its compaction, so the cleaner reads its keys again. |
 
-Corruption below the recovery point waits for a repair, too, once a read finds it. So do the offsets of a foreign file that no listed file has.
+Corruption below the recovery point waits for a repair, too, once a read finds it. So do the offsets of a foreign file that no listed
+file has, and the missing end of a file from before a merge.
+
 The high watermark begins at the synced end. If the same process opens a log again after an exception, its former high watermark counts like
 the synced end. For a leader with followers the whole log does, because it must not give out an offset twice in one epoch.
 
