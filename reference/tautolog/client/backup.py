@@ -76,7 +76,10 @@ def _describe(link: Link, topic: str) -> tuple[Header, dict[TopicPartition, int]
     starts, ends = positions.bounds(link, list(partitions), committed=True)
     for partition, entry in partitions.items():
         if ends[partition] < (entry["end"] or 0):
-            cluster.warn(f"partition {partition[1]} is saved up to an open transaction at offset {ends[partition]}")
+            cluster.warn(
+                f"partition {partition[1]} is saved up to an open transaction at offset {ends[partition]}; "
+                "to save the later records, run the backup again after that transaction has ended"
+            )
     copies = min(len(entry["replicas"]) for entry in partitions.values())  # a moving partition has more
     return Header(topic, len(partitions), copies, configs), starts, ends
 

@@ -23,6 +23,7 @@ from tautolog_files import MAX_LONG_LINE, UnreadableError, json_objects, lines, 
 
 FORMAT: Final = "tautolog-backup"
 VERSION: Final = 1
+_CUT_OFF: Final = "copy the file again, or make a new backup"
 _END: Final = re.compile(r'\s*\{\s*"records"\s*:\s*([0-9]{1,20})\s*\}\s*')
 _COMPRESSION: Final = 3
 
@@ -74,7 +75,7 @@ def verify(file: IO[bytes], name: str) -> Content:
     for number, record in _records(file, name):
         count += 1
         if record.partition not in range(header.partitions):
-            raise InvalidInput(f"{name} is damaged: line {number} has no partition of the topic")
+            raise InvalidInput(f"{name} is damaged: line {number} needs a partition from 0 to {header.partitions - 1}")
         largest = max(largest, record.size)
         keys = keys and record.key is not None
         if record.timestamp is not None and record.timestamp >= 0:
@@ -95,7 +96,7 @@ def _records(file: IO[bytes], name: str) -> Iterator[tuple[int, records.NewRecor
                 raise InvalidInput(f"{name} is damaged: its last line does not match the number of records, {count}")
             return
         yield number, records.from_json(line.encode(), f"{name} is damaged: line {number}")
-    raise InvalidInput(f"{name} is incomplete: its end is missing")
+    raise InvalidInput(f"{name} is incomplete: its end is missing; {_CUT_OFF}")
 
 
 def _lines(file: IO[bytes], name: str) -> Iterator[tuple[int, str]]:
@@ -104,7 +105,7 @@ def _lines(file: IO[bytes], name: str) -> Iterator[tuple[int, str]]:
         yield from json_objects(lines(file, limit=MAX_LONG_LINE, unpacked=None), name, MAX_LONG_LINE)
     except UnreadableError as error:
         if isinstance(error.__cause__, EOFError):
-            raise InvalidInput(f"{name} is incomplete: its end is missing") from None
+            raise InvalidInput(f"{name} is incomplete: its end is missing; {_CUT_OFF}") from None
         raise InvalidInput(
             f"{name} is damaged or is not a backup: {UnreadableError('', error.cause, error.line)}"
         ) from None

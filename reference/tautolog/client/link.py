@@ -216,7 +216,7 @@ class Link:
                 connections[node_id] = self.cluster.connection(self._addresses[node_id], self._answer_ms)
             version = connections[node_id].version(api)
             if version is None:
-                raise Unsupported(f"{broker} is too old for {type(body).__name__}")
+                raise Unsupported(f"{broker} is too old for {type(body).__name__}, which this command needs")
             return connections[node_id].ask(api.key, version, body)
         except BROKEN as error:
             if node_id in connections:

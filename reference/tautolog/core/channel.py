@@ -251,7 +251,7 @@ class BrokerChannel:
             nonlocal timer
             broker = self._metadata.image.brokers.get(node_id)
             if first is None or broker is None or broker.fenced or broker.epoch != first.epoch:
-                end(Failure(FailureKind.TIMED_OUT, f"broker {node_id} has left the cluster without a response"))
+                end(Failure(FailureKind.TIMED_OUT, f"broker {node_id} was fenced or restarted before it responded"))
             else:
                 timer = self._runtime.after(usual_ms, check)
 

@@ -59,7 +59,8 @@ class BrokerProcess:
         await asyncio.wait([ready, self._ended], timeout=START_S, return_when=asyncio.FIRST_COMPLETED)
         if not ready.done():
             ready.cancel()
-            raise BrokerError(f"broker {self.number} did not start")
+            why = "it exited during startup" if self._ended.done() else f"it was not ready after {START_S:g} s"
+            raise BrokerError(f"broker {self.number} did not start: {why}")
 
     async def _watch(self, process: Fork) -> None:
         """Copy the output into the log until the process ends."""

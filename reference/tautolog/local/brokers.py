@@ -277,7 +277,9 @@ def _listeners(plan: Plan) -> dict[int, dict[str, Address]]:
     first |= {next(iter(first), CLIENTS): (plan.host, plan.port), CONTROLLERS: nodes}
     ports = [port + step for _, port in first.values() if port for step in range(plan.brokers)]
     if (last := max(ports, default=0)) > LAST_PORT:
-        raise Refused(f"the brokers also listen on ports up to {last}, but the last port is {LAST_PORT}")
+        raise Refused(
+            f"the brokers also listen on ports up to {last}, but the last port is {LAST_PORT}: choose a lower port"
+        )
     if len(set(ports)) < len(ports):
         raise Refused(f"listeners={write_listeners(first)}: each listener needs {plan.brokers} ports; move them apart")
     with contextlib.ExitStack() as stack:

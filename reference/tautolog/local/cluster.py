@@ -17,6 +17,7 @@ from typing import Any, Final
 from tautolog.client import batches
 from tautolog.client.backlog import Standing
 from tautolog.client.fetch import FetchPosition, FetchStep
+from tautolog.core.metadata.names import RULE as TOPIC_NAME_RULE
 from tautolog.core.runtime.node import Call, Failure, Outcome
 from tautolog.local import leftovers
 from tautolog.local.broker_process import BrokerError, BrokerProcess
@@ -211,7 +212,7 @@ class Cluster:
         """Return how many partitions a topic has, or 0 if it does not exist. One broker may hear of a new topic before another."""
         found = [(await self._topics(topic, number, create=False))[0] for number in [None, *self._answering()[1:]]]
         if found[0].error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
-            raise BrokerError(f"{topic!r} is not a valid topic name")
+            raise BrokerError(f"{topic!r} is not a valid topic name: {TOPIC_NAME_RULE}")
         return max(len(one.partitions) for one in found)
 
     async def offsets(self, topic: str, partition: int, committed: bool) -> list[int] | None:  # noqa: FBT001  # a command is a list
@@ -337,7 +338,7 @@ class Cluster:
             found = (await self._topics(topic, asked))[0]
             leaders = {known.partition_index: known.leader_id for known in found.partitions}
             if found.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
-                raise BrokerError(f"{topic!r} is not a valid topic name")
+                raise BrokerError(f"{topic!r} is not a valid topic name: {TOPIC_NAME_RULE}")
             if leaders and partition not in leaders:
                 raise BrokerError(
                     f"topic {topic} has no partition {partition}: its partitions are 0 to {len(leaders) - 1}"

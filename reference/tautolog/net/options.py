@@ -112,7 +112,8 @@ def read_listeners(
     node_listen = bound.pop(nodes, None)
     if "," in nodes or CONTROLLERS in bound:
         raise Refused(
-            f"controller.listener.names={nodes}: name one listener; if there is one named {CONTROLLERS}, name that"
+            f"controller.listener.names={nodes}: name exactly one listener, "
+            f"which must be {CONTROLLERS} if a listener has that name"
         )
     if clients and node_listen and not bound and not listen:
         raise Refused(f"listeners={settings['listeners']}: add a listener for clients, such as PLAINTEXT://HOST:PORT")
@@ -206,4 +207,6 @@ def _refuse_other_directory(settings: dict[str, str], data: Path) -> None:
     """Refuse a `metadata.log.dir` that is not the data directory."""
     wanted = trim(settings.get("metadata.log.dir", ""))
     if wanted and Path(wanted).absolute() != data.absolute():
-        raise Refused(f"metadata.log.dir={wanted} is refused: {RULES['metadata-directory'].reason}, {data}")
+        raise Refused(
+            f"metadata.log.dir={wanted} is refused: {RULES['metadata-directory'].reason}, {data}; remove this config"
+        )

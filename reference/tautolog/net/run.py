@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import gc
 import logging
 import os
@@ -498,7 +499,8 @@ def listen(host: str, port: int) -> Iterator[list[socket.socket]]:
     try:
         sockets = bind(host, port)
     except OSError as error:
-        raise Refused(f"cannot listen on {host}:{port}: {(error.strerror or str(error)).lower()}") from None
+        remedy = "; stop the program that uses this port, or choose another one" * (error.errno == errno.EADDRINUSE)
+        raise Refused(f"cannot listen on {host}:{port}: {(error.strerror or str(error)).lower()}{remedy}") from None
     with contextlib.ExitStack() as stack:
         yield [stack.enter_context(bound) for bound in sockets]
 

@@ -294,7 +294,9 @@ class Store:
     ) -> Version:
         """Add a version, unless the subject has it. The other arguments keep what another registry has chosen."""
         if not subject or not subject.isprintable():
-            raise Refused(Code.INVALID_SUBJECT, f"The subject {subject!r} is not valid")
+            raise Refused(
+                Code.INVALID_SUBJECT, f"The subject {subject!r} is not valid: use one or more printable characters"
+            )
         if subject.startswith(":."):
             raise unsupported(f"contexts, as in {subject}")
         for name, given in (("id", schema_id), ("version", number)):

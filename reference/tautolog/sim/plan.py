@@ -148,7 +148,7 @@ def _fault(data: Any) -> Fault:
     if any(type(number) is not int for number in numbers) or min(numbers[:2]) < 0 or data["amount"] < least:
         raise PlanError(f"has a fault with a wrong time or amount: {json.dumps(data)}")
     if abs(data["amount"]) > MOST_AMOUNT:
-        raise PlanError(f"has a fault with an amount beyond {MOST_AMOUNT}: {json.dumps(data)}")
+        raise PlanError(f"has a fault whose amount exceeds the limit of {MOST_AMOUNT}: {json.dumps(data)}")
     kinds = [type(target) for target in targets] if isinstance(targets, list) else []
     if kinds != [str] * FAULTS[kind].targets or any(one[:1] == "@" and one not in ROLES for one in targets):
         raise PlanError(f"has a fault with a wrong target: {json.dumps(data)}")

@@ -90,7 +90,7 @@ def _settings(node: Any) -> tuple[int, dict[str, object], int | None, str]:
     port = given.pop("port", None)
     if given or scope not in {"session", "function"} or (marker and marker.args):
         advice = "scope='function' starts new brokers, and kafka_module or kafka_cluster_module lasts for a module"
-        pytest.fail(f"the marker has other arguments: {SETTINGS}; {advice}", pytrace=False)
+        pytest.fail(f"the marker takes only these arguments: {SETTINGS}; {advice}", pytrace=False)
     return partitions, config, port, scope
 
 

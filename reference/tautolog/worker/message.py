@@ -26,6 +26,7 @@ Headers = tuple[tuple[str, bytes], ...]
 DELIVER_AT = "tautolog.deliver_at"
 GROUP_HEADER = "tautolog.redriven.group"
 """`tautolog dead-letters redrive` names the only group that may process a message. A record that a handler sends is another message."""
+TOPIC_NAME_RULE = "use 1 to 249 ASCII letters, digits, '.', '_' and '-'"
 _TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 
@@ -139,14 +140,14 @@ def checked_record(
 ) -> Record:
     """Make a record of the arguments of a caller. Raises `TypeError` and `ValueError`."""
     if not is_topic_name(topic):
-        raise ValueError(f"{topic!r} is not a valid topic name")
+        raise ValueError(f"{topic!r} is not a valid topic name: {TOPIC_NAME_RULE}")
     if not isinstance(key, bytes | str | None):
         raise TypeError(f"the key of a record must be bytes or a str, not {type(key).__name__}")
     if value is None and key is None:
         raise TypeError("a record needs a value or a key")
     pairs = list(headers)
     if not all(type(name) is str and isinstance(content, bytes | None) for name, content in pairs):
-        raise TypeError("a header of a record must be a name and bytes")
+        raise TypeError("a header of a record must be a pair of a str and bytes, such as ('trace', b'abc')")
     if partition is not None and (type(partition) is not int or not 0 <= partition < 1 << 31):
         raise ValueError(f"partition={partition!r}: expected a number of at least 0")
     pairs = [(writable(name), content) for name, content in pairs if name != GROUP_HEADER]

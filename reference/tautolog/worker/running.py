@@ -140,7 +140,10 @@ async def only_relay(
 ) -> None:
     """Run a worker without handlers, in its lifespan."""
     if store.outbox is None or not store.outbox.writable:
-        raise UsageError(f"worker {options.group} has no handler, and its store has no outbox that it may write")
+        raise UsageError(
+            f"worker {options.group} has no handler, and its store has no outbox that it may write: "
+            "add a handler with @worker.on(TOPIC), or give it a PostgreSQL or SQLite store with write access to the outbox"
+        )
     cluster = KnownCluster(options.bootstrap, settings.of(options, name_of()), [])
     with contextlib.closing(cluster), contextlib.suppress(Stopped):
         async with composed(options, stopping):

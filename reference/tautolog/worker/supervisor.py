@@ -62,7 +62,7 @@ def limits(scale: int | str) -> tuple[int, int]:
         raise UsageError(f"scale {scale!r} is not a number of workers or MIN..MAX, such as 1..5")
     found = int(least), int(most if dots else least)
     if not 1 <= found[0] <= found[1]:
-        raise UsageError(f"scale {scale!r}: at least 1 worker, and MAX not below MIN")
+        raise UsageError(f"scale {scale!r}: give at least 1 worker, and a MAX that is not below MIN")
     return found
 
 
@@ -163,7 +163,7 @@ class Supervisor:
             frozen = len(self._slots) - len(responsive)
             workers = autoscaler.decide(asyncio.get_running_loop().time(), responsive, frozen)
             if workers != len(responsive):
-                log.warning("%s: %d workers instead of %d", self._worker.group, workers, len(responsive))
+                log.warning("%s: scaling from %d to %d workers", self._worker.group, len(responsive), workers)
                 self._resize(workers + frozen)
 
     async def _keep_running(self, slot: Slot) -> None:

@@ -224,7 +224,9 @@ class WithoutKafka:
         topic = self._arrived[0][0].topic if self._arrived else ""
         self._arrived.clear()
         if topic:
-            raise WorkerError(f"the handlers send messages in a loop through topic {topic}")
+            raise WorkerError(
+                f"the handlers send messages in a loop through topic {topic}: the test client stopped after {MOST_ATTEMPTS} rounds"
+            )
 
     async def _relay(self) -> None:
         """Take the records out of the outbox: those of the handlers, and those of the test's own transactions."""

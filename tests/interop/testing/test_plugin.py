@@ -164,7 +164,7 @@ def test_good_one(kafka):
     result.assert_outcomes(passed=1, errors=3)
     result.stdout.fnmatch_lines(
         [
-            "*the marker has other arguments: kafka([*], partitions=1, config={}, port=None, scope='session')*",
+            "*the marker*: kafka([*], partitions=1, config={}, port=None, scope='session')*",
             "*log.retention.hours*",
         ]
     )

@@ -46,7 +46,7 @@ def refused(tmp_path, monkeypatch):
         ("app:other", (), "module app has no Worker named other; it has worker, empty"),
         ("app:empty", (), "worker shop has no handler"),
         ("app:empty", ("--scale", "2"), "worker shop has no handler"),
-        ("app:worker", ("--scale", "5..1"), "MAX not below MIN"),
+        ("app:worker", ("--scale", "5..1"), "not below MIN"),
         ("app:worker", ("--scale", "many"), "is not a number of workers or MIN..MAX"),
         ("app:worker", ("--scale", "2", "--store", "memory:"), "several workers need sqlite:///FILE, postgresql://"),
         ("app:worker", ("--store", "memory:", "--status"), "another store"),

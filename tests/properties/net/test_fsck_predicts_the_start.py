@@ -210,6 +210,8 @@ def test_directory_of_the_first_version_has_no_damage():
 
 
 def test_running_broker_and_empty_folder_are_refused(tmp_path):
-    assert command("fsck", tmp_path) == (64, f"{tmp_path} is not a data directory: it has no meta.properties")
+    code, said = command("fsck", tmp_path)
+    assert (code, f"{tmp_path} is not a data directory" in said, "meta.properties" in said) == (64, True, True), said
     with os.fdopen(claim(tmp_path / "1")[1]):
-        assert command("fsck", tmp_path) == (64, f"the data directory {tmp_path / '1'} is in use by another broker")
+        code, said = command("fsck", tmp_path)
+    assert (code, f"{tmp_path / '1'} is in use" in said) == (64, True), said

@@ -219,7 +219,7 @@ async def test_topic_is_created_with_the_configs_that_a_policy_allows(world):
     await send(cluster, "orders", [1], in_seconds(3))
     await asyncio.sleep(8)
     assert await read(cluster, "out") == [1]
-    assert "topic orders.wait.shop has the cluster's segment.bytes" in logged[0]
+    assert all(fact in logged[0] for fact in ("topic orders.wait.shop", "default segment.bytes")), logged
     async with Admin(cluster.bootstrap) as admin:
         (answer,) = await admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, "orders.wait.shop")])
     configs = {name: value for name, value, *_ in answer.resources[0][4]}

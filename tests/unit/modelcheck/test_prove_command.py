@@ -48,11 +48,12 @@ def test_a_cycle_of_quantifier_alternations_is_named_only_if_a_query_stays_undec
     if not is_decided:
         monkeypatch.setattr(z3.Solver, "check", lambda *_: z3.unknown)
     code, output, errors = run("prove", "--json", "--jobs", "1")
-    warning = (
-        "small: the quantifier alternations form a cycle (Animal → Bench and Bench → Animal; invariant some), "
-        "so the solver may find no answer\n"
-    )
-    assert (code, errors) == ((1, "") if is_decided else (2, warning))
+    if is_decided:
+        assert (code, errors) == (1, "")
+    else:
+        (warning,) = errors.splitlines()
+        assert code == 2
+        assert all(fact in warning for fact in ("small:", "Animal → Bench and Bench → Animal", "invariant some"))
     assert json.loads(output)["models"][0]["failures"]
 
 

@@ -125,8 +125,8 @@ def test_optional_type_takes_tombstones(annotation):
 
 
 def test_other_type_refuses_tombstones():
-    reason = "the message has no value: Message[DataOrder | None] takes such tombstones"
-    assert run(Message[DataOrder], None) == ([], [reason])
+    handled, (reason,) = run(Message[DataOrder], None)
+    assert (handled, "no value" in reason, "Message[DataOrder | None]" in reason) == ([], True, True), reason
 
 
 def test_text_and_bytes_are_no_json():

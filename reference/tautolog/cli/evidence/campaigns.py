@@ -279,7 +279,10 @@ class Report:
         executor.smaller(result, self._jobs, found, seconds)
         if (tied := executor.tied(result, max(end - time.monotonic(), LEAST_TIE_SECONDS))) is not result:
             progress(tied)
-            printing.line("  tied the faults to events, because more seeds fail that way", err=True)
+            printing.line(
+                "  the plan now injects its faults at events instead of fixed times, because more seeds fail that way",
+                err=True,
+            )
 
     def _failures(self) -> int:
         return self._totals.seeds - self._totals.verdicts[Outcome.HOLDS]

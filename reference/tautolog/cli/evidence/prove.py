@@ -105,7 +105,8 @@ def _explain_undecided(model: Model) -> None:
     if edges:
         sorts = " and ".join(dict.fromkeys(f"{edge.source} → {edge.target}" for edge in edges))
         printing.line(
-            f"{model.name}: the quantifier alternations form a cycle ({sorts}; {edges[0].where}), so the solver may find no answer",
+            f"{model.name}: more time may not help the solver, because the quantifier alternations form a cycle "
+            f"({sorts}); to remove it, rewrite {edges[0].where}",
             err=True,
         )
 

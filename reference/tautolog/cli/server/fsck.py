@@ -49,7 +49,7 @@ def _inspect(root: Path) -> Inspection:
     try:
         identity = check(root)
         if identity is None:
-            raise Usage(f"{root} is not a data directory: it has no {MARKER}")
+            raise Usage(f"{root} is not a data directory: it has no {MARKER}; name the directory of one broker")
         result = Inspection(root, identity.node_id)
     except Refused as refusal:
         raise Usage(str(refusal)) from None

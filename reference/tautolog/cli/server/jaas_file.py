@@ -95,7 +95,7 @@ def _sections(path: str, text: str) -> dict[str, list[str]]:
             line = text.count("\n", 0, token.start()) + 1
             raise InvalidInput(f'{path}, line {line}: write NAME {{ MODULE required NAME="VALUE"; }};')
     if entries is not None or "".join(pending).strip():
-        raise InvalidInput(f"{path} ends in the middle of a section")
+        raise InvalidInput(f"{path} ends in the middle of a section: close it with }};")
     return sections
 
 

@@ -75,7 +75,7 @@ def _recovery(root: Path, lost: list[int], *, write: bool) -> ClusterRecovery:
 
     identity = check(root)
     if identity is None:
-        raise Usage(f"{root} is not the data directory of a node: it has no {MARKER}")
+        raise Usage(f"{root} is not the data directory of a node: it has no {MARKER}; name the directory of one node")
     with ExitStack() as stack:
         storage: Storage
         if write:

@@ -220,7 +220,9 @@ def serve(
     options = options._replace(metrics=observing.metrics_address, slow_request_ms=observing.slow_request_ms)
     options = options._replace(topics=first_topics, optional_topics=frozenset(optional_topics))
     if development.dev and options.in_cluster:
-        raise Usage("--dev is for a single broker or for --brokers, and these configs name other nodes")
+        raise Usage(
+            "--dev is for a single broker or for --brokers, but these configs name other nodes: leave out --dev"
+        )
     if observing.console and not options.clients:
         raise Usage("--console needs a broker, because a node with process.roles=controller does not serve clients")
     observing.check_console(dict(options.settings), options.listener)

@@ -220,7 +220,7 @@ def _print(fetcher: TopicReader, member: Member | None, out: _Writer, warn: Warn
             if not (follow and error.temporary):
                 raise Failed(f"{error.message}; stopped before the record {place}") from None
             if waits_for != error.message:
-                warn(f"{error.message}; waiting for it before the record {place}")
+                warn(f"{error.message}; retrying until the record {place} can be decoded")
             waits_for = error.message
             time.sleep(RETRY_SECONDS)
             continue

@@ -74,7 +74,7 @@ def produce(
     if key_separator == "":
         raise Usage("--key-separator is empty: give at least one character")
     if as_json and raw:
-        raise Usage("JSON is text: leave out --raw")
+        raise Usage("--raw is for binary lines, but --json reads text: leave out one of them")
     shared = [(name, value.encode()) for name, value in (pair(text, "--header") for text in headers)]
     if as_json:
         outgoing = _json_records(lines.of_text(sys.stdin.buffer), cluster.warn)

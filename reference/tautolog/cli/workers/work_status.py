@@ -34,7 +34,9 @@ async def show(worker: Worker) -> None:
                 reports = await store.workers()
                 printing.show(columns(reports), rows(reports))
                 if not reports:
-                    printing.problem(f"no worker of {worker.group} sends reports to this store")
+                    printing.problem(
+                        f"no worker of {worker.group} sends reports to this store: start one, or check --store"
+                    )
                 for line in await backlog(store):
                     printing.problem(line)  # the output stays one table
                 return

@@ -68,7 +68,7 @@ def _move(partition: PartitionState, view: View, takers: list[int], load: Counte
     if any(node_id in view.running for node_id in partition.replicas):
         return None
     if not view.running:
-        raise Failed("no running broker can become the leader")
+        raise Failed("no broker is running, so none can become the leader: start one first")
     if not takers:
         raise Failed(
             f"every running broker is cordoned, so none can become the leader; run: {cordons.undo(min(view.running))}"

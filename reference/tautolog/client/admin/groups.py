@@ -110,7 +110,7 @@ def delete(link: Link, names: Sequence[str]) -> tuple[list[str], list[str]]:
                 else:
                     failures[name] = failure
         if any(map(is_open, names)):
-            raise NotYet(f"{link.cluster} omitted some groups from its response")
+            raise NotYet(f"{link.cluster} omitted some groups from its response: run the command again")
 
     link.metadata([])  # a cluster that does not answer is one failure, and not one for each group
     try:

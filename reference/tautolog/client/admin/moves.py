@@ -275,7 +275,9 @@ def run(link: Link, goal: Goal, report: Report, *, throttle: int | None = None, 
         wanted = _not_preferred(now, goal, mover.done)
         refused = reassignments.elect_preferred(link, wanted)
         if refused:
-            link.cluster.warn(f"the preferred leader of {count(len(refused), 'partition')} is not in sync yet")
+            link.cluster.warn(
+                f"the preferred leader of {count(len(refused), 'partition')} is not in sync yet, so it was not elected"
+            )
     return Outcome(mover.done, len(wanted) - len(refused), _remove_throttle(link))
 
 

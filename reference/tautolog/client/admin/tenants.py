@@ -148,7 +148,9 @@ def _topics(cluster: Cluster) -> list[str]:
 
 def _check_names(name: str, prefix: str, owners: Sequence[tuple[str, str]]) -> None:
     if not name or not name.isprintable() or name in {WILDCARD, "ANONYMOUS"}:
-        raise InvalidInput(f"{name!r} is not a valid tenant name")
+        raise InvalidInput(
+            f"{name!r} is not a valid tenant name: use printable characters, and neither * nor ANONYMOUS"
+        )
     if not prefix or names.problem(f"{prefix}a") or prefix.startswith("_"):  # internal topics begin with it
         allowed = "letters, digits, '.', '_' and '-', but no '_' at the beginning"
         raise InvalidInput(f"{prefix!r} is not a valid topic prefix: choose a --prefix of {allowed}")

@@ -148,7 +148,7 @@ def _wait_for_leaders(link: Link, name: str) -> None:
             if led or found.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 return
         time.sleep(link.cluster.backoff_seconds)
-    link.cluster.warn(f"topic {name} was created, but some partitions have no leader yet")
+    link.cluster.warn(f"topic {name} was created, but some partitions have no leader yet; see tautolog cluster health")
 
 
 def list_topics(link: Link) -> list[tuple[str, int, int | None, bool]]:

@@ -92,7 +92,8 @@ def check_removal(found: QuorumStanding, node_id: int) -> None:
     if sum(voter.follows for voter in others) < standing.majority(len(others)):
         missing = next(voter.node_id for voter in others if not voter.follows)
         raise Failed(
-            f"without node {node_id} the quorum would have no majority, because the vote of node {missing} does not count"
+            f"without node {node_id} the quorum would have no majority, because the vote of node {missing} does not count; "
+            "see tautolog cluster health"
         )
 
 

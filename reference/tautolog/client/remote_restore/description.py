@@ -198,7 +198,7 @@ async def describe(
     _require_states(source, count, {*states, *limits}, [index for index in marks if index >= count and marks[index]])
     foreign_count = sum(map(len, disowned.values()))
     if foreign and not foreign_count:
-        raise Failed(f"{source.folder} has no foreign segments")
+        raise Failed(f"{source.folder} has no foreign segments: leave out --foreign")
     logs, unmarked = [], {}
     for index in range(count):
         state = states.get(index)

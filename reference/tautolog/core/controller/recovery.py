@@ -165,7 +165,7 @@ class ClusterRecovery:
         if not voters and self.damaged_from is None:
             raise NotRecoverable("its metadata log does not name the voters; choose a node that has run in the cluster")
         if self._node_id in self._lost:
-            raise NotRecoverable(f"it belongs to node {self._node_id}, so that node is not lost")
+            raise NotRecoverable(f"it belongs to node {self._node_id}, so that node is not lost: remove it from --lost")
         for node_id in sorted({*self._lost} - {*voters.ids, *voters.vacant, *brokers}):
             raise NotRecoverable(f"its metadata has no node {node_id}; the voters are {_ids(voters.ids)}")
         # A voter that has registered with another disk has lost its vote, too.

@@ -29,7 +29,7 @@ def first_epochs(logs: Iterable[RemoteLogRecord], topic_id: bytes, partitions: i
         if log != RemoteLogRecord(topic_id, index, starts.setdefault(index, start), log.segments) or start < 0:
             raise RecordsError("it belongs to another topic")
         if not 0 <= index < partitions:
-            raise RecordsError(f"it has partition {index}")
+            raise RecordsError(f"it describes partition {index}, which the topic does not have")
         for segment in log.segments:
             base, end = segment.base_offset, segment.end_offset
             if not is_valid(segment) or not (base == ends[index] if index in ends else 0 <= base <= start < end):

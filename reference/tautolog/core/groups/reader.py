@@ -21,7 +21,7 @@ _INT64: Final = Struct(">q")
 def answerable(text: str | None) -> str | None:
     """Return a stored string. Raises `RecordsError` if no answer could have it."""
     if text is not None and len(text.encode()) > _LONGEST:
-        raise RecordsError("a string is too long for an answer")
+        raise RecordsError(f"it has a string of more than {_LONGEST} bytes, which is too long for a response")
     return text
 
 
@@ -63,7 +63,7 @@ class FieldReader:
         """Read the version of a value."""
         version = self.int16()
         if version < 0:
-            raise RecordsError(f"a group record of version {version}")
+            raise RecordsError(f"its version, {version}, is negative")
         return version
 
     def nullable(self) -> str | None:

@@ -16,6 +16,7 @@ INTERNAL_REPLICAS: Final = 3
 """The default number of replicas of an internal topic, if the cluster has that many brokers."""
 MAX_LENGTH: Final = 249
 """The maximum length of a file name, 255 bytes, without the dash and the five digits of the partition."""
+RULE: Final = f"use 1 to {MAX_LENGTH} ASCII letters, digits, '.', '_' and '-'"
 
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 

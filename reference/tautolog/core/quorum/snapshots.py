@@ -114,5 +114,5 @@ def decode(data: Buffer, name: str) -> Snapshot:
             elif kind == ControlType.SNAPSHOT_HEADER:
                 epochs = read_epochs(record)
     if not complete:
-        raise RecordsError(f"{name} has no end")
+        raise RecordsError(f"{name} is incomplete: its footer is missing")
     return Snapshot((record.value or b"" for batch in found for record in batch_records(data, batch)), voters, epochs)

@@ -49,7 +49,9 @@ def decode(content: Buffer) -> ElectionState:
             urlsafe_b64decode(found["votedDirectoryId"] + "=="),
         )
     except (ValueError, KeyError, TypeError) as error:
-        raise StorageError(f"{PATH} is damaged: {error}; a voter must not start without its last vote") from error
+        raise StorageError(
+            f"{PATH} is damaged: {error}; a voter must not start without its last vote: see docs/how-to/replace-a-disk.md"
+        ) from error
 
 
 def save(storage: Storage, state: ElectionState) -> None:

@@ -247,7 +247,8 @@ class Leading:
                 self._shared.gaps[partition.topic_id, partition.index] = range(name.base_offset, start_offset)
                 lost = f"offsets {name.base_offset} to {start_offset - 1}"
                 self._runtime.report(
-                    "error", f"{self._name}: {lost} are neither in the published segments nor in this log"
+                    "error",
+                    f"{self._name}: {lost} cannot be read, because they are neither in the remote segments nor in the local log",
                 )
             task.leave_slot()
             request = self._request(name.base_offset if known_end < 0 else 0, SEGMENT.encode(copied))
@@ -288,7 +289,10 @@ class Leading:
             self.upkeep.sweep_soon()
             return None
         if isinstance(content, NotFound) or not (yield from producers.loading(content)):
-            self._runtime.report("error", f"{key} is missing or damaged: new replicas will not know its idle producers")
+            self._runtime.report(
+                "error",
+                f"{key} is missing or damaged: new replicas will lack the state of producers that have not written since",
+            )
         return producers
 
     # after `tautolog recover`

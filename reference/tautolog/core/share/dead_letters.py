@@ -109,7 +109,7 @@ class DeadLetters:
             if error in _PERMANENT:
                 self._runtime.report("error", f"{about} to {offset} are not written to {name}: {problem or error.name}")
             elif error:
-                self._runtime.report("warning", f"{about} wait for {name}: {problem or error.name}")
+                self._runtime.report("warning", f"{about} cannot be written to {name} yet: {problem or error.name}")
             then(None if error and error not in _PERMANENT else offset)
 
         def again() -> None:

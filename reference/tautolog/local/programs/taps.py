@@ -280,5 +280,5 @@ class Programs:
 
     def _get(self, log: str) -> Program:
         if log not in self._programs:
-            raise BrokerError("this program has ended for good: start it with kafka.run()")
+            raise BrokerError("this program was stopped and cannot be restarted: start a new one with kafka.run()")
         return self._programs[log]

@@ -25,6 +25,7 @@ from tautolog.net.disk.system import REAL, System, missing_folders, read_file, w
 from tautolog.net.refused import Refused as Refused  # noqa: PLC0414  # `check` and `claim` raise it
 
 LOCK = ".lock"
+_REPLACE = "correct the file, or, if other nodes have the data, see docs/how-to/replace-a-disk.md"
 MARKER = "meta.properties"
 VERSION = "data.version"
 VOTERS = "first.voters"
@@ -153,7 +154,9 @@ def _lock(root: Path, lock: int, system: System) -> None:
         system.flock(lock)
     except OSError as error:
         if error.errno in {errno.EWOULDBLOCK, errno.EACCES}:  # network file systems may report a held lock with either
-            raise Refused(f"the data directory {root} is in use by another broker") from None
+            raise Refused(
+                f"the data directory {root} is in use by another broker: stop it, or choose another directory with --data"
+            ) from None
         advice = "check its mount, or use a file system that supports flock, such as a local disk"
         raise Refused(f"the data directory {root} cannot be locked: {error.strerror}; {advice}") from None
 
@@ -174,13 +177,14 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
             raise Refused(f"{root} holds the directories of several brokers: {advice}")
         shown = ", ".join(others[:3]) + (", …" if others[3:] else "")
         raise Refused(
-            f"{root} is not empty and is not a Tautolog data directory; nothing was changed in it (it contains {shown})"
+            f"{root} is not empty and is not a Tautolog data directory; nothing was changed in it (it contains {shown}); "
+            "choose a new or empty directory with --data"
         )
     if written is None:
         return None
     version = written.get(VERSION, str(data_version.FIRST))
     if not version.isdecimal():
-        raise Refused(f"{root / MARKER} is damaged: {VERSION} is not a number")
+        raise Refused(f"{root / MARKER} is damaged: {VERSION} is not a number; {_REPLACE}")
     if int(version) > data_version.CURRENT:
         known = f"this program reads versions up to {data_version.CURRENT}"
         raise Refused(f"{root} has data version {version}, but {known}: upgrade Tautolog")
@@ -188,11 +192,15 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
         directory_id = base64.urlsafe_b64decode(written.get("directory.id", "A" * 22) + "==")
         identity = Identity(written["cluster.id"], int(written["node.id"]), directory_id, written.get(VOTERS, ""))
     except (KeyError, ValueError):
-        raise Refused(f"{root / MARKER} is damaged: it names no cluster.id and node.id") from None
+        raise Refused(f"{root / MARKER} is damaged: it names no cluster.id and node.id; {_REPLACE}") from None
     if node_id is not None and node_id != identity.node_id:
-        raise Refused(f"{root} belongs to node.id {identity.node_id}, not {node_id}")
+        raise Refused(
+            f"{root} belongs to node.id {identity.node_id}, not {node_id}: correct node.id, or choose another directory"
+        )
     if cluster_id is not None and cluster_id != identity.cluster_id:
-        raise Refused(f"{root} belongs to cluster {identity.cluster_id}, not {cluster_id}")
+        raise Refused(
+            f"{root} belongs to cluster {identity.cluster_id}, not {cluster_id}: correct cluster.id, or choose another directory"
+        )
     return identity
 
 

@@ -317,7 +317,7 @@ class _Channel(asyncio.BufferedProtocol):
     def _answer(self, frame: memoryview) -> None:
         """Handle an answer. It must belong to the oldest request."""
         if not self._sent:
-            raise ProtocolError("it belongs to no request")
+            raise ProtocolError("no request is waiting for a response")
         pending = self._sent[0]
         call, version = pending.call, pending.version
         number, message = decode_response(*((call.key, version) if call.client is None else (ENVELOPE, 0)), frame)

@@ -141,7 +141,9 @@ class DirectoryStore:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                raise StoreError(f"another process has locked {UPLOADS}/{LOCK}") from None
+                raise StoreError(
+                    f"another process has locked {UPLOADS}/{LOCK}; if this lasts, look for a broker that hangs"
+                ) from None
             except OSError:  # this file system has no locks
                 outcome = Swapped.UNCHECKED
             if (path.read_bytes() if path.exists() else None) != request.expected:

@@ -46,7 +46,9 @@ def normal_url(text: str) -> str:
     if text.startswith("file:///") or (not is_url and not re.match(rf"(?i)(?:{'|'.join(SCHEMES)}):|$", text)):
         path = os.path.abspath(os.path.expanduser(rest or text))  # noqa: PTH100, PTH111  # `Path` would keep `..`
         if _NO_PATH.search(rest or text) and not os.path.isdir(path):  # noqa: PTH112  # as above
-            raise StoreError(f"{_FORMS} (with ./ before such a name); an endpoint comes from the environment")
+            raise StoreError(
+                f"{_FORMS} (put ./ before a path that looks like an address); an endpoint comes from the environment"
+            )
         return path
     if set(rest) & set("@?#:"):
         raise StoreError(

@@ -162,7 +162,9 @@ def all_fields(buffer: Buffer, batch: Batch) -> Iterator[Fields]:
         fields = read_span(buffer, position, limit)
         position, following = fields[1], fields[3]
         if not delta < following <= last_delta:
-            raise RecordsError(f"a record with offset delta {following} follows {delta}")
+            raise RecordsError(
+                f"a record with offset delta {following} follows {delta}, but the deltas must increase up to {last_delta}"
+            )
         delta = following
         yield fields
     if position != limit:

@@ -66,7 +66,7 @@ class Scenario:
     def wait(self, ms: int) -> None:
         """Let time pass before the next fault."""
         if index(ms) < 0:
-            raise ValueError(f"time cannot go back: {ms} ms")
+            raise ValueError(f"wait({ms}): time cannot go back; give 0 or more milliseconds")
         self._now_ms += ms
 
     def assert_holds(self) -> None:

@@ -50,7 +50,7 @@ def test_of(path: str) -> str:
         _refuse(str(error))
     processors = plan.settings.get("processors", 1)
     if type(processors) is not int or processors < 1:
-        _refuse(f"plan {path}: has a wrong number of processors: {processors!r}")
+        _refuse(f"plan {path}: has a wrong number of processors: {processors!r}; expected at least 1")
     if "test" not in plan.workload:
         _refuse(f"plan {path}: does not belong to a simulated test; run it with `tautolog replay`")
     return str(plan.workload["test"])

@@ -83,6 +83,11 @@ async def _create(admin: Admin, topic: Wanted) -> str:
                     raise
                 return await _create(admin, topic._replace(name=topic.other_name, other_name=None))
             if without:
-                log.warning("topic %s has the cluster's %s: %s", topic.name, " and ".join(without), refusals[0])
+                log.warning(
+                    "topic %s was created with the cluster's default %s, because the first attempt was refused: %s",
+                    topic.name,
+                    " and ".join(without),
+                    refusals[0],
+                )
             return topic.name
     raise refusals[-1]

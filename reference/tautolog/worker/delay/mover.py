@@ -251,7 +251,7 @@ class Mover:
     def _truncated(self, place: Place, offset: int) -> None:
         number = place.topic_partition.partition
         if number == POSITIONS:
-            raise AnswerError(f"{place} has lost its last records")
+            raise AnswerError(f"{place}, which stores the positions of the delayed messages, has lost its last records")
         self._ends[number] = min(offset, self._ends.get(number, offset))
         self._finished, self._outdated, place.revoked = {}, True, True
         self._changed.set()

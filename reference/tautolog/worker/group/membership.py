@@ -418,7 +418,10 @@ class Membership:
         """Go on with the partitions that have come back after a rebalance, unless another worker has had them in between."""
         if kept := [one for one in self._owned.open.values() if one.jobs.suspended and not one.revoked]:
             for partition in await self._opener.moved_meanwhile(kept):
-                log.warning("the offset of %s has changed while this worker was not in its group", partition)
+                log.warning(
+                    "the offset of %s has changed while this worker was not in its group: it continues at the committed offset",
+                    partition,
+                )
                 self._refused(partition)
             await self._owned.resume([one for one in kept if not one.revoked])
 

@@ -172,7 +172,10 @@ class Owned:
                 seconds, deadlines.handlers = round(deadlines.handlers - deadlines.closed, 1), None
                 self._log(self._runners.cancel([partition], spare_threads=True), seconds)
                 if not partition.jobs.abandoned:
-                    log.warning("%s waits for a plain handler, whose thread cannot be cancelled", partition)
+                    log.warning(
+                        "%s waits for a plain handler (def) to return, because its thread cannot be cancelled",
+                        partition,
+                    )
         late = [one for one, deadlines in self.closing.items() if now >= deadlines.commit and not one.lost]
         return late if self._transactions else []
 

@@ -18,6 +18,7 @@ from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import describe, topic_error
 from tautolog.worker.errors import UsageError, WorkerError
 from tautolog.worker.group.member import Member
+from tautolog.worker.message import TOPIC_NAME_RULE
 
 log = logging.getLogger("tautolog.worker")
 
@@ -76,4 +77,4 @@ def check(cluster: KnownCluster, names: Collection[str]) -> None:
         if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise WorkerError(f"messages cannot be read: {describe(topic_error(code, name))}")
         if code == ErrorCode.INVALID_TOPIC_EXCEPTION:
-            raise UsageError(f"{name!r} is not a valid topic name")
+            raise UsageError(f"{name!r} is not a valid topic name: {TOPIC_NAME_RULE}")

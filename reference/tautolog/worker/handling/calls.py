@@ -138,7 +138,7 @@ def _rest(result: object) -> Any:
     if inspect.isawaitable(result) or isinstance(result, Future):
         return _wait(result)
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise AttemptFailed(TypeError("the handler returned a generator, so its body was not executed"))
+        raise AttemptFailed(TypeError("the handler returned a generator, so its body was not executed: remove `yield`"))
     return None
 
 

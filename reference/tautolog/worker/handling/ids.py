@@ -278,5 +278,5 @@ def _as_text(given: object) -> str | None:
     if not isinstance(given, (str, bytes)) and _ADDRESS.fullmatch(text):  # the next object gets the same address
         if inspect.iscoroutine(given):
             given.close()
-        raise TypeError(f"it returned a {type(given).__name__}, which has no text of its own")
+        raise TypeError(f"it returned a {type(given).__name__}, whose str() is only a memory address: return a str")
     return text

@@ -218,6 +218,8 @@ def _check(result: object) -> None:
     if inspect.iscoroutine(result):
         result.close()
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise TypeError(f"the handler returned a {type(result).__name__}, which nobody runs in its process")
+        raise TypeError(
+            f"the handler returned a {type(result).__name__}, which is never run with processes=: do the work before returning"
+        )
     if isinstance(result, Future):
         result.result()

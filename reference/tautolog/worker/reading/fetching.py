@@ -254,7 +254,11 @@ class Fetcher(Generic[Place]):
                 outside = (
                     f"offset {position} is outside {source.partition}, which has the offsets from {start} to {end}"
                 )
-                self._reactions.fail(WorkerError(f"{outside}, and auto_offset_reset is 'none': reset the group"))
+                self._reactions.fail(
+                    WorkerError(
+                        f"{outside}, and auto_offset_reset is 'none': choose an offset with tautolog group reset"
+                    )
+                )
             elif position < start:
                 self._skip_deleted(source, start)
             else:

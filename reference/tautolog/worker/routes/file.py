@@ -12,7 +12,7 @@ import attrs
 
 from tautolog.worker.delay.topics import names_of
 from tautolog.worker.errors import UsageError
-from tautolog.worker.message import is_topic_name
+from tautolog.worker.message import TOPIC_NAME_RULE, is_topic_name
 from tautolog.worker.routes.rules import Equal, Field, Pattern, Route, words
 from tautolog_files import UnreadableError, read_toml
 
@@ -79,7 +79,7 @@ def _route(table: Mapping[str, Any]) -> Route:
         raise UsageError('it needs its targets: to = "TOPIC", or to = ["TOPIC", "TOPIC"]')
     for name in (table["from"], *targets):
         if not (isinstance(name, str) and is_topic_name(name)):
-            raise UsageError(f"{name!r} is not a valid topic name")
+            raise UsageError(f"{name!r} is not a valid topic name: {TOPIC_NAME_RULE}")
     conditions = tuple(_conditions(table))
     flags = [name for name in WITHOUT_CONDITIONS if name in table]
     for name in flags:
@@ -166,8 +166,12 @@ def _refuse_reserved(routes: Routes) -> None:
 def _refuse_circles(targets: Mapping[str, list[str]]) -> None:
     for source in targets:
         if f"{source}.dead" in targets:
-            raise UsageError(f"{source}.dead has the dead letters of {source}: route it with another file")
+            raise UsageError(
+                f"{source}.dead has the dead letters of {source}, so one worker cannot read both: route it with another file"
+            )
     try:
         graphlib.TopologicalSorter(targets).prepare()
     except graphlib.CycleError as error:
-        raise UsageError(f"a record could be copied for ever: {' -> '.join(reversed(error.args[1]))}") from None
+        raise UsageError(
+            f"the routes form a cycle, so a record could be copied for ever: {' -> '.join(reversed(error.args[1]))}"
+        ) from None

@@ -126,7 +126,7 @@ def _connect(url: str) -> Any:
         path = Path(values.path(url.removeprefix("sqlite:///"))).resolve()
         return sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)
     if not url.startswith(("postgresql://", "postgres://")):
-        raise StoreError("no application writes to the outbox of this store")
+        raise StoreError("an application can write only to the outbox of a PostgreSQL or SQLite store")
     import psycopg  # noqa: PLC0415  # the application may have another driver
 
     from tautolog.worker.store.postgresql_pool import conninfo_of  # noqa: PLC0415  # same

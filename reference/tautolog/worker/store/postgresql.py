@@ -667,7 +667,9 @@ def _check_end(attempt: Attempt) -> None:
     if attempt.revoked:
         raise LeaseLost(REVOKED)
     if attempt.busy:
-        raise StoreError("the handler has returned before the end of one of its statements")
+        raise StoreError(
+            "the handler has returned before the end of one of its statements: wait for each statement before returning"
+        )
     if attempt.was_reset:
         raise StoreError(WAS_RESET)
     status, error = attempt.link.pgconn.transaction_status, attempt.error

@@ -152,7 +152,9 @@ class RedisStore(Store):
                 await _unwatch(pipe)
                 await watch()
             if client is not self._primary.latest:
-                raise StoreUnavailable(f"{self._name} failed over to another primary during a transaction")
+                raise StoreUnavailable(
+                    f"{self._name} failed over to another primary during a transaction, which was not executed"
+                )
             pipe.multi()  # type: ignore[no-untyped-call]  # redis-py
             pipe.scripts |= queue.scripts
             for command in queue.commands:

@@ -116,7 +116,7 @@ class RetryingStore:
             progress.ids += ids
             for name, token in held.items():
                 if tokens.setdefault(name, token) != token:
-                    raise LeaseLost(f"the lease on {name} has a new token")
+                    raise LeaseLost(f"the lease on {name} was lost and acquired again")
         await self._store.save(progress, tokens)
 
     async def _lease_all(self, owner: str, seconds: float, requests: list[Collection[str]]) -> dict[str, int]:

@@ -118,7 +118,9 @@ class Decoding:
                 return self._validator.from_python(None)
         except Reject:
             pass
-        raise Reject(f"the message has no value: Message[{name_of(self._kind)} | None] takes such tombstones")
+        raise Reject(
+            f"the message has no value: to accept such tombstones, write Message[{name_of(self._kind)} | None]"
+        )
 
     def _not_now(self, retry: Retry) -> NotNow:
         if (now := asyncio.get_running_loop().time()) >= self._next_report:

@@ -180,7 +180,7 @@ def test_power_cut_in_a_round_of_the_cleaner_leaves_no_foreign_or_missing_file(s
         assert {b"key-%d" % number for number in range(12)} <= {
             bytes(record.key) for _, _, record in everything(tried.log)
         }
-        assert not [text for _, text in tried.reports if "no part of the log" in text or "are missing" in text]
+        assert not [text for _, text in tried.reports if "part of the log" in text or "are missing" in text]
         calls += 1
 
 

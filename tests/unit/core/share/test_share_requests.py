@@ -356,7 +356,7 @@ def test_unreadable_batch_at_the_start_time_does_not_stop_the_broker(shares, mon
     monkeypatch.setattr(type(log.reader), "searching", Mock(side_effect=RecordsError("damaged")))
     answer = shares.world.ask(ShareMember(shares, "m1").request(), 2)
     assert answer.responses[0].partitions[0].error_code == ErrorCode.UNKNOWN_SERVER_ERROR
-    assert "no start offset in orders-0: damaged" in shares.world.reports[-1]
+    assert "start offset in orders-0: damaged" in shares.world.reports[-1]
 
 
 def test_fetch_waits_while_the_share_coordinator_cannot_store_the_start():

@@ -106,5 +106,5 @@ def test_a_server_that_keeps_its_data_gets_no_more_load(tmp_path, monkeypatch):
     monkeypatch.setattr(harness, "MAX_STORED_BYTES", 10_000)
     (tmp_path / "log").write_bytes(b"x" * 100_000)
     (series,) = compare(load, "calls/s", {"full": Server(tmp_path, [1])}, Plan(1, 1, None)).values()
-    assert "of earlier turns" in series.error
+    assert "still holds" in series.error
     assert series.turns == []

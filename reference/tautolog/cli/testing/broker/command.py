@@ -117,7 +117,7 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
     if options["replay"] is not None:
         return run.repeat(options["replay"], options["tries"] or (5 if address else 1), 60 * minutes)
     if not minutes:
-        raise Usage("--minutes 0: a search needs some time")
+        raise Usage("--minutes 0: a search needs some time; give a number above 0")
     seed = secrets.randbelow(2**32) if options["seed"] is None else options["seed"]
     return run.search(60 * minutes, seed, _known(options["known"]), options["jobs"], dask)
 

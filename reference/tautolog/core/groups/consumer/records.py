@@ -183,7 +183,7 @@ def read_assignment(raw: Buffer) -> Assignment:
     reader = value_reader(raw)
     epoch, previous_epoch, state = reader.int32(), reader.int32(), reader.int8()
     if state not in set(MemberState):
-        raise RecordsError(f"a member in the state {state}")
+        raise RecordsError(f"a member has the unknown state {state}")
     assigned, revoking = read_topic_partitions(reader), read_topic_partitions(reader)
     reader.tagged()
     return Assignment(epoch, previous_epoch, MemberState(state), assigned, revoking)

@@ -259,7 +259,7 @@ def read_assignment(raw: Buffer) -> Assignment:
     """Decode a current assignment."""
     epoch, previous_epoch, state, *tasks = _read(_ASSIGNMENT, raw)
     if state - 1 not in set(MemberState):
-        raise RecordsError(f"a member in the state {state}")
+        raise RecordsError(f"a member has the unknown state {state}")
     return Assignment(epoch, previous_epoch, MemberState(state - 1), _tasks(*tasks[:3]), _tasks(*tasks[3:]))
 
 

@@ -152,7 +152,10 @@ def read_entry(storage: Storage, folder: str) -> SetAsideRecords | None:
         offsets = int(fields["first_offset"]), int(fields["end_offset"])
         reason = Reason(str(fields["why"]), bool(fields["acknowledged"]), bool(fields.get("differs", True)))
     except (ValueError, KeyError, TypeError, OverflowError):
-        offsets, reason = (first_offset(storage, folder) or 0, UNKNOWN_END), Reason("their description is lost")
+        offsets, reason = (
+            (first_offset(storage, folder) or 0, UNKNOWN_END),
+            Reason("the reason is unknown, because the file that describes them is missing or damaged"),
+        )
     return SetAsideRecords(folder, *named, *offsets, reason.why, reason.acknowledged, reason.differs)
 
 

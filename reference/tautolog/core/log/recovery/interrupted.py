@@ -23,9 +23,7 @@ from tautolog.core.log.segments.segment import (
 )
 from tautolog.core.log.truncation import marker
 
-_DISCARDED: Final = aside.Reason(
-    "their compacted log had to be copied again, and was interrupted while it gave them up"
-)
+_DISCARDED: Final = aside.Reason("the broker stopped while it was emptying this compacted log to replicate it again")
 
 
 def complete_swaps(folder: LogFolder) -> None:

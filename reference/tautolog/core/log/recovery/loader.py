@@ -216,7 +216,11 @@ def _update_manifest(folder: LogFolder, facts: LogFacts, end_offset: int) -> Non
     if verdicts.lost_committed_records(facts, end_offset, note.set_aside_to):
         lost_end = max(lost_end, facts.committed_end)
         how = "synced" if facts.committed_end == facts.synced_end else "committed"
-        folder.report("error", f"{path} ends at offset {end_offset}, but was {how} up to {facts.committed_end}")
+        folder.report(
+            "error",
+            f"{path} ends at offset {end_offset}, but was {how} up to {facts.committed_end}: this replica has lost records; "
+            "see `tautolog cluster health`",
+        )
     result = {"synced_end": min(facts.synced_end, end_offset), "lost_end": lost_end, "committed_end": 0}
     if facts.synced_end > end_offset:  # or after the next crash, new records at these offsets would count as committed
         manifest.note_durably(path, **result)

@@ -74,7 +74,9 @@ class SegmentDeletions:
         """Raise `StillThere` if the log cannot go back to `offset` yet, because a recovery could take a deleted segment for a new one."""
         if self._newest is not None and self._newest.base_offset >= offset:
             self._local.when_durable(partial(self._remove_durably, self._newest))
-            raise StillThere(f"{self._local.folder} begins again at offset {offset} when its old segments are removed")
+            raise StillThere(
+                f"{self._local.folder} cannot restart at offset {offset} until its old segments are removed"
+            )
 
     def _remove_durably(self, newest: Segment) -> None:
         def durable() -> None:

@@ -163,7 +163,7 @@ class FullTruncation:
         """Raise `StillThere` during a discard, and resume it."""
         if self.in_progress:
             self.resume()
-            raise StillThere(f"{self._local.folder} begins again when its old segments are removed")
+            raise StillThere(f"{self._local.folder} cannot restart until its old segments are removed")
 
     def _synced(self, discard: Discard) -> None:
         local = self._local

@@ -18,7 +18,7 @@ from tautolog.core.log.segments.segment import (
 )
 
 _FOREIGN: Final = aside.Reason(
-    "their files are no part of the log, and may be from an older copy of the directory", acknowledged=False
+    "their files are not part of the log, and may be from an older copy of the directory", acknowledged=False
 )
 _UNMERGED: Final = aside.Reason(
     "the file that has replaced theirs is missing, perhaps because the directory was copied while its broker was running"
