@@ -58,6 +58,23 @@ def test_finding_and_picture_name_the_fetch_that_has_returned_an_aborted_record(
     assert "records 0–2, 2 markers, high watermark 4" in texts
 
 
+def test_loss_that_the_shipped_fsync_allows_says_how_to_accept_it():
+    def lose_a_record(accepted):
+        with Cluster(SimulatedKafka(1, fsync="interval", check_invariants=True)) as cluster:
+            cluster.create_topic("orders")
+            cluster.accept_loss(faults=[accepted])
+            cluster.start_producer("shop")
+            cluster.wait(3000)
+            for _ in range(10):
+                cluster.send("shop", "orders")
+            cluster.fault("fail-sync", 1)
+            cluster.wait(3000)
+
+    with pytest.raises(AssertionError, match=r"\nlost-record: .*\nnote: .*accept_loss\(faults=\['fail-sync'\]\)"):
+        lose_a_record(accepted="power-off")
+    lose_a_record(accepted="fail-sync")
+
+
 def test_names_of_the_columns_do_not_overlap(tmp_path):
     act = """<script>
     const boxes = [...document.querySelectorAll("#names span")].map((name) => name.getBoundingClientRect());

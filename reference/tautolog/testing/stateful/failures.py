@@ -31,7 +31,7 @@ from tautolog.testing.stateful.real.excerpt import excerpt
 from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import Session
-from tautolog.testing.stateful.simulator import BrokerFailure, SimulatorTransport
+from tautolog.testing.stateful.simulator import EFFECTS, BrokerFailure, SimulatorTransport
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog_checkers import Outcome, Verdict, check_history
 from tautolog_checkers.guarantees import guarantee_of as guarantee_of_anomaly
@@ -45,6 +45,7 @@ NAME: Final = "stateful"
 RULES: Final = "at-least-once,forbid=torn-transaction+poll-skip+nonmonotonic-poll"
 """The rules by which the checkers check a run. They include the linearizability of each partition."""
 _LISTED_RECORDS: Final = 5
+_DROP_UNSYNCED_WRITES: Final = ("power-off", "fail-sync")
 
 
 @attrs.define
@@ -355,7 +356,23 @@ def message(findings: Findings) -> list[str]:
         found = [f"broken guarantee: {guarantee_of_anomaly(cause)}", f"{cause.name}: {cause.text}"]
     errors = [f"errors in all responses: {seen}"] if (seen := str(findings.session.refusals.errors)) else []
     identifiers = transport.identifiers.lines() if isinstance(transport, SocketTransport) else []
-    return [*found, "steps:", *findings.story, *errors, *identifiers]
+    return [*found, *_unaccepted_losses(findings), "steps:", *findings.story, *errors, *identifiers]
+
+
+def _unaccepted_losses(findings: Findings) -> list[str]:
+    """A note if a correct broker could have lost records in this run, and the test has not accepted that."""
+    session, transport = findings.session, findings.session.transport
+    if not (findings.is_violated and isinstance(transport, SimulatorTransport)) or transport.fsync == "always":
+        return []
+    injected = {fault.kind for fault in transport.struck}
+    faults = [
+        fault
+        for fault in _DROP_UNSYNCED_WRITES
+        if EFFECTS[fault][0].kind in injected
+        and not any(loss.faults is None or fault in loss.faults for loss in session.nemesis.accepted_losses)
+    ]
+    note = f"note: with fsync='{transport.fsync}', {' or '.join(faults)} of all replicas loses the latest records"
+    return [f"{note}; accept_loss(faults={faults}) accepts that"] if faults else []
 
 
 def report(findings: Findings, repeat: Callable[[Watch], Findings] | None) -> str:

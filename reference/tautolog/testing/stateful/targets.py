@@ -41,7 +41,7 @@ class SimulatedKafka:
         brokers: how many there are; 3 by default.
         without: protections that are switched off; `tautolog simulate --without list` prints their names.
         config: broker configs, by their names in Kafka.
-        fsync: as for `tautolog serve`; `always` by default. With another value, the fault `power-off` can lose records.
+        fsync: as for `tautolog serve`; `always` by default. With another value, the faults `power-off` and `fail-sync` can lose records.
         check_invariants: whether the checks of `tautolog simulate` look into the brokers. Then the call during which a broker
             takes a wrong step ends the run, and raises `AssertionError`. It is off by default, except in the stock `KafkaMachine`.
         small_limits: whether the seed makes some internal limits tiny, so that a few records need a second buffer or slice.

@@ -270,7 +270,9 @@ class RecordsModel:
         if not self.topics[record.topic].reuses_offsets:
             self._violations.tested("skipped-record", "polled records")
             if record.offset < position:
-                self._violated("skipped-record", sent, f"was read again by a consumer at offset {position}")
+                self._violated(
+                    "skipped-record", sent, f"was delivered to a consumer whose position was already {position}"
+                )
         self.passed(place, position, record.offset)
 
     def _polled_uncommitted(self, sent: SentRecord, position: int, offset: int) -> None:
