@@ -67,6 +67,11 @@ class Script:
         self.fetched = self.sent
         return self.event("delivered", "", "orders", 0, self.committed, self.sent)
 
+    def repeat(self, first):
+        """Get and process all records from the offset `first` on, but do not ask for the offset after them."""
+        self.results += range(first + 1, self.sent + 1)
+        return self.event("delivered", "", "orders", 0, first, self.sent)
+
     def commit(self):
         self.committed = self.fetched
         return self.event("committed", "billing", "orders", 0, -1, self.committed)

@@ -9,7 +9,7 @@ import pytest
 from support.application_histories import SETTLE, TIMEOUT, ById, Compared, standing
 from tautolog.testing.application.blocked import is_in_crash_loop
 from tautolog.testing.application.check import Blocked, Lost, NotRecovered, Unfinished
-from tautolog.testing.application.history import Position
+from tautolog.testing.application.history import Position, Sent
 from tautolog.testing.application.recovery import sentences
 
 RESET, KILL, OUTAGE = "reset@before_request:db#1", "kill@before_commit", "outage@from_request:db#1 for 40 s"
@@ -150,6 +150,38 @@ def test_repetitions_count_only_after_the_backoff_of_an_outage(after):
     script = after(OUTAGE).send(6)
     assert "the history ends" in str(script.wait(40 + TIMEOUT - 5, script.fetch).failure())
     assert isinstance(script.wait(7, script.fetch).failure(), Blocked)
+
+
+@pytest.mark.parametrize("commits", [False, True])
+@pytest.mark.parametrize("round_s", [1, 20])
+def test_loop_is_a_violation_although_each_record_has_results(after, round_s, commits):
+    """A client that is never told which offsets are processed fetches them again, even if it commits them."""
+    script = after(KILL, allow=["duplicates"]).send(6)
+    for _ in range(max(6, (TIMEOUT + 4) // round_s)):
+        script.repeat(2).look()
+        if commits:
+            script.fetched = script.sent
+            script.commit()
+        script.wait(round_s)
+    failure = script.repeat(2).look().failure()
+    assert isinstance(failure, Blocked), failure
+    assert re.search(r"(?s)blocked at offset 2 .*Usual fix: move the consumer past", str(failure))
+
+
+@pytest.mark.parametrize("goes_on", [True, False])
+def test_slow_service_may_repeat_its_batch_a_few_times(goes_on):
+    script = ById(allow=["duplicates"]).fault(KILL).send(6)
+    for _ in range(4):
+        script.repeat(2).wait(TIMEOUT - 5)
+    assert (script.check.is_in_loop, script.check.is_done, script.check.failure()) == (True, False, None)
+    assert (script.process() if goes_on else script.wait(6)).failure() is None
+
+
+def test_service_may_fetch_an_incomplete_batch_again_and_again():
+    script = ById(allow=["duplicates"]).fault(KILL).process(2)
+    script.sent += 1
+    script.add(Sent, "orders", 0, 4, id="5", is_filler=True)
+    assert script.wait(TIMEOUT + 2, lambda: script.event("delivered", "", "orders", 0, 4, 5)).failure() is None
 
 
 def test_silence_blocks_nothing(after):

@@ -1,6 +1,7 @@
 """Finds a partition that is blocked: although no fault is active, the service fetches one offset again and again for the whole timeout.
 
-That is always a violation, because no later record of the partition will get its result. A service that is only silent may be slow.
+That is always a violation: either no later record of the partition gets its result, or the service repeats its work for ever, which
+allowed duplicates do not excuse. A service that is only silent may be slow.
 
 One process may repeat the fetch, or each new process of a *crash loop*. A crash loop counts only after a fault, because the service has then
 shown that it can process the test's records. Before that, the usual cause is a wrong setup.
@@ -8,6 +9,7 @@ shown that it can process the test's records. Before that, the usual cause is a 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable
 
 from tautolog.history.consumption import Event, is_crash
@@ -18,17 +20,60 @@ from tautolog.testing.application.progress import Progress
 from tautolog.testing.application.story import tell
 
 
+def _repetitions(progress: Progress, now: float) -> list[list[Event]]:
+    """Return the fetches of each offset that one process has got more than once since the last fault.
+
+    Only the first commit past an offset ends its repetitions, because a process may also commit it in each round of a loop.
+    Only a test that injects the faults itself knows that none is active.
+    """
+    if not progress.settings.injects_faults:
+        return []
+    start = bisect_left(progress.events, progress.undisturbed_since(now), key=lambda event: event.seconds)
+    fetches, committed = dict[tuple[str, str, int, int], list[Event]](), dict[tuple[str, str, int], int]()
+    for event in progress.events[start:]:
+        place = event.topic, event.partition
+        if event.kind == "delivered":
+            fetches.setdefault((event.actor, *place, event.first), []).append(event)
+        elif event.kind == "committed":
+            passed = range(committed.get((event.text, *place), 0), event.end)
+            committed[event.text, *place] = event.end
+            fetches = {key: some for key, some in fetches.items() if key[1:3] != place or key[3] not in passed}
+    return [some for some in fetches.values() if len(some) > 1]
+
+
 def _refetches(progress: Progress, now: float) -> list[Event]:
     """Return the fetches of the offset that one process has repeated for the longest time, and still repeats."""
-    since, fetches = progress.undisturbed_since(now), dict[tuple[str, str, int, int], list[Event]]()
-    for event in (event for event in progress.events if event.seconds >= since):
-        if event.kind == "delivered":
-            fetches.setdefault((event.actor, event.topic, event.partition, event.first), []).append(event)
-        elif event.kind == "committed":
-            place = event.topic, event.partition
-            fetches = {key: some for key, some in fetches.items() if key[1:3] != place or key[3] >= event.end}
     lately = now - progress.settings.timeout_s / 2
-    return next((some for some in fetches.values() if len(some) >= ROUNDS and some[-1].seconds > lately), [])
+    return next((some for some in _repetitions(progress, now) if len(some) >= ROUNDS and some[-1].seconds > lately), [])
+
+
+def possible_loops(progress: Progress, now: float) -> list[Event]:
+    """Return each repeated fetch of the input after which its process has not yet gone on. The service is not done while there is one.
+
+    The wait ends with a later fetch or the timeout, or else the repetitions become a violation.
+    """
+    standings = {standing[:2]: standing for standing in progress.backlog if standing.topic in progress.settings.topics}
+    return [
+        last
+        for *_, last in _repetitions(progress, now)
+        if (standing := standings.get((last.topic, last.partition)))
+        and (not standing.is_fetched or standing.committed > last.first)  # a commit also counts as a fetch
+        and now - last.seconds < progress.settings.timeout_s
+        and _is_last_fetch(last, progress)
+    ]
+
+
+def _is_last_fetch(fetch: Event, progress: Progress) -> bool:
+    """Whether its process still runs, and has got nothing else from that partition since."""
+    return fetch is next(
+        event
+        for event in reversed(progress.events)
+        if event.actor == fetch.actor
+        and (
+            event.kind == "ended"
+            or (event.kind, event.topic, event.partition) == ("delivered", fetch.topic, fetch.partition)
+        )
+    )
 
 
 def _crash_loop(progress: Progress, now: float) -> list[Event]:
@@ -74,13 +119,15 @@ def is_stuck(progress: Progress, now: float) -> bool:
         return True
     if not progress.is_stuck(now):
         return False
-    timeout_s, fetches = progress.settings.timeout_s, _refetches(progress, now) * progress.settings.injects_faults
-    return not fetches or now - fetches[0].seconds >= timeout_s or progress.waited_s(now) >= 2 * timeout_s
+    timeout_s, fetches = progress.settings.timeout_s, _refetches(progress, now)
+    if fetches and now - fetches[0].seconds >= timeout_s:
+        return True
+    return not possible_loops(progress, now) and (not fetches or progress.waited_s(now) >= 2 * timeout_s)
 
 
 def failure(progress: Progress, now: float, sent: Iterable[Sent]) -> Blocked | None:
-    """Return the violation, if a partition is blocked. Only a test that injects the faults itself knows that none is active."""
-    fetches, loop = _refetches(progress, now) * progress.settings.injects_faults, _crash_loop(progress, now)
+    """Return the violation, if a partition is blocked."""
+    fetches, loop = _refetches(progress, now), _crash_loop(progress, now)
     if _has_lasted(loop, progress):
         first = loop[0]
         what = f"Since the last progress, {len(loop)} processes have fetched this offset and then crashed"

@@ -12,9 +12,7 @@ DEAD_LETTERS: Final = f"{_FIX}after an error, roll back the transaction, and rep
 REFUSED_COMMIT: Final = (
     f"{_FIX}after a refused commit, poll again instead of retrying it, so that the consumer rejoins its group."
 )
-BLOCKED: Final = (
-    f"{_FIX}treat a record that is already stored as done, and write a dead letter for one that always fails."
-)
+BLOCKED: Final = f"{_FIX}move the consumer past each record that is processed or already stored, and write a dead letter for one that always fails."
 DUPLICATE: Final = (
     f"{_FIX}store the id of each record in one transaction with its result, and skip the ids that are stored."
 )

@@ -7,7 +7,9 @@ from collections import Counter
 
 from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
+from tautolog.testing.application import blocked
 from tautolog.testing.application.equality.inputs import Item
+from tautolog.testing.application.equality.lines import Line, View
 from tautolog.testing.application.equality.task import Outcome
 from tautolog.testing.application.history import (
     CheckSettings,
@@ -110,12 +112,18 @@ class Run:
         # A query that has the present time in it would never come to rest.
         is_early = self.now - progress.started_at < 2 * progress.settings.timeout_s
         has_moved = has_changed and (len(lines) != len(outcome.lines) or is_early or not progress.is_committed)
-        self._note_look(read.began, has_changed=has_moved)
+        self._note_look(read.began, has_changed=has_moved and not self._only_repeats(lines))
         self.read_at, self.is_hidden = self.now, read.is_hidden
         outcome.lines, outcome.unnamed = lines, list(read.unnamed)
         outcome.given_up = set(read.dead_letters.applied_to(sorted(outcome.given_up)))
         outcome.strangers = read.strangers.applied_to(outcome.strangers)
         outcome.setbacks = self._hangs.setbacks + self._given_up_after_faults()
+
+    def _only_repeats(self, lines: list[Line]) -> bool:
+        """Whether the new results are copies from a loop. If they were progress, that loop would hold the run for ever."""
+        view = self.progress.settings.view or View()
+        is_in_loop = bool(blocked.possible_loops(self.progress, self.now))
+        return is_in_loop and view.of(lines).keys() <= view.of(self.outcome.lines).keys()
 
     def _given_up_after_faults(self) -> list[Setback]:
         """The inputs between two faults are meant for the second one, so only those after the last fault are healthy."""

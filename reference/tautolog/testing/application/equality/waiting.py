@@ -52,6 +52,8 @@ class Waiting:
     def at_end(self) -> tuple[float, float] | None:
         """Return how long the results had stayed the same at the last read, and how long they must. None if the program has work left."""
         run, task, baseline, progress = self._run, self._task, self._baseline, self._run.progress
+        if blocked.possible_loops(progress, run.now):
+            return None
         is_over = progress.is_done and not run.is_hidden
         if task.expected is None and is_over:
             return run.quiet_s, baseline.quiet_s

@@ -227,6 +227,11 @@ class Facts:
         """Whether records were sent in this part."""
         return any(not record.is_filler for record in self._records.values())
 
+    def lacks_result(self, partition: int, offset: int) -> bool:
+        """Whether a record of this part has neither a result nor a dead letter."""
+        record = self._records.get((partition, offset))
+        return record is not None and record.id not in self.comparison.counts
+
     def outcomes_since(self, seconds: float) -> list[str]:
         """Return the ids that were sent since a time, and have a result or a dead letter."""
         sent = (self.sent.get(name) for name in self.comparison.counts)

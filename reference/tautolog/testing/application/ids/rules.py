@@ -121,6 +121,8 @@ class IdCheck:
         self.facts = Facts(settings)
         self.is_done = False
         """Whether the records until now have passed."""
+        self.is_in_loop = False
+        """Whether a process has fetched a record again that has its result, and has not yet gone on."""
         self._suspected: dict[Anomaly, float] = {}
         """The anomalies of the last read, each with the time of its first read."""
         self._explain: Callable[[], NotProcessed] | None = None
@@ -186,6 +188,8 @@ class IdCheck:
     def _decide(self, now: float) -> None:
         facts = self.facts
         self.is_done, self._explain = False, None
+        loops = blocked.possible_loops(facts.progress, now)
+        self.is_in_loop = any(not facts.lacks_result(fetch.partition, fetch.first) for fetch in loops)
         if confirmed := self._confirmed(now):
             kind, name = confirmed
             others = [other for other_kind, other in self._suspected if other_kind is kind and other != name]
@@ -194,7 +198,7 @@ class IdCheck:
             self._explain = self.setbacks[0].failure
         elif self._suspected:
             return
-        elif not _is_complete(facts, now):
+        elif self.is_in_loop or not _is_complete(facts, now):
             if blocked.is_stuck(facts.progress, now):
                 self._explain = lambda: explanation.stuck(facts, now)
         elif self._has_load or not (lacking := facts.lacking_in_one_place()):

@@ -154,6 +154,8 @@ class Survival:
         """Inject a fault if its moment comes, and wait until the program works again."""
         __tracebackhide__ = True
         driver, feeder, check, fault = self._driver, self._feeder, self._check, strike.fault
+        while check.is_in_loop:  # a fault would excuse the repetitions, and more records make each round longer
+            feeder.wait_and_look()
         singles = 1 if strike.is_for_one_record else SINGLE_ROUNDS * feeder.round * fault.is_alone
         if singles or needs_a_batch(fault):
             feeder.until_idle()
