@@ -63,6 +63,6 @@ def test_backoff_after_an_outage_does_not_count_against_the_timeout(billing, kaf
 
 
 def test_exits_during_an_outage_do_not_count(billing, kafka, monkeypatch):
-    monkeypatch.setattr("tautolog.testing.application.driver.FAILURES", 2)
+    monkeypatch.setattr("tautolog.testing.application.giving_up.EXITS", 2)
     assert billing("crashes", faults="outage", outage=3, timeout=10)
     assert "the ledger has failed" in kafka.programs[0].output

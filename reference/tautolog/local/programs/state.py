@@ -101,6 +101,6 @@ class ProgramState:
         return dict(total)
 
     @property
-    def failures(self) -> int:
-        """The failures of the command that has most."""
-        return max((command.failures for command in self.commands.values()), default=0)
+    def exits(self) -> list[tuple[str, int]]:
+        """Each command with its `failures`."""
+        return [(name, command.failures) for name, command in self.commands.items()]

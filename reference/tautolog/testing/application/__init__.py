@@ -5,8 +5,8 @@ A test has three parts:
 * The *runner* has the clock, the processes and the sockets, and records a `history`. `real` follows the consumers, and `driver` also
   waits for the service and strikes it. `simulated` records in the simulator. `history_file` stores a history.
 * The *verdict* is a function of that history alone, and so is the decision to wait longer. `progress` says what ready, done and lost
-  mean. The rules are in `ids` for the check by ids, and in `equality` for the comparison with a run without faults. `story` tells a
-  timeline, and `verdicts` gives the verdict on a stored history.
+  mean. The rules are in `ids` for the check by ids, and in `equality` for the comparison with a run without faults. `giving_up` ends
+  the wait for a service that does not start. `story` tells a timeline, and `verdicts` gives the verdict on a stored history.
 * The *schedule* chooses the faults: `schedule` plans a seed, and `coverage` has the warnings about what no fault has reached.
 
 `program` is what `kafka.run()` returns, and `checks` builds the check that its `arguments` ask for. `load` and `placeholders` make the

@@ -1,28 +1,27 @@
 """The runner of `assert_survives`: it waits for the start of a service, follows it, and strikes it, and records all that in a history.
 
-Both checks use it. They only say which input comes while a fault waits, and read the results.
+Both checks use it. They only say which input comes while a fault waits, and read the results. `giving_up` says when it must stop.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Any, Final
+from typing import Any
 
-from tautolog.client.backlog import Place
 from tautolog.local.programs.faults import Fault, variable_of
 from tautolog.local.programs.state import ProgramState
-from tautolog.testing.application import blocked
+from tautolog.testing.application import giving_up
 from tautolog.testing.application.check import Interrupted
-from tautolog.testing.application.history import Excused, FaultArmed, FaultBegan, FaultEnded, Skipped
+from tautolog.testing.application.history import (
+    Awaited,
+    Excused,
+    FaultArmed,
+    FaultBegan,
+    FaultEnded,
+    Skipped,
+    Supervised,
+)
 from tautolog.testing.application.real import POLL_S, QUICK_POLL_S, Check, Deadline, Monitor
-
-FAILURES: Final = 5
-"""The number of ends in a row, none of them caused by a fault, after which the test stops waiting for a program."""
-FAILURES_AT_START: Final = 20
-"""`FAILURES` for the time in which several commands start, about half a minute. It is higher because one command may
-need the tables or the port of another."""
-MOMENT_S: Final = 7.0
-"""How long the test waits for a moment, unless the timeout is longer. Most clients commit every 5 s."""
 
 Feed = Iterator[None]
 """Each step sends some input, or waits a little. It ends when more input is of no use."""
@@ -32,13 +31,15 @@ class BegunTooEarly(Exception):  # noqa: N818  # named after what happened
     """The input has begun before a consumer with `auto.offset.reset=latest`, so that input proves nothing."""
 
 
-def require_working(state: ProgramState, most: int = FAILURES) -> None:
-    """Raise `Interrupted` if a command ends again and again."""
-    __tracebackhide__ = True
-    for name, command in state.commands.items():
-        if command.failures >= most and not state.striking:
-            who = name if len(state.commands) > 1 else "the program"
-            raise Interrupted(f"{who} has ended {most} times in a row without a fault: its output may say why")
+def _supervised(now: float, state: ProgramState) -> Supervised:
+    return Supervised(
+        now,
+        exits=state.exits,
+        is_striking=state.striking,
+        topics=sorted({topic for topic, *_ in state.reads}),
+        moments=sorted(state.seen),
+        uncommitted=sorted({place for command in state.commands.values() for place in command.uncommitted}),
+    )
 
 
 class Driver(Monitor):
@@ -63,13 +64,13 @@ class Driver(Monitor):
     ) -> None:
         super().__init__(ask, check, actors, deadline)
         self.control = control
-        self.moment_s = max(MOMENT_S, self.settings.timeout_s)
+        self.moment_s = giving_up.moment_s(self.settings)
         self.state = ProgramState()
         self.topics_after_error: set[str] = set()
         """The topics that the service has written only after an error, since a check last emptied this set."""
         self.began = self._armed_at = self.now()
         self._reads = 0
-        self._has_begun = self._is_beginning = False
+        self._has_begun = False
         self._seen_up: set[str] = set()
         """The commands whose start can be seen. A wait for the others would be in vain."""
         self._awaited: set[str] = set()
@@ -87,23 +88,22 @@ class Driver(Monitor):
         if restart is not None:
             restart()
             self.forget_events()
-        self.began, self._is_beginning = self.now(), True
+        self.began = self.now()
+        wanted = [(topic, number) for topic, count in partitions.items() for number in range(count)]
+        self.record(Awaited(self.began, "fetches", wanted))
         self.control("hurry")
         self.expect_change()
         self.topics_after_error.clear()
-        wanted = {(topic, number) for topic, count in partitions.items() for number in range(count)}
         while True:
             self.look()
-            unread = wanted - {standing[:2] for standing in self.progress.backlog if standing.is_read}
-            is_late = self.now() > self.began + self.settings.start_timeout_s
-            if unread and is_late:
-                raise Interrupted(self._why_unread(unread, partitions))
-            if not unread and (is_late or (not self._is_starting and self._awaited <= self._consumers)):
+            is_up = not self._is_starting and self._awaited <= self._consumers
+            if not giving_up.unread(self.progress) and (is_up or giving_up.is_start_overdue(self.progress, self.now())):
                 break
             self.pause()
-        self._has_begun, self._is_beginning, self._fetched_at_begin = True, False, self._consumers
+        self._has_begun, self._fetched_at_begin = True, self._consumers
         if len(self.state.commands) > 1:
             self.ask("programs.forget_failures")
+        self.record(Awaited(self.now()))
         self.record(Excused(self.now(), "the service has started"))
 
     @property
@@ -126,7 +126,7 @@ class Driver(Monitor):
 
     def _until_whole_topics(self) -> None:
         """A consumer may fetch from one partition before it has asked for the end of the next."""
-        limit = self.now() + MOMENT_S
+        limit = self.now() + giving_up.MOMENT_S
         while self.now() < limit:
             read = {standing.topic for standing in self.progress.backlog if standing.is_read}
             if all(standing.is_read for standing in self.progress.backlog if standing.topic in read):
@@ -141,52 +141,21 @@ class Driver(Monitor):
         starting = {name for name, command in self.state.commands.items() if command.is_starting}
         return bool(starting if len(self.state.commands) > 1 and not self._has_begun else starting & self._seen_up)
 
-    def _why_unread(self, unread: Collection[Place], partitions: Mapping[str, int]) -> str:
-        topic = min(unread)[0]
-        count = partitions[topic] - sum(other == topic for other, _ in unread)
-        what = f"only {count} of the {partitions[topic]} partitions of" if count else "nothing from"
-        if self.state.failures:
-            advice = "It has ended by itself: its output may say why."
-        elif count:
-            advice = f"If it is written for a fixed set of partitions, use --partitions {count}."
-        elif any(standing.topic == topic for standing in self.progress.backlog):
-            advice = "It knows this topic, so it may only be slow: raise --start-timeout."
-        elif others := sorted({other for other, *_ in self.state.reads} - {topic}):
-            advice = f"It reads {', '.join(others)}."
-        elif "in_rebalance" in self.state.seen:
-            advice = "It has joined a group. Does it subscribe to a topic with exactly this name?"
-        else:
-            advice = "Does it use the address in KAFKA_BOOTSTRAP_SERVERS, without TLS? If it is only slow, raise --start-timeout."
-        return f"the program has fetched {what} {topic} in {self.settings.start_timeout_s:g} s. {advice}"
-
     def until_committed(self, feed: Feed) -> None:
         """Wait until each partition that has records has a commit, so that no later run begins at its end."""
         __tracebackhide__ = True
-        limit = self.now() + 2 * self.moment_s
-        while True:
-            self.look()
-            places = {place for command in self.state.commands.values() for place in command.uncommitted}
-            lacking = [standing for standing in self.progress.backlog if standing.end and standing[:2] in places]
-            if not lacking:
-                return
-            if self.now() > limit and "before_commit" not in self.state.seen:
-                raise Interrupted(
-                    f"--allow late-start waits for the first commit, but the program has sent none in {2 * self.moment_s:g} s. If it "
-                    "never commits, it forgets its position at every restart: leave out that option to see what this causes. If it "
-                    "only commits rarely, raise --timeout."
-                )
-            if self.now() > limit:
-                raise Interrupted(
-                    f"with --allow late-start, the faults begin when each partition has a commit. But partition "
-                    f"{lacking[0].partition} of {lacking[0].topic} has got none in {2 * self.moment_s:g} s: raise --timeout."
-                )
+        self.record(Awaited(self.now(), "commits"))
+        self.look()
+        while giving_up.uncommitted(self.progress):
             if next(feed, StopIteration) is StopIteration:
                 self.pause()
+            self.look()
+        self.record(Awaited(self.now()))
 
     # facts
 
     def refresh(self) -> ProgramState:
-        """Ask the supervisor for the state of the program."""
+        """Ask the supervisor for the state of the program, and record it."""
         __tracebackhide__ = True
         state = self.state = ProgramState.from_json(self.control("state"))
         self._seen_up |= {name for name, command in state.commands.items() if not command.is_starting}
@@ -195,8 +164,10 @@ class Driver(Monitor):
         self.topics_after_error.update(state.topics_after_error)
         for skip in state.skips[len(self.progress.skips) :]:
             self.record(Skipped(self.now(), skip))
-        if not (state.failures and blocked.is_in_crash_loop(self.progress, self.now())):
-            require_working(state, FAILURES_AT_START if self._is_beginning and len(state.commands) > 1 else FAILURES)
+        if (supervised := _supervised(self.now(), state)) != self.progress.supervised:
+            self.record(supervised)
+        if reason := giving_up.reason(self.progress, self.now()):
+            raise Interrupted(reason)
         return state
 
     def look(self) -> None:

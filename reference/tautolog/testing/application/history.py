@@ -23,6 +23,7 @@ from tautolog.testing.application.equality.lines import Line, View
 SETTLE_S: Final = 2.0
 T = TypeVar("T")
 Errors = Literal["none", "dependencies", "kafka"]
+Goal = Literal["fetches", "commits", "nothing"]
 
 
 @attrs.frozen(kw_only=True)
@@ -95,6 +96,15 @@ class Started:
     inputs: Sequence[int] = ()
     faults: Sequence[Fault] = ()
     has_delays: bool = False
+
+
+@attrs.frozen
+class Awaited:
+    """Before it goes on, the test waits for `fetches` from these `partitions` by processes that have just started, or for `commits`."""
+
+    seconds: float
+    goal: Goal = "nothing"
+    partitions: Sequence[Place] = ()
 
 
 @attrs.frozen
@@ -230,6 +240,22 @@ class Position:
 
 
 @attrs.frozen
+class Supervised:
+    """What the supervisor of the processes knows. It is recorded when it changes."""
+
+    seconds: float = attrs.field(eq=False)
+    exits: Sequence[tuple[str, int]] = ()
+    """Each command, with the number of its exits in a row that no fault explains."""
+    is_striking: bool = False
+    topics: Sequence[str] = ()
+    """The topics from which the service has fetched."""
+    moments: Sequence[str] = ()
+    """The moments that it has had."""
+    uncommitted: Sequence[Place] = ()
+    """The partitions that it reads for a group, and in which it has never committed."""
+
+
+@attrs.frozen
 class Skipped:
     """A consumer had no committed offset, and has begun at the end of a partition."""
 
@@ -328,6 +354,7 @@ class Measured:
 Entry = (
     Event
     | Started
+    | Awaited
     | PartBegan
     | LoadEnded
     | SeedEnded
@@ -342,6 +369,7 @@ Entry = (
     | FaultBegan
     | FaultEnded
     | Position
+    | Supervised
     | Skipped
     | IdsRead
     | LinesRead

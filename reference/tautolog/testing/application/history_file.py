@@ -29,7 +29,7 @@ FORMAT: Final = "tautolog test"
 VERSION: Final = 1
 _TYPES: Final = {re.sub(r"\B([A-Z])", r"-\1", kind.__name__).lower(): kind for kind in get_args(Entry)}
 _NAMES: Final = {kind: name for name, kind in _TYPES.items()}
-_OWN_WORDS: Final = frozenset({"kind", "moment", "errors", "allow", "require"})
+_OWN_WORDS: Final = frozenset({"kind", "moment", "moments", "goal", "errors", "allow", "require"})
 """The fields that have no text of the user. They are not masked, even if a password is one of their words."""
 _REQUIRED: Final = attrs.NOTHING
 Hide = Callable[[str], str]

@@ -17,7 +17,7 @@ from tautolog.common.extras import how_to_install
 from tautolog.local.programs.faults import DEPENDENCY, choose, read_dependencies
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import options
-from tautolog.testing.application.check import NotProcessed
+from tautolog.testing.application.check import Interrupted, NotProcessed
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.passwords import Passwords
 from tautolog.testing.application.places import Results, named
@@ -398,10 +398,10 @@ class Program:
     def require_working(self) -> None:
         """Raise if the program ends again and again."""
         __tracebackhide__ = True
-        from tautolog.testing.application.driver import require_working  # noqa: PLC0415  # as above
+        from tautolog.testing.application.giving_up import EXITS, too_many_exits  # noqa: PLC0415  # as above
 
-        if self._is_open:
-            require_working(self._state())
+        if self._is_open and not (state := self._state()).striking and (reason := too_many_exits(state.exits, EXITS)):
+            raise Interrupted(reason)
 
     def report(self) -> str:
         """Return the end of the output."""

@@ -23,6 +23,7 @@ from tautolog.local.programs.state import Skip
 from tautolog.testing.application.changelogs import Changelogs
 from tautolog.testing.application.check import RECOVERY
 from tautolog.testing.application.history import (
+    Awaited,
     CheckSettings,
     Commits,
     Entry,
@@ -34,6 +35,7 @@ from tautolog.testing.application.history import (
     Sent,
     Skipped,
     Started,
+    Supervised,
 )
 
 MOST_STEPS: Final = 6
@@ -64,6 +66,10 @@ class Progress:
         self.skips: list[Skip] = []
         self.backlog: list[Standing] = []
         """The partitions in which the service has work."""
+        self.backlog_at = -math.inf
+        self.supervised = Supervised(-math.inf)
+        self.awaited: list[Awaited] = []
+        """What the test has waited for. The last one still holds."""
         self.ends: dict[Place, int] = {}
         """Where the input ends in each partition."""
         self.grown_at = -math.inf
@@ -95,6 +101,10 @@ class Progress:
                 self._note_input(entry)
             case Position():
                 self._note_position(entry)
+            case Supervised():
+                self.supervised = entry
+            case Awaited():
+                self.awaited.append(entry)
             case Commits():
                 self.commits = entry.reach_the_end
             case Excused():
@@ -135,7 +145,7 @@ class Progress:
         now, backlog = position.seconds, self._changelogs.work(position, self.events, is_calm=self.is_calm)
         if [standing[:3] for standing in backlog] != [standing[:3] for standing in self.backlog]:
             self.grown_at = now
-        self.backlog = backlog
+        self.backlog, self.backlog_at = backlog, now
         if not position.is_starting and all(standing.is_read for standing in backlog):
             self._moved_at, self._starts_since = self._quiet_since(now), None
         elif self._starts_since is None:

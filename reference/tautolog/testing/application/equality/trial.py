@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import ProgramState
-from tautolog.testing.application import blocked
+from tautolog.testing.application import giving_up
 from tautolog.testing.application.check import LATE_START, MISTAKES, ROUNDS, Interrupted, NotProcessed
 from tautolog.testing.application.dead_letters import Unnamed, lines_in
 from tautolog.testing.application.driver import Driver, Feed
@@ -289,16 +289,8 @@ class Trial:
         start_s = self._driver.settings.start_timeout_s
         is_first = number == self._task.items[0].number
         while (why := send(number)) and is_first:
-            if self._driver.now() > self._driver.began + start_s:
-                has_ended = any(event.kind == "ended" for event in self._progress.events)
-                raise Interrupted(
-                    f"the service has not accepted request {number} in {start_s:g} s: {why}\n"
-                    + (
-                        "It has exited: its output may say why."
-                        if has_ended
-                        else "If it only starts slowly, raise --start-timeout."
-                    )
-                )
+            if reason := giving_up.after_refusal(self._progress, self._driver.now(), number, why):
+                raise Interrupted(reason)
             self._look()
         self._driver.record(Requested(self._driver.now(), number, is_accepted=not why))
         if why and not self._progress.backlog:  # otherwise the error may be that of a consumer, which still retries
@@ -344,7 +336,7 @@ class Trial:
             raise
         except Exception as error:
             self._error = error
-            if began - self._run.read_at >= driver.settings.timeout_s and self._progress.has_timed_out(began):
+            if self._rules.is_unreadable(began):
                 raise
             driver.record(ReadFailed(driver.now(), began))
             return False
@@ -405,7 +397,7 @@ class Trial:
 
     def _require_progress(self) -> None:
         __tracebackhide__ = True
-        if not blocked.is_stuck(self._progress, self._driver.now()):
+        if not self._rules.is_stuck(self._driver.now()):
             return
         self._read()  # a slow program commits nothing, but its results move
         if self._rules.failure():

@@ -64,10 +64,18 @@ class Waiting:
         # The last commit may have failed, or may wait for its timer.
         return (run.quiet_s, QUIET_S * (1 if is_over else 2) + 2 * baseline.work_s) if progress.is_fetched else None
 
+    def is_unreadable(self, now: float) -> bool:
+        """Whether a read of the results that fails at this time is final."""
+        return now - self._run.read_at >= self._settings.timeout_s and self._run.progress.has_timed_out(now)
+
+    def is_stuck(self, now: float) -> bool:
+        """Whether the run has a `failure`, unless the next read shows progress."""
+        return blocked.is_stuck(self._run.progress, now)
+
     def failure(self) -> NotProcessed | None:
         """Return the failure of a program that is stuck."""
         run, timeout_s = self._run, self._settings.timeout_s
-        if not blocked.is_stuck(run.progress, run.now):
+        if not self.is_stuck(run.now):
             return None
         if failure := blocked.failure(run.progress, run.now, run.records) or refused_commits(run.progress, run.now):
             return failure
