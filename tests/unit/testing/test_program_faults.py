@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+from unittest.mock import Mock
+
 import pytest
 
 from tautolog.client.traffic import Exchange
@@ -98,6 +101,20 @@ def test_rare_commits_are_no_timer_if_each_follows_its_fetch_at_once(delays_s, i
         pace.fetched("run 1", 5 * number - delay_s)
         pace.committed("run 1", 5 * number)
     assert (pace.hold_s(may_commit=True) < 1) == is_short
+
+
+def test_commit_that_was_under_way_does_not_end_a_hold(monkeypatch):
+    """A kill after that commit would lose nothing, because it is not past the record whose produce is held."""
+    run, commits = Mock(command="billing", commits=0, has_ended=False), [1, 1, 1, 2, 2]
+    injector = FaultInjector(None, ["billing"])
+    injector.activities["billing"] = Mock(hold_s=600)
+
+    async def sleep(_seconds):
+        run.commits = commits.pop(0)
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    asyncio.run(injector._hold(run, "its produce")())
+    assert run.commits == 2
 
 
 def test_fetch_has_a_short_wait_only_during_a_check():

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from tautolog.local.programs.run import Run
 
 UNDER_WAY_S: Final = 0.25
-"""A commit that is stored so soon after the begin of a hold may be an earlier one, so the hold goes on until this time."""
+"""A commit that is stored so soon after the begin of a fault may be an earlier one, which is not past the record of that fault."""
 THAW_S: Final = 0.5
 """The end of a connection freezes its run too, and brings no request after which it could continue."""
 RESPONSE_S: Final = 2.0
@@ -405,11 +405,19 @@ class FaultInjector:
     def _hold(self, run: Run, what: str) -> Step:
         """Return the step that waits until the program has committed, or clearly waits."""
         run.note("noted", f"has {what} held by the network")
-        return partial(self._until_commit, run, self.activities[run.command].hold_s)
+        limit_s = self.activities[run.command].hold_s
 
-    async def _until_commit(self, run: Run, limit_s: float, lasts: Callable[[], object] = lambda: True) -> None:
+        async def wait() -> None:
+            await asyncio.sleep(UNDER_WAY_S)  # after an earlier commit, a timer needs its whole interval for the next
+            await self._until_commit(run, limit_s - UNDER_WAY_S, least_s=0)
+
+        return wait
+
+    async def _until_commit(
+        self, run: Run, limit_s: float, lasts: Callable[[], object] = lambda: True, least_s: float = UNDER_WAY_S
+    ) -> None:
         commits, deadline = run.commits, time.monotonic() + limit_s
-        await asyncio.sleep(UNDER_WAY_S)
+        await asyncio.sleep(least_s)
         while run.commits == commits and not run.has_ended and time.monotonic() < deadline and lasts():  # noqa: ASYNC110  # the end of a process is polled anyway
             await asyncio.sleep(POLL_S)
 
