@@ -139,7 +139,7 @@ def test_record_that_has_vanished_from_its_topic_needs_no_result():
     [
         (None, ["7"], 1, Unfinished, "use --id order"),
         ("user", ["7"], 1, Unfinished, "use --id order"),
-        ("order", ["7", "(1 row)"], 1, Unfinished, "an id and nothing else"),
+        ("order", ["7", "(1 row)"], 1, Unfinished, "each result must be that id"),
         ("order", ["7", "78"], -1, Unexpected, "not among the 2 ids"),
     ],
 )
@@ -302,3 +302,10 @@ def test_program_that_hangs_after_a_fault_is_told_the_fault_and_its_refused_comm
     entries = [EARLIER, GOT._replace(end=2), faults[0], commit(1), faults[1], refused, refused]
     words = "Since the last commit:\n  run 1 is cut off\n  Kafka refuses a commit of run 1: UNKNOWN_MEMBER_ID\nA"
     assert "earlier runs" not in fails(Unfinished, words, SAME_KEY, ["a", "b"], entries)
+
+
+def test_result_may_be_a_json_line_with_the_field_of_the_id():
+    records = topic(None, None, values=['{"order": 7}', '{"order": 8}'])
+    lines = ['{"order": 7, "at": 1}', '{"order": 8, "at": 2}']
+    assert verdict(records, lines, how="order")[0] == "passes"
+    fails(Duplicated, "'8' was processed twice", records, [*lines, '{"order": 8, "at": 3}'], how="order")

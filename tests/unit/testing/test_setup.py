@@ -38,6 +38,25 @@ def test_ids_are_checked_only_if_each_record_has_one_result():
         assert id_field(SAMPLE, SENT, lines(results)) is None
 
 
+def test_json_lines_with_the_id_of_each_record_need_no_comparison():
+    assert id_field(SAMPLE, SENT, lines({"order": number} for number in range(1, 25))) == Ids("order", are_ordered=True)
+    assert id_field(SAMPLE, SENT, lines({"total": number} for number in range(1, 25))) is None
+
+
+@pytest.mark.parametrize(
+    ("settings", "addresses", "client"),
+    [
+        ({"env": {"REDIS_HOST": "127.0.0.1", "REDIS_PORT": "61"}}, ["127.0.0.1:61"], "redis-cli -h 127.0.0.1 -p 61 "),
+        ({"dependencies": {"cache": "127.0.0.1:6379"}}, [], "redis-cli -h 127.0.0.1 -p 6379 "),
+        ({"dependencies": {"redis": "127.0.0.1:61", "db": "127.0.0.1:62"}}, [], "psql "),
+    ],
+)
+def test_examples_use_the_client_of_the_programs_server(settings, addresses, client):
+    survey = Survey(Service(commands={}, **settings), SAMPLE, servers=addresses, runs=[Sampled(SENT, [], addresses)])
+    examples = {key: value for new in proposals(survey, {}) for key, value in new.options.items()}
+    assert [examples[key][: len(client)] for key in ("results-command", "reset")] == [client] * 2
+
+
 def test_no_field_is_ignored_if_the_rest_would_prove_nothing():
     def run(shift, state):
         return lines({"at": number + shift, "state": state(number)} for number in range(5))

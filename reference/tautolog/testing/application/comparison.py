@@ -10,6 +10,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, NamedTuple, Protocol
 
@@ -74,7 +75,7 @@ def id_of(record: Record, how: Id) -> str | None:
 
 
 @lru_cache(1 << 14)
-def _field(value: bytes, name: str) -> str | None:
+def _field(value: bytes | str, name: str) -> str | None:
     """Each look of a check asks for all records again."""
     found = _at(json.loads(value), name)
     return None if found is None else as_text(found)
@@ -88,6 +89,22 @@ def _at(document: Any, path: str) -> Any:
     """
     name, _, rest = path.partition(".")
     return document[path] if path in document or not rest else _at(document[name], rest)
+
+
+def id_of_result(result: object, how: Id) -> str | None:
+    """Return the id in a result. A line or a row is an id, unless it is a JSON object with the field `how`.
+
+    >>> [id_of_result(result, "order.id") for result in (7, '{"order": {"id": 7}}', {"order": {"id": 7}}, '{"id": 7}')]
+    ['7', '7', '7', '{"id": 7}']
+    """
+    __tracebackhide__ = True
+    if isinstance(result, Record):
+        return id_of(result, how)
+    text = as_text(result)
+    if isinstance(how, str) and text.startswith("{"):
+        with suppress(ValueError, KeyError, TypeError):
+            return _field(text, how)
+    return text
 
 
 def paths_in(document: Any) -> list[str]:
@@ -126,8 +143,7 @@ def ids_of(results: Any, how: Id) -> list[str]:
         )
     if not isinstance(results, Iterable):
         raise TypeError(f"the function for the results returned {results!r:.80}: expected a list of ids or values")
-    found = (id_of(one, how) if isinstance(one, Record) else as_text(one) for one in results)
-    return [one for one in found if one is not None]
+    return [name for result in results if (name := id_of_result(result, how)) is not None]
 
 
 class Several(NamedTuple):

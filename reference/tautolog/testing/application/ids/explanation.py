@@ -159,7 +159,7 @@ def _unexpected(facts: Facts, name: str, seen_at: float) -> NotProcessed:
             f"{OTHER_SHAPE * settings.injects_faults}".strip()
         )
     fields = id_fields([records[0] for records in found.records.values()], found.unknown)
-    advice = "Each result must be an id and nothing else, and --id must name the field of the records that has it."
+    advice = "--id must name the field of the records that has the id, and each result must be that id, or JSON with the same field."
     return Unfinished(
         f"{text}\nNo fault had been injected yet, so the test cannot match the results to their records. "
         + (f"The field {fields[0]} matches them: use --id {fields[0]}." if fields else f"{advice} {OTHER_SHAPE}")

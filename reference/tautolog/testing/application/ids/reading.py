@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from tautolog.testing.application.check import ALLOWED, MISTAKES, chosen, require_seconds
-from tautolog.testing.application.comparison import Id, Several, as_text, complete, id_of, ids_of
+from tautolog.testing.application.comparison import Id, Several, complete, id_of, id_of_result, ids_of
 from tautolog.testing.application.dead_letters import given_up
 from tautolog.testing.application.history import Change, CheckSettings, Copies, FoundId, IdsRead, Sent, Vanished
 from tautolog.testing.application.ids.explanation import NAMED
@@ -82,7 +82,7 @@ class Reading:
         return [
             FoundId(name, f"{row.topic}-{row.partition}" if isinstance(row, Record) else "")
             for row in place
-            if (name := id_of(row, self.how) if isinstance(row, Record) else as_text(row)) is not None
+            if (name := id_of_result(row, self.how)) is not None
         ]
 
     def _given_up(self, letters: list[Record]) -> list[str]:

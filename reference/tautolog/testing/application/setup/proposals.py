@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tautolog.common.text import count, escaped
+from tautolog.local.programs.addresses import DEFAULT_PORTS
 from tautolog.local.programs.faults import LOOPBACK, read_dependencies
 from tautolog.testing.application import servers
 from tautolog.testing.application.equality.lines import lines_of
@@ -201,6 +202,20 @@ def _servers(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         yield Proposal(text, {"dependency": {**given.get("dependency", {}), **found}})
 
 
+def _examples(survey: Survey) -> tuple[str, str]:
+    """Return a line that prints results, and one that deletes them. They are for Redis if the program uses no other server."""
+    declared = read_dependencies(survey.service.dependencies)
+    used = [(name, route.host, route.port) for name, route in declared.items()]
+    used += [(server.name, *servers.split(server.address)) for server in dependencies_for(survey, survey.servers)]
+    if used and all(port and ("redis" in name.lower() or port == DEFAULT_PORTS["redis"]) for name, _, port in used):
+        client = f"redis-cli -h {shlex.quote(used[0][1])} -p {used[0][2]}"
+        return f"{client} LRANGE orders 0 -1", f"{client} DEL orders"
+    return (
+        "psql -At -c 'SELECT id FROM orders ORDER BY serial' $DATABASE_URL",
+        "psql -c 'DROP TABLE IF EXISTS orders' $DATABASE_URL",
+    )
+
+
 def _results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
     outputs = survey.runs[0].outputs if survey.runs else []
     if chosen := [output for output in outputs if output.is_chosen]:
@@ -228,7 +243,7 @@ def _results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         yield _question(
             "Where are its results? With a sample, --init offers the topics and files that it writes. For a database, write a line "
             "that prints the id of each result, in the order of processing.",
-            {COMMAND: "psql -At -c 'SELECT id FROM orders ORDER BY serial' $DATABASE_URL"},
+            {COMMAND: _examples(survey)[0]},
         )
     elif not logs or keeps_state(survey.runs[0], survey.service):
         files = [output.name for output in outputs if output.results is None][:3]
@@ -236,7 +251,7 @@ def _results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         yield _question(
             f"If the results are in {places}, write a line that prints one in each line. The best is the id of each, in the order "
             "of processing. Then run --init again, which chooses the check for them.",
-            {COMMAND: "psql -At -c 'SELECT id FROM orders ORDER BY serial' $DATABASE_URL"},
+            {COMMAND: _examples(survey)[0]},
             "the results",
         )
 
@@ -357,7 +372,7 @@ def _rules(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         has_state = bool(survey.runs) and (
             keeps_state(survey.runs[0], survey.service) or any(output.option == FILE for output in chosen)
         )
-        example = f"rm -f {shlex.join(files[:4])}" if files else "psql -c 'DROP TABLE IF EXISTS orders' $DATABASE_URL"
+        example = f"rm -f {shlex.join(files[:4])}" if files else _examples(survey)[1]
         folders = dict.fromkeys(str(path.parent) for path in paths if path.is_absolute())
         yield _question(
             f"The program has also written in {', '.join(list(folders)[:3])}. "
