@@ -79,14 +79,6 @@ def test_correct_program_holds_and_leaves_no_files(tmp_path):
 
 
 @pytest.mark.slow
-def test_program_that_never_fetches_is_unknown(tmp_path):
-    options = ("--topic", "orders", "--results-topic", "invoices", "--timeout", "1", "--start-timeout", "1")
-    done = run(tmp_path, "test", *options, "sleep", "600")
-    assert done.returncode == 2, done.stderr
-    assert done.stdout.startswith("unknown: the program has fetched nothing from orders")
-
-
-@pytest.mark.slow
 def test_file_of_options_finds_a_difference_and_the_reports_have_it(tmp_path):
     options = f"""
         command = {json.dumps([*SHAPED, "lines"])}

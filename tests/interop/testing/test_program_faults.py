@@ -72,11 +72,6 @@ def test_correct_test_of_0_4_passes_and_says_that_the_errors_have_no_verdict(shi
     assert "whether the errors of Kafka lose records: --dead-letters" in kafka.programs[0].not_tried
 
 
-def test_record_that_a_file_may_have_is_unknown(shipping):
-    with pytest.raises(Unfinished, match=r"(?s)no result after an error.*/dead\..*--dead-letters none"):
-        shipping("dead-file", faults="reject_produce", **SHORT)
-
-
 def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
     def results():
         return sorted(kafka.records("parcels") + kafka.records("rare"), key=lambda record: int(record.value))
@@ -90,15 +85,11 @@ def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping):
         shipping("dead-topic", faults="reject_produce")
 
 
-def test_program_that_hangs_after_an_error_is_started_again_and_named(shipping, kafka):
-    assert shipping("gives-up", faults="fail_commit", timeout=8)
-    [sentence] = kafka.programs[0].not_recovered
-    assert sentence.startswith("the service hung after fail-commit at before_commit: the test had to kill")
-
-
-def test_program_that_leaves_its_group_after_an_error_fails_if_recovery_is_required(shipping):
+def test_program_that_leaves_its_group_after_an_error_fails_if_recovery_is_required(shipping, kafka):
     with pytest.raises(NotRecovered, match=r"(?s)hung after reject-produce.*rejected for good.*Usual fix"):
         shipping("gives-up", faults="reject_produce", timeout=8, require="recovery")
+    [sentence] = kafka.programs[0].not_recovered
+    assert sentence.startswith("the service hung after reject-produce at before_produce: the test had to kill")
 
 
 def test_aborted_transaction_loses_its_record_unless_the_consumer_goes_back(shipping):

@@ -11,7 +11,7 @@ import pytest
 
 from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
 from tautolog.local.ports import free_port
-from tautolog.testing.application.check import Blocked, Different, Lost, Unfinished
+from tautolog.testing.application.check import Different, Lost, Unfinished
 
 pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=2)]
 
@@ -29,7 +29,7 @@ def without_shrinking(monkeypatch):
 
 @pytest.fixture
 def sales(kafka, tmp_path):
-    for topic in ("orders", "sold", "changelog", "dead"):
+    for topic in ("orders", "sold"):
         kafka.topic(topic, exact=True)
 
     def survive(*words, **options):
@@ -56,13 +56,9 @@ def test_delivery_report_that_nobody_reads_is_not_repaired_by_the_next_record(sa
         sales("unread", faults="reject_produce", dead_letters="none", **SHORT)
 
 
-@pytest.mark.parametrize(
-    ("options", "words"),
-    [({"dead_letters": "dead"}, "are among the dead letters"), ({"results_topics": "orders"}, "are its own input")],
-)
-def test_service_that_has_no_result_of_its_own_does_not_hold(sales, options, words):
-    with pytest.raises(Unfinished, match=f"the test cannot fail.*{words}"):
-        sales("rejects", moments="after_commit", **options)
+def test_service_whose_results_are_its_input_does_not_hold(sales):
+    with pytest.raises(Unfinished, match=r"the test cannot fail.*are its own input"):
+        sales("copy", moments="after_commit", results_topics="orders")
 
 
 # a group that begins at the end
@@ -85,15 +81,6 @@ def test_faults_wait_for_the_first_commit_of_a_timer(sales, kafka):
 
 
 # ready and done
-
-
-def test_changelog_is_no_work_left(sales):
-    assert sales("recovers", compare=True, moments="before_commit", records=6, timeout=8)
-
-
-def test_record_that_is_fetched_again_for_ever_blocks_its_partition(sales, tmp_path):
-    with pytest.raises(Blocked, match=r"(?s)is blocked at offset \d+ .*is killed before its commit.*gets it again"):
-        sales("blocks", results=tmp_path / "sold.txt", results_topics=(), moments="before_commit", timeout=6)
 
 
 def test_reset_does_not_make_the_first_run_look_dead(sales, tmp_path):

@@ -3,9 +3,6 @@
 These read `orders`, and write to the topic `sold`. Their bug is a commit before the work.
 
 * `copy`: a copy of each order.
-* `recovers`: a copy, and another in a changelog to which it subscribes, which it fetches at its start, and then pauses.
-* `blocks`: a line in the file `sold.txt`. It takes an order that is already there for an error, and fetches it again.
-* `rejects`: a dead letter for each order.
 * `unread`: a copy whose delivery report it never reads. A timer commits.
 * `groupless`: a copy, from a consumer that starts at the end and has no group.
 * `batch`: twenty lines in `sold.txt` at once.
@@ -45,13 +42,6 @@ while mode == "relay":
         os.unlink(f"outbox/{name}")  # noqa: PTH108  # same
     time.sleep(0.05)
 
-
-def is_sold(order):
-    with open("sold.txt", "ab+") as file:  # noqa: PTH123  # same
-        file.seek(0)
-        return order.value() in file.read().split()
-
-
 own = {"group.id": "sales", "auto.offset.reset": "earliest", "enable.auto.commit": False, "fetch.wait.max.ms": 50}
 if mode == "unread":
     own |= {"enable.auto.commit": True, "enable.auto.offset.store": False, "auto.commit.interval.ms": 1500}
@@ -59,15 +49,13 @@ consumer = Consumer(kafka | own | dict(pair.split("=") for pair in sys.argv[2:])
 if mode == "groupless":
     consumer.assign([TopicPartition("orders", number, OFFSET_END) for number in range(2)])
 else:
-    consumer.subscribe(["orders", *["changelog"] * (mode == "recovers")])
+    consumer.subscribe(["orders"])
 batch, empty_polls = [], 0
 while empty_polls < 10 or mode != "idle":
     order = consumer.poll(0.05)
     empty_polls = empty_polls + 1 if order is None and consumer.assignment() else 0
-    if order is None or order.error() or order.topic() != "orders":
+    if order is None or order.error():
         continue
-    if mode == "recovers":
-        consumer.pause([partition for partition in consumer.assignment() if partition.topic == "changelog"])
     if mode == "batch":
         batch.append(order.value())
         if len(batch) == 20:
@@ -75,18 +63,9 @@ while empty_polls < 10 or mode != "idle":
             consumer.commit(asynchronous=False)
             batch = []
         continue
-    if mode == "blocks" and is_sold(order):
-        time.sleep(0.1)
-        consumer.seek(TopicPartition("orders", order.partition(), order.offset()))
-        continue
     if has_bug:
         consumer.commit(order, asynchronous=False)
-    if mode == "blocks":
-        append(order.value())
-    else:
-        send("dead" if mode == "rejects" else "sold", order.value(), order.key())
-    if mode == "recovers":
-        send("changelog", order.value(), order.key())
+    send("sold", order.value(), order.key())
     if mode == "unread":
         consumer.store_offsets(order)
     elif mode == "groupless":

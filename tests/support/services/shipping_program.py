@@ -70,15 +70,6 @@ def forward(order):
         raise KafkaException(errors[0])
 
 
-def commit(order):
-    try:
-        consumer.commit(order, asynchronous=False)
-    except KafkaException:
-        if mode == "gives-up":
-            time.sleep(600)
-        raise
-
-
 def append(name, order):
     with open(name, "ab") as file:  # noqa: PTH123  # pathlib needs time, too
         file.write(order.value() + b"\n")
@@ -112,4 +103,4 @@ while True:
     else:
         forward(order)
     if not mode.startswith("timer"):
-        commit(order)
+        consumer.commit(order, asynchronous=False)

@@ -8,11 +8,12 @@ from contextlib import nullcontext
 import attrs
 import pytest
 
+from support.application_histories import standing
 from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import CommandState, ProgramState
 from tautolog.testing.application import real
-from tautolog.testing.application.check import Lost, Unfinished
+from tautolog.testing.application.check import Blocked, Lost, Unfinished
 from tautolog.testing.application.driver import Driver
 from tautolog.testing.application.history import CheckSettings
 from tautolog.testing.application.ids import feeder
@@ -67,14 +68,14 @@ class Member:
         return first
 
 
-def begin(monkeypatch, member, partitions=None, allow=()):
+def begin(monkeypatch, member, partitions=None, other_places=list, **settings):
     monkeypatch.setattr(real, "time", member)
-    check = IdCheck(CheckSettings(topics=["orders"], timeout_s=30, start_timeout_s=60, allow=allow))
+    check = IdCheck(CheckSettings(topics=["orders"], timeout_s=30, start_timeout_s=60, **settings))
     driving = Driver(member.ask, member.control, check, [], real.Deadline())
     driving.begin(partitions or {})
     watcher = Watcher(driving, Reading(check, None), lambda: member.done)
     load = Load(member.ask, "orders", 1, "{n}", None, {})
-    return driving, Survival(driving, watcher, feeder.Feeder(driving, watcher, load, list))
+    return driving, Survival(driving, watcher, feeder.Feeder(driving, watcher, load, other_places))
 
 
 @pytest.fixture
@@ -231,3 +232,36 @@ def test_service_is_killed_while_it_keeps_a_committed_record_for_a_retry(monkeyp
     with pytest.raises(Lost) if kills and not stores else nullcontext():
         seeds.run(0, ["kill", "restart_broker"], ["before_produce", *moments])
     assert seeds.coverage.struck["kill", "under_load"] == kills
+
+
+def test_lost_record_is_looked_for_in_the_files_that_changed_after_an_error(monkeypatch, tmp_path):
+    member, dead = Postponer(stores=True), tmp_path / "dead"
+    member.late_s = math.inf
+
+    def changed_files():
+        dead.write_text(f"{member.held[0]}\n")
+        return [str(dead)]
+
+    seeds = begin(monkeypatch, member, other_places=changed_files, knows_dead_letters=False)[1]
+    with pytest.raises(Unfinished, match=r"(?s)no result after an error.*/dead\..*--dead-letters none"):
+        seeds.run(0, ["restart_broker"], ["before_produce"])
+
+
+class Repeater(Member):
+    """It fetches all records again at each look, and never asks for the offset after them."""
+
+    def ask(self, command, *arguments):
+        if command == "backlog":
+            return [standing("orders", len(self.done), "read")]
+        if command == "programs.events" and self.done:
+            return 0, [Event(self.now, "billing #1", "delivered", "", "orders", 0, 0, len(self.done))]
+        return super().ask(command, *arguments)
+
+
+def test_no_fault_excuses_a_loop_that_has_begun_before_it(monkeypatch):
+    member = Repeater(0, 0)
+    driving, seeds = begin(monkeypatch, member, allow=["duplicates"], injects_faults=True)
+    seeds._announce = lambda *_: None  # the first records measure the service
+    with pytest.raises(Blocked, match="blocked at offset 0"):
+        seeds.run(0, ["kill"], ["after_fetch"])
+    assert driving.progress.is_calm
