@@ -168,6 +168,16 @@ def total(numbers, _outcome):
     return [sum(2**number for number in numbers)]
 
 
+def test_kill_after_an_error_stays_in_its_run_although_a_timer_commits():
+    program = Imitated(total)
+    runner = Runner(Baseline(state(requests={"db": 1}), has_timer=True, work_s=0.2), program.run, program.run)
+    experiment = Experiment(EqualityCheck(runner, program.source, View(), 30, ()), None, program.deadline)
+    experiment.begin(["out"])
+    experiment.run(0, ["kill", "reset"], ["after_commit", "from_request"])
+    kinds = [[fault.kind for fault in task.faults] for task in program.tasks if task.faults]
+    assert kinds == [["kill"] * 3, ["reset"], ["reset", "kill"]]
+
+
 def at(moment, times):
     return lambda fault: times if fault.moment == moment else 1
 

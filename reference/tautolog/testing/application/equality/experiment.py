@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.names import ERRORS
 from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.application.equality.finding import Found
 from tautolog.testing.application.equality.inputs import Item
@@ -92,12 +93,14 @@ class Experiment:
     def _tasks(self, runs: list[list[Fault]]) -> Iterator[Task]:
         """A commit by a timer must find the program in a handler, so that fault has a run with a long backlog.
 
-        It is injected several times, because the timer can fire in the last instant of a handler.
+        It is injected several times, because the timer can fire in the last instant of a handler. A kill after an error stays
+        in the run of that error, because it is meant for the failed record.
         """
         baseline = self._baseline
         for faults in runs:
-            busy = [one for one in faults if baseline.has_timer and one[:2] == ("kill", "after_commit")]
-            if others := [one for one in faults if one not in busy]:
+            may_split = baseline.has_timer and faults[0].kind not in ERRORS
+            busy = [fault for fault in faults if may_split and fault[:2] == ("kill", "after_commit")]
+            if others := [fault for fault in faults if fault not in busy]:
                 yield Task("", self.check.items, others, explores=not self._seeds)
             if busy:
                 size = min(MOST_BUSY, round(BUSY_TRIES * TIMER_S / max(baseline.work_s, 0.001)))
