@@ -61,7 +61,7 @@ def test_each_command_gets_the_faults_of_its_own_moments():
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda: Fault.parse("kill"), "is no fault"),
+        (lambda: Fault.parse("kill"), "is not a fault"),
         (lambda: Fault.parse("reset@after_commit"), "no 'after_commit'"),
         (lambda: Fault.parse("kill@before_request"), "need a dependency"),
         (lambda: Fault.parse("kill@after_commit>orders"), "only before_produce has a topic"),
@@ -69,7 +69,7 @@ def test_each_command_gets_the_faults_of_its_own_moments():
         (lambda: choose("reset", None, has_dependencies=False), "the program has none"),
         (lambda: choose([], None), "at least one"),
         (lambda: choose(None, None, ["flood"]), "exclude_faults: there is no fault 'flood'"),
-        (lambda: choose("cut-off", None, ["cut-off"]), "no fault is left without cut-off"),
+        (lambda: choose("cut-off", None, ["cut-off"]), "no fault is left after excluding cut-off"),
         (lambda: Fault.parse("outage@from_request:db"), "an outage needs a length"),
         (lambda: read_dependencies({"db": "0:localhost:1"}), "fixed port"),
         (lambda: read_dependencies({"db": "1:localhost:1"}), "the server's own port"),

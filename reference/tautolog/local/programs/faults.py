@@ -63,7 +63,7 @@ class Fault(NamedTuple):
         """Read what `str` returns, or raise `ValueError`."""
         found = _TEXT.fullmatch(text)
         if found is None:
-            raise ValueError(f"{text!r} is no fault: write it like kill@after_commit or reset@before_request:db#2")
+            raise ValueError(f"{text!r} is not a fault: write it like kill@after_commit or reset@before_request:db#2")
         kind, moment, dependency, number, share, topic, command, alone, length = found.groups("")
         _chosen(kind, KINDS, text)
         _chosen(moment, moments_of(kind), text)
@@ -148,7 +148,7 @@ def choose(
                 raise ValueError(f"faults: {NAMES.name(kind)} needs one of the moments {', '.join(moments_of(kind))}")
     left_out = [NAMES.require(name, "exclude_faults") for name in excluded]
     if not (kinds := [kind for kind in kinds if kind not in left_out]):
-        raise ValueError(f"no fault is left without {NAMES.listed(left_out)}")
+        raise ValueError(f"no fault is left after excluding {NAMES.listed(left_out)}")
     named = [*(kinds if faults is not None else ()), *(times if moments is not None else ())]
     for one in named:
         if not has_dependencies and one in {*DEPENDENCY_ERRORS, *DEPENDENCY_MOMENTS}:

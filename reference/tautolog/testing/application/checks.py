@@ -296,7 +296,9 @@ def _source(setting: Setting) -> tuple[inputs.Source, dict[str, int]]:
     for file in files:
         partitions |= file.partitions
     if empty := [one for one in topics if one not in partitions]:
-        raise ValueError(f"the load has no records for {empty[0]}, only for {', '.join(partitions)}")
+        raise ValueError(
+            f"the load has no records for {empty[0]}, only for {', '.join(partitions)}: add some, or leave that topic out"
+        )
     return inputs.of_files(files, partitions), partitions
 
 
@@ -312,7 +314,9 @@ def _cleaner(setting: Setting, of_input: Mapping[str, int]) -> Callable[[], None
 
     def clean() -> None:
         if not setting.ask("clean"):
-            raise Interrupted("a group of the run before still has members, so Kafka cannot be emptied")
+            raise Interrupted(
+                "Kafka cannot be emptied, because a consumer of the previous run is still in its group: stop that consumer"
+            )
         for topic, config in configs.items():
             setting.ask("create_topic", topic, partitions[topic], config)
         produce(setting.ask, records)

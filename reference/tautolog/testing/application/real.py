@@ -163,7 +163,7 @@ class Monitor:
         """Wait for the time of the next look, or raise `Interrupted` if no time is left."""
         __tracebackhide__ = True
         if self.deadline.is_over:
-            raise Interrupted("the time is over")
+            raise Interrupted("the search for a smaller example has reached its time limit")
         self.sleep(max(least_s, min(POLL_S, QUICK_POLL_S + (self.now() - self._changed_at) / 8)))
 
     # traffic

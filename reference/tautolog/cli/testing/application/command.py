@@ -400,7 +400,7 @@ def _service(options: dict[str, Any]) -> Service:
     topics = (topic for name in ("topics", "results_topics", "dead_letters", "create") for topic in options[name])
     for name in other_clusters(env):
         printing.problem(
-            f"your shell has {name}, which the program and its lines inherit; if it names Kafka, give --env {name}={{bootstrap}}"
+            f"your shell has {name}, which the program and the test's shell commands inherit; if it names Kafka, give --env {name}={{bootstrap}}"
         )
     if REGISTRY in env:
         commands = {
