@@ -62,6 +62,12 @@ OTHERS: dict[str, list[Other]] = {
             Why.LOSS,
         ),
         Other(
+            "The cleaner removes all records from the first batch of a leader epoch",
+            "the empty batch, or the marker, stays, so that a new replica learns where the epoch begins",
+            "removes it",
+            Why.GUARANTEE,
+        ),
+        Other(
             "A fetch needs the object store for several partitions",
             "responds when the first records arrive; the next fetch gets the others",
             "waits for all of them (KAFKA-14915)",

@@ -1,46 +1,76 @@
-"""A replica that is away for longer than `delete.retention.ms` still learns of each deletion."""
+"""A replica that is away while the others compact still learns of each deletion, and of each record that it must truncate."""
 
 from support.broker.stepper import WALL_MS
 from support.clusters.cluster_world import ClusterWorld
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 
-def test_tombstone_stays_until_all_replicas_have_it():
+def compacting(brokers=3, **settings):
     world = ClusterWorld(
         1,
+        brokers,
         log_cleanup_policy="compact",
-        log_roll_ms=1,
         log_cleaner_backoff_ms=200,
         log_cleaner_delete_retention_ms=100,
         log_cleaner_min_cleanable_ratio=0,
+        **{"log_roll_ms": 1} | settings,
     ).start()
     world.read = lambda *_: None  # it expects a record at each offset
-    world.create("names")
+    world.create("names", factor=3)
+    return world
+
+
+def write(world, leader, *records, acks=-1, pause_ms=400):
+    for record in records:
+        data = bytearray(build([record], timestamp=WALL_MS + world.now_ms))
+        answer = world.ask(leader, requests.produce("names", data, 0, acks=acks, timeout_ms=9000), 9)
+        assert answer.responses[0].partition_responses[0].error_code == 0
+        world.run(pause_ms)
+
+
+def partition(process):
+    return process.broker.replicas.get("names", 0)
+
+
+def values(process):
+    return [record.value for record in partition(process).log.reader.records(0) if record.key == b"a"]
+
+
+def test_tombstone_stays_until_all_replicas_have_it():
+    world = compacting()
     leader = world.leader("names", 0)
     absent = next(process for node_id, process in world.processes.items() if node_id != leader)
-
-    def write(*records):
-        for record in records:
-            data = PartitionProduceData(0, bytearray(build([record], timestamp=WALL_MS + world.now_ms)))
-            answer = world.ask(
-                leader, ProduceRequest(None, -1, 9000, [TopicProduceData("names", bytes(16), [data])]), 9
-            )
-            assert answer.responses[0].partition_responses[0].error_code == 0
-            world.run(400)
-
-    def values(process):
-        return [
-            record.value
-            for record in process.broker.replicas.get("names", 0).log.reader.records(0)
-            if record.key == b"a"
-        ]
-
-    write((b"a", b"old"))
+    write(world, leader, (b"a", b"old"))
     absent.kill()
-    write((b"a", None), *[(b"b", b"other")] * 5)
+    write(world, leader, (b"a", None), *[(b"b", b"other")] * 5)
     assert values(world.processes[leader]) == [None]
 
     absent.start()
-    write(*[(b"b", b"other")] * 16)
+    write(world, leader, *[(b"b", b"other")] * 16)
     assert [values(process) for process in world.processes.values()] == [[], [], []]
+
+
+def test_leader_with_a_copy_of_a_compacted_log_knows_where_a_deposed_one_must_truncate():
+    """The record with which the second epoch begins is compacted away before the third leader copies it."""
+    world = compacting(5, min_insync_replicas=1, log_roll_ms=1000)
+    replicas = partition(world.processes[world.leader("names", 0)]).replicas
+    first, second, third = (world.processes[node_id] for node_id in replicas)
+    write(world, first.node_id, (b"a", b"committed"))
+    third.kill()
+    assert world.run(10_000, lambda: len(partition(first).isr) == 2)
+    world.cut |= {(first.node_id, second.node_id), (second.node_id, first.node_id)}
+    world.run(600)  # the follower's waiting fetch would still get the record
+    write(world, first.node_id, (b"a", b"never committed"), acks=1, pause_ms=10)
+    first.kill()
+    world.cut.clear()
+    assert world.run(10_000, lambda: partition(second).leads)
+    write(world, second.node_id, *[(b"b", b"other")] * 8)
+
+    third.start()
+    assert world.run(10_000, lambda: third.node_id in partition(second).isr)
+    second.kill()
+    assert world.run(10_000, lambda: partition(third).leads)
+    first.start()
+    assert world.run(10_000, lambda: first.node_id in partition(third).isr)
+    assert values(first) == values(third) == [b"committed"]

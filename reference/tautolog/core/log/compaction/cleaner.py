@@ -6,6 +6,11 @@ value (tombstones) stay for `delete.retention.ms` after the cleaner first proces
 changes the active segment, records that may not be durable, and batches whose records cannot be read. A batch with the last sequence
 number of a producer, or with the last offset of a rewritten segment, stays without its records.
 
+So does the first batch of each leader epoch, because a replica that copies this log learns from the batches where the epochs begin. Without
+it, that replica would take the gap for a part of the previous epoch. As the leader, it would then let a deposed leader keep records there
+that were never committed. Each file keeps the first batch of its first epoch, too, because retention may remove the files before it. Epoch
+0 needs none, since it follows no other.
+
 Records of aborted transactions are removed at once. The marker at the end of a transaction stays while the log has a batch of this
 transaction, and then for `delete.retention.ms`: a consumer that has read some of the records must find the marker, too. The last marker
 of a producer stays if no other batch has the producer's epoch.
@@ -182,10 +187,11 @@ class Cleaner:
         horizon_ms = batch.delete_horizon_ms
         return batch.last_offset < self._purge_to and horizon_ms is not None and self._expiry_ms >= horizon_ms
 
-    def _cleaned(self, batch: Batch, chunk: Buffer) -> Steps[tuple[Buffer | None, bool]]:
+    def _cleaned(self, batch: Batch, chunk: Buffer, *, begins_epoch: bool) -> Steps[tuple[Buffer | None, bool]]:
         """Return the remaining part of a batch, and whether it has changed."""
+        stays = begins_epoch or self._producers.is_last(batch)
         if batch.is_control:
-            return self._cleaned_marker(batch, chunk)
+            return self._cleaned_marker(batch, chunk, stays=stays)
         if batch.is_transactional:
             self._in_transaction.add(batch.producer_id)
         cleaned: bytearray | bool = False
@@ -206,9 +212,9 @@ class Cleaner:
         if cleaned:
             return memoryview(chunk)[batch.position : batch.position + batch.size], False
         yield correct_max_timestamp(chunk, batch)
-        return (emptied(batch), batch.record_count > 0) if self._producers.is_last(batch) else (None, True)
+        return (emptied(batch), batch.record_count > 0) if stays else (None, True)
 
-    def _cleaned_marker(self, batch: Batch, chunk: Buffer) -> tuple[Buffer | None, bool]:
+    def _cleaned_marker(self, batch: Batch, chunk: Buffer, *, stays: bool) -> tuple[Buffer | None, bool]:
         """Return the marker of a transaction if it stays, and whether it has changed.
 
         Consumers get the list of aborted transactions. A transaction leaves this list in one round, and its marker
@@ -222,7 +228,7 @@ class Cleaner:
         if horizon is None:
             return with_horizon(chunk, batch, self._horizon_ms), True
         is_known = batch.base_offset < self._oldest_snapshot and not self._producers.was_aborted(batch)
-        removable = self._has_passed(batch) and is_known and not self._producers.is_last(batch)
+        removable = self._has_passed(batch) and is_known and not stays
         return (None, True) if removable else (whole, False)
 
     def _rewrite(self, group: list[Segment], end_offset: int) -> Round:
@@ -231,7 +237,7 @@ class Cleaner:
         target.interval = self._config.index_interval_bytes  # a round keeps the configs with which it began
         storage.remove(path)
         out = bytearray()
-        changed = len(group) > 1
+        changed, leader_epoch = len(group) > 1, 0
         dropped: tuple[Batch, Buffer] | None = None
         for segment in group:
             yield FILE
@@ -239,7 +245,8 @@ class Cleaner:
             while found := (yield from batches.next()):
                 _, batch, chunk = found
                 target.rewritten = batch.next_offset == end_offset
-                cleaned, less = yield from self._cleaned(batch, chunk)
+                cleaned, less = yield from self._cleaned(batch, chunk, begins_epoch=batch.leader_epoch > leader_epoch)
+                leader_epoch = batch.leader_epoch
                 # The last batch of the file stays, so it is a change only if another one follows, or if it loses records.
                 changed = changed or dropped is not None or (less and cleaned is not None)
                 dropped = (batch, chunk) if cleaned is None else None

@@ -3,9 +3,9 @@
 Records below the local log come from the object store, and a thread reads those that are not in the page cache. Until they have
 arrived, the response has no records, and the caller may wait.
 
-The cleaner may leave an empty batch at the end of a segment, where Kafka's leaves none. If a response has only empty batches,
-KafkaJS requests them for ever, and kafka-go goes back to offset 1. So a read skips them, unless they are the last batches that
-the consumer may read: then they move its position to the end, as in Kafka.
+The cleaner may leave an empty batch at the end of a segment or the start of an epoch, where Kafka's leaves none. If a response has only
+empty batches, KafkaJS requests them for ever, and kafka-go goes back to offset 1. So a read skips them, unless they are the last
+batches that the consumer may read: then they move its position to the end, as in Kafka.
 """
 
 from __future__ import annotations
