@@ -7,7 +7,7 @@ from tautolog.core.partition.follower.flushing import FlushingPartitions
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka
-from tautolog.testing.stateful import machine, progress
+from tautolog.testing.stateful import machine, progress, simulator
 
 pytestmark = pytest.mark.slow
 SENDS = "sends beside a slow disk"
@@ -61,6 +61,15 @@ def test_plain_sends_do_not_wait_for_a_slow_disk(brokers, fsync):
     cluster = checked(brokers, fsync=fsync)
     assert any(cluster.outlast("disk-slow", broker).ok and work(cluster, SENDS) for broker in cluster.brokers)
     assert work(cluster, SENDS) > 10
+    assert finding(cluster) == "holds"
+
+
+def test_send_may_wait_for_room_in_a_tiny_queue_that_a_transaction_has_filled(monkeypatch):
+    monkeypatch.setattr(simulator, "small_limits", lambda _: {"record_bytes": 1})
+    cluster = checked(1, fsync="interval", small_limits=True)
+    cluster.start_workload()
+    cluster.wait(1000)
+    assert cluster.outlast("disk-slow", 1).ok
     assert finding(cluster) == "holds"
 
 

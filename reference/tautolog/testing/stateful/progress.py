@@ -6,7 +6,8 @@ from `min.insync.replicas`, and never from the inner state of a broker:
 * A broker that is down or unreachable must be replaced within `limit_ms`. Then each partition with enough other replicas takes
   records and shows them to `read_committed` consumers. Transactions and groups go on if their coordinators' logs have enough, too.
 * A slow disk stays in use, so only work that needs no sync of it is owed, and without delay: the sends to a topic without transactions.
-  With `fsync="always"`, that leaves only the partitions that have no replica on this disk.
+  With `fsync="always"`, that leaves only the partitions that have no replica on this disk. With a tiny queue of records
+  (`small_limits`), it leaves none, because one transactional batch that waits for the disk fills this queue.
 
 Its clients have their own topics and their own group. They work beside the background workload, which may hold them up.
 """
@@ -19,6 +20,7 @@ from itertools import count
 from typing import Final
 
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful import background
@@ -51,6 +53,7 @@ class ProgressCheck:
 
     def __init__(self, session: Session, transport: SimulatorTransport) -> None:
         self._session, self._admin, self._fsync = session, session.admin, transport.fsync
+        self._has_tiny_queue = transport.world.limits.record_bytes < SHIPPED.record_bytes
         self._next_number = count(FIRST_NUMBER).__next__
         # The failed broker may be the controller, whose successor begins the sessions of the brokers again.
         self.limit_ms = CLIENTS_MS + 2 * transport.failover_ms
@@ -193,6 +196,8 @@ class ProgressCheck:
     def _beside_a_slow_disk(self, broker: int) -> None:
         """Transactions keep the disk busy meanwhile. A send does not count if its partition has got another leader."""
         session, end_ms = self._session, self._session.now_ms() + _SLOW_DISK_MS
+        if self._has_tiny_queue:
+            return
         while (epochs := self._unsynced_partitions(broker)) and session.now_ms() < end_ms:
             if self._transactor is not None and not self._transactor.is_ending:
                 self._transact()
