@@ -13,7 +13,7 @@ from tautolog.local.programs.faults import Route
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 from tautolog.testing.application.load import Load
-from tautolog.testing.application.setup import diagnosis
+from tautolog.testing.application.setup import diagnosis, watching
 from tautolog.testing.application.setup.findings import Ids, id_field, varying
 from tautolog.testing.application.setup.proposals import after_restart, proposals
 from tautolog.testing.application.setup.sampling import FILE, Output, Sample, Sampled
@@ -203,6 +203,20 @@ def test_what_only_the_user_knows_is_never_set():
 )
 def test_topics_that_a_program_fills_itself_are_no_input(reads, own, expected):
     assert proposed_input(reads, [], own) == expected
+
+
+def test_login_that_is_refused_during_a_look_is_not_taken_for_a_missing_one(monkeypatch):
+    monkeypatch.setattr(watching, "START_POLL_S", 0)
+    monkeypatch.setattr(watching, "Processes", lambda _: Mock(ports=[]))
+    answers = {"programs.servers": ([], False), "backlog": [], "programs.events": (0, [])}
+    kafka = Mock(ask=lambda question, *_: answers[question])
+    # The program tries just after the first of these two questions.
+    kafka.contacts = Mock(side_effect=lambda: Contacts(mechanism="PLAIN" * kafka.complaints.called))
+    kafka.complaints = Mock(side_effect=lambda: ["login-refused user=shop"] * kafka.contacts.called)
+    service = Mock(dependencies={}, env={}, commands={}, has_login=True, start=lambda _: Mock(output=""))
+    watch = watching.Watch(service, kafka, lambda _: None)
+    with pytest.raises(Trouble, match="refuses the program's login"):
+        watch.until_started([], 60, is_patient=False)
 
 
 def test_diagnosis_names_a_mechanism_that_the_broker_lacks_and_a_real_kafka():

@@ -105,7 +105,8 @@ class Watch:
         kafka, now = self.kafka, time.monotonic()
         self._show(f"watching the program {self.stage}: {now - self.began:.0f} s")
         self.processes.look()
-        self.contacts = kafka.contacts()
+        # The contacts are read last, so that they have each attempt of which the broker has complained.
+        complaints, self.contacts = kafka.complaints(), kafka.contacts()
         servers, self.is_traced = kafka.ask("programs.servers", str(self.program.log))
         self.servers = undeclared(
             servers, read_dependencies(self._service.dependencies), self._service.env.get(REGISTRY)
@@ -121,7 +122,7 @@ class Watch:
         facts = read, bool(self.contacts.connections), self.contacts.groups, set(self.processes.ports), len(ends)
         if facts != self._facts:
             self._facts, self.changed_at = facts, now
-        self._require_working(ends, now)
+        self._require_working(ends, complaints, now)
 
     def _failures(self) -> list[Event]:
         """Return the exits, apart from the clean exits of a consumer, which has only run out of records."""
@@ -131,14 +132,13 @@ class Watch:
         self.exits_when_idle = len(failures) < len(ends)
         return failures
 
-    def _require_working(self, ends: Sequence[Event], now: float) -> None:
+    def _require_working(self, ends: Sequence[Event], complaints: Sequence[str], now: float) -> None:
         if others := diagnosis.other_kafkas(self.servers):
             raise self.trouble(
                 f"the program has connected to {others[0]}, which may be a real Kafka, so it was stopped. {diagnosis.ADDRESS} "
                 f"If that server is no Kafka, name it with --dependency NAME={others[0]}."
             )
-        has_login = self._service.has_login
-        if text := diagnosis.refused_at_once(self.contacts, self.kafka.complaints(), has_login=has_login):
+        if text := diagnosis.refused_at_once(self.contacts, complaints, has_login=self._service.has_login):
             raise self.trouble(text)
         if self.missing and (ends or now > min(self.missing.values()) + CREATION_S):
             raise self.trouble(f"the program asks for topics that do not exist: {', '.join(self.missing)}.")
