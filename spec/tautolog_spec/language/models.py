@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property
 
 import attrs
 
@@ -340,7 +341,7 @@ class Model:
         """Check the model."""
         check(self)
 
-    @property
+    @cached_property
     def sorts(self) -> tuple[Sort, ...]:
         """All sorts, in order of appearance, including those that only quantifiers use."""
         found = [sort for one in self.relations for sort in one.sorts]
