@@ -179,7 +179,7 @@ def test_recovered_cluster_keeps_the_segments_that_it_has_forgotten(marked, know
     world.run(3000)
     assert before <= world.uploads()
     assert world.remote_values() == [value_of(number) for number in range(12) if marked or not 3 <= number < 9]
-    assert marked != any("offsets 3 to 8 are neither" in line for line in world.reports)
+    assert marked != any("offsets 3 to 8 cannot be read" in line for line in world.reports)
     assert marked != any("has lost the offsets 3 to 8" in text for text in world.problems())
     world.delete_records(9)
     assert not world.problems()

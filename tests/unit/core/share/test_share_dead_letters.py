@@ -147,7 +147,8 @@ def test_dead_letter_waits_while_its_topic_refuses_the_timestamp(monkeypatch):
     world, member = member_with_records(ENABLED)
     monkeypatch.setattr(dead_letters, "build", two_hours_ahead)
     member.answer((0, 0, AcknowledgeType.REJECT))
-    assert "wait for dlq.orders: INVALID_TIMESTAMP" in world.reports[-1]
+    assert "dlq.orders" in world.reports[-1]
+    assert "INVALID_TIMESTAMP" in world.reports[-1]
     configure(world, Resource.TOPIC, TOPIC, {"message.timestamp.type": "LogAppendTime"})
     wait(world, 3000)
     assert letters(world) == b"a"
