@@ -207,7 +207,7 @@ def test_topics_that_a_program_fills_itself_are_no_input(reads, own, expected):
 
 def test_login_that_is_refused_during_a_look_is_not_taken_for_a_missing_one(monkeypatch):
     monkeypatch.setattr(watching, "START_POLL_S", 0)
-    monkeypatch.setattr(watching, "Processes", lambda _: Mock(ports=[]))
+    monkeypatch.setattr(watching, "Processes", lambda _: Mock(ports=[], busy_at=0))
     answers = {"programs.servers": ([], False), "backlog": [], "programs.events": (0, [])}
     kafka = Mock(ask=lambda question, *_: answers[question])
     # The program tries just after the first of these two questions.
