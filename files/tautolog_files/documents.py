@@ -86,7 +86,8 @@ def json_objects(lines: Iterable[tuple[int, str]], name: str, limit: int = MAX_L
                 parts.append(line)
                 size += len(line) + 1
                 if size > limit:
-                    raise UnreadableError(name, f"the object is longer than the limit of {size_text(limit)}", first)
+                    cause = f"the object is longer than the limit of {size_text(limit)}"
+                    raise UnreadableError(name, f"{cause}: check that this file is in JSON Lines format", first)
                 if not closes:
                     continue
             yield first, "\n".join(parts)

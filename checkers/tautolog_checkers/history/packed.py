@@ -177,7 +177,7 @@ def read_packed(data: bytes, problems: Problems) -> History:
                 lines.append(body)
         _set_times(events, times)
     except ValueError as error:
-        problems.report(0, str(error))
+        problems.report(0, f"{error}; this packed history is corrupt or truncated, so copy or record it again")
     others = read_lines(b"".join(lines), problems).events
     if events:
         others = sorted(events + others, key=lambda event: event.index)

@@ -83,7 +83,11 @@ def _fail(verb: str, calls: list[FrameType]) -> NoReturn:
     last = next((one for one in reversed(calls) if _package(one) not in sys.stdlib_module_names), calls[-1])
     place = f"{last.f_code.co_qualname} of {last.f_globals.get('__name__')}"
     # No broker contains this exception. The process in which it is raised names the broker.
-    raise CheckFailed(1, f"a step does not end: it {verb} in {place}", Guarantee.PROGRESS)
+    raise CheckFailed(
+        1,
+        f"a step does not end: it {verb} in {place}; look for an endless loop or a blocking call there",
+        Guarantee.PROGRESS,
+    )
 
 
 def _calls_of_step(frame: FrameType | None) -> list[FrameType]:

@@ -131,7 +131,9 @@ class ForgottenConfigs:
             try:
                 notes.save(runtime.storage, FILE, json.dumps(noted))
             except StorageError as error:  # a broker with a full disk must start, so that its operator can make room
-                runtime.report("warning", f"the current configs could not be saved for the next startup: {error}")
+                runtime.report(
+                    "warning", f"the current configs could not be saved for the next startup: {error}; check the disk"
+                )
 
     def _problems(self) -> Iterator[OwnProblem]:
         layers = dict(self._config.all_layers())

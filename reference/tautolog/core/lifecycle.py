@@ -157,7 +157,10 @@ class Lifecycle:
         try:
             self._runtime.storage.replace(PATH, json.dumps({"epoch": self.epoch}).encode())
         except StorageError as error:
-            self._runtime.report("warning", f"{PATH} cannot be written: {error}")
+            self._runtime.report(
+                "warning",
+                f"{PATH} cannot be written: {error}; check the disk, or the next restart may count as unclean",
+            )
         self._catch_up()
 
     def _catch_up(self) -> None:

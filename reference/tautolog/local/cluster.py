@@ -346,7 +346,9 @@ class Cluster:
             if leaders.get(partition) in self._answering():
                 return leaders[partition]
             await asyncio.sleep(POLL_S)
-        raise BrokerError(f"partition {partition} of {topic} had no leader for {LEADER_S:g} s")
+        raise BrokerError(
+            f"partition {partition} of {topic} had no leader for {LEADER_S:g} s: restart or resume the brokers that are down"
+        )
 
     async def _topics(
         self, name: str | None, asked: int | None = None, *, create: bool = True

@@ -147,7 +147,9 @@ def _known(key: int, version: int) -> schema.Api:
     served = api.request.versions
     if version not in served:
         title = api.request.name.removesuffix("Request")
-        raise ProtocolError(f"{title} version {version} is outside {served.first}-{served.last}")
+        raise ProtocolError(
+            f"{title} version {version} is outside {served.first}-{served.last}, the versions that Tautolog supports"
+        )
     return api
 
 
@@ -189,7 +191,9 @@ def _served(key: int, version: int) -> MessageCodec | _Nameless:
 
 def _client_id(data: memoryview, size: int) -> str:
     if size > len(data) - 10:
-        raise ProtocolError(f"request header: a client id of {size} bytes announced, {len(data) - 10} left")
+        raise ProtocolError(
+            f"request header: a client id of {size} bytes announced, {len(data) - 10} left, so this is not a valid Kafka request"
+        )
     try:
         return data[10 : 10 + size].tobytes().decode()
     except UnicodeDecodeError:

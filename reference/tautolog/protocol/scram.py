@@ -105,7 +105,10 @@ class Mechanism(NamedTuple):
         proof = _xor(self._mac(salted, b"Client Key"), self._mac(keys.stored_key, signed))
         last = yield final + b",p=" + b64encode(proof)
         if not hmac.compare_digest(last, b"v=" + b64encode(self._mac(keys.server_key, signed))):
-            raise LoginError("the other side does not know the password", user)
+            raise LoginError(
+                "the other side does not know the password: its SCRAM signature is wrong, so check the broker's address",
+                user,
+            )
 
     def _mac(self, key: bytes, message: bytes) -> bytes:
         return hmac.digest(key, message, self.digest)

@@ -46,7 +46,10 @@ class SchemaRegistry:
         except Undecodable as error:
             raise Reject(f"the value cannot be decoded: {error.message}") from None
         if decoded is None:
-            raise Reject("the value cannot be decoded: it names no schema of the registry")
+            raise Reject(
+                "the value cannot be decoded: it names no schema of the registry; "
+                "check that its producer uses a schema registry serializer"
+            )
         return decoded
 
     async def _load(self, value: bytes, headers: Headers) -> Decoded | None:

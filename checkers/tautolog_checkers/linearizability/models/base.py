@@ -65,7 +65,9 @@ class Model:
 
         An operation with the result `UNKNOWN` is always allowed. If it has no effect, it returns `state`.
         """
-        raise ModelError(f"{type(self).__name__} has no step for {op.f} in {state!r}")
+        raise ModelError(
+            f"{type(self).__name__} has no step for {op.f} in {state!r}: handle this operation in its step() method"
+        )
 
     def readonly(self, op: Op) -> bool:  # noqa: ARG002  # a hint that says no
         """Return whether the operation never changes the state."""

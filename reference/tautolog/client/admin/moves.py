@@ -435,7 +435,9 @@ def _check_sight(link: Link, goal: Goal) -> None:
         raise Failed(
             f"{hidden}, so replicas could stay on the broker: connect as a user with Describe permission on all topics"
         )
-    link.cluster.warn(f"{hidden}, so the plan may leave topics out")
+    link.cluster.warn(
+        f"{hidden}, so the plan may leave topics out: to include all, connect as a user with Describe permission on all topics"
+    )
 
 
 def _takers(nodes: Sequence[int]) -> str:

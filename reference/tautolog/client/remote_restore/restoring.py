@@ -80,7 +80,8 @@ async def restore(
     folder = f"{parent}/{topic_id.hex()}"
     if checked.topic_id == topic_id:
         cluster.warn(
-            f"an interrupted run has already created topic {wanted.name}, with the offsets that the store had then"
+            f"an interrupted run has already created topic {wanted.name}, with the offsets that the store had then; "
+            "if you need newer records, restore again under another name with --topic"
         )
     else:
         await target.put(f"{folder}/{NOTE}", note)

@@ -139,7 +139,10 @@ def _unrolled(named: dict[str, Any]) -> Any:
         parts = [size(field["type"]) for field in fields]
         values, least_bytes = 1 + sum(part[0] for part in parts), sum(part[1] for part in parts)
         if values > MOST_VALUES_A_BYTE * max(least_bytes, 1):
-            raise ValueError(f"its record {kind['name']} has more than {MOST_VALUES_A_BYTE} values for each byte")
+            raise ValueError(
+                f"its record {kind['name']} has more than {MOST_VALUES_A_BYTE} values for each byte, "
+                "which is the decoder's limit: use fewer nested records and null fields"
+            )
         sizes[name] = values, least_bytes
         return {"type": "record", "name": name, "fields": fields}
 

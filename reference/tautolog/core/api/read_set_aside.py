@@ -24,5 +24,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> ReadSetAsideRespon
     try:
         return ReadSetAsideResponse(ErrorCode.NONE, *records.read(entry, body.file, body.position))
     except StorageError as error:
-        broker.report("error", f"{body.folder} cannot be read: {error}")
+        broker.report(
+            "error", f"the set-aside records in {body.folder} cannot be read: {error}; check this broker's disk"
+        )
         return ReadSetAsideResponse(ErrorCode.KAFKA_STORAGE_ERROR)

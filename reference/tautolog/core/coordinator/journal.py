@@ -278,12 +278,16 @@ class Journal:
         return found
 
     def _report_skipped(self, where: str, replay: Replay) -> None:
+        advice = "the coordinator continues without it, so check the state of your groups and transactions"
         for reason in replay.reasons:
-            self._runtime.report("error", f"{where}: {reason}")
+            self._runtime.report("error", f"{where}: {reason}; {advice}")
         if more := replay.skipped - len(replay.reasons):
             self._runtime.report("error", f"{where}: skipped {count(more, 'more record')}")
         if replay.unknown:
-            self._runtime.report("warning", f"{where}: skipped {count(replay.unknown, 'record')} of unknown type")
+            self._runtime.report(
+                "warning",
+                f"{where}: skipped {count(replay.unknown, 'record')} of unknown type; check whether a newer release has written to this topic",
+            )
 
     def _complain(self, index: int, problem: str, reason: object) -> None:
         """Report a problem once while it lasts, because clients and timers try again many times."""

@@ -125,7 +125,8 @@ class Markers:
                         name = ending.transaction.transactional_id
                         self._runtime.report(
                             "warning",
-                            f"{partition} rejected the marker of transaction {name}, because it knows a later producer epoch",
+                            f"{partition} rejected the marker of transaction {name}, because it knows a later producer epoch; "
+                            "the transaction has already ended there, so no action is needed",
                         )
         ending.answers -= 1
         if ending.answers == 0:

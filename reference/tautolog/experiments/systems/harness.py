@@ -259,7 +259,10 @@ def _warm(series: Series, take_turn: Callable[[], Sample], figure: str, longest_
 def _take_turn(turn: Turn, seconds: float, server: Server, everyone: Sequence[Server]) -> Sample:
     stored = usage.stored_bytes(server.folder)
     if stored > MAX_STORED_BYTES:
-        raise OSError(f"{server.folder} still holds {stored / 1e9:.1f} GB from earlier measurements")
+        raise OSError(
+            f"{server.folder} still holds {stored / 1e9:.1f} GB from earlier measurements, "
+            "so this one stops before the disk fills up: check why the server does not delete its data"
+        )
     os.sync()
     _await_idle([pid for one in everyone for pid in one.pids()])
     meter = Meter(server)

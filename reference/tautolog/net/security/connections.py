@@ -113,7 +113,11 @@ class SecureConnection(CheckedConnection):
         if len(self._logins) > MOST_LOGINS:
             oldest = next(iter(self._logins))
             del self._logins[oldest]
-            oldest.deny(LoginError("too many logins are incomplete, and this is the oldest"))
+            oldest.deny(
+                LoginError(
+                    "too many logins are incomplete, and this is the oldest: look for clients that connect but do not authenticate"
+                )
+            )
 
     def _end_login(self, user: str | None) -> None:
         """Serve the peer as this user from now on. Raises `LoginError`."""
@@ -132,7 +136,7 @@ class SecureConnection(CheckedConnection):
         if self._deadline_ms is None:
             super()._check(now_ms)
         elif now_ms > self._deadline_ms:
-            self.deny(LoginError(f"no login within {LOGIN_MS // 1000} s"))
+            self.deny(LoginError(f"no login within {LOGIN_MS // 1000} s: check the client's security.protocol"))
 
     def _handshake(self, tls: ssl.SSLObject) -> None:
         tls.do_handshake()

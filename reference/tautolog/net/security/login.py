@@ -145,7 +145,7 @@ class SaslConnection(SecureConnection):
             self._asked += 1
             super()._request(now, frame)
         else:
-            self.deny(LoginError(f"a request with API key {key} before the login"))
+            self.deny(LoginError(f"a request with API key {key} before the login: configure the client for SASL"))
 
     def _open(self, frame: memoryview) -> tuple[OpenRequest, Any]:
         """Decode a request of SASL. Later requests wait until it has an answer."""
@@ -158,7 +158,11 @@ class SaslConnection(SecureConnection):
         answer = SaslHandshakeResponse(ErrorCode.NONE, list(self._loaded.mechanisms))
         if body.mechanism not in self._loaded.mechanisms:
             answer.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
-            self._fail(request, answer, LoginError(f"the mechanism {body.mechanism[:20]} is not enabled"))
+            self._fail(
+                request,
+                answer,
+                LoginError(f"the mechanism {body.mechanism[:20]} is not enabled: check the client's sasl.mechanism"),
+            )
         elif self._mechanism not in {"", body.mechanism}:
             self._fail(request, answer, LoginError("a connection cannot change its mechanism"))
         else:

@@ -301,7 +301,10 @@ class _Channel(asyncio.BufferedProtocol):
             else:
                 frame = encode_request(ENVELOPE, 0, pending.number, call.channel, wrap(call, version))
         except Exception as error:  # noqa: BLE001  # it ends only this call
-            self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNSUPPORTED, f"it cannot be written: {error}"))
+            self._calls.loop.call_soon(
+                pending.end,
+                Failure(FailureKind.UNSUPPORTED, f"the request cannot be encoded because of a bug: {error}"),
+            )
             self._calls.loop.call_soon(self._calls.contain, f"a call with API key {call.key}", error)
             return
         size, most = sum(map(len, frame)), MAX_FRAME if call.client is None else LARGEST_FORWARDED

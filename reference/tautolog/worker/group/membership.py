@@ -361,7 +361,10 @@ class Membership:
     def _lose(self, partition: Assigned) -> None:
         """Stop the work on a partition at once, because another worker has taken it over."""
         if not partition.lost:
-            log.warning("%s was taken over by another worker", partition)
+            log.warning(
+                "%s was taken over by another worker, which continues the work; if this recurs, look for long pauses of this process",
+                partition,
+            )
             partition.lost = True
             partition.revoke()
             self._runners.cancel([partition])
@@ -534,7 +537,10 @@ class Membership:
     def _cancel_before_leases_end(self) -> None:
         for partition in self._owned.all:
             if self._leases.ends_soon(str(partition.log)) and not partition.expiring:
-                log.warning("the lease on %s could not be renewed: its handlers are cancelled", partition)
+                log.warning(
+                    "the lease on %s could not be renewed: its handlers are cancelled; check the connection to the store",
+                    partition,
+                )
                 partition.expiring = True
                 self._runners.cancel([partition], spare_threads=True)
                 self._outdated.set()

@@ -242,7 +242,7 @@ class ClusterPrimary(AnnouncedPrimary):
                 kept = [one for one in self._guides if one in self._seeds or one == guide]
                 self._guides = list(dict.fromkeys([*kept, *found]))
                 return found[0]
-        raise StoreUnavailable(f"no node has slot {self.slot}")
+        raise StoreUnavailable(f"no node has slot {self.slot} (check the Redis Cluster with redis-cli --cluster check)")
 
 
 async def _command(client: Redis, *arguments: str) -> Any:

@@ -268,7 +268,11 @@ class Fetcher:
         except (StorageError, RecordsError) as error:
             if not state.append_failed:
                 state.append_failed = True
-                self._runtime.report("error", f"{partition.log.folder}: fetched records cannot be appended: {error}")
+                self._runtime.report(
+                    "error",
+                    f"{partition.log.folder}: fetched records cannot be appended: {error}; "
+                    "this follower keeps retrying; if it stays out of sync, run tautolog cluster health",
+                )
             self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
         except (InvariantBroken, SyncFailed):
             raise

@@ -132,7 +132,9 @@ class _SetAsideTruncation:
             self._end()
         else:
             self._runtime.report(
-                "error", f"{log.folder} is not truncated, because its records cannot be set aside: {error}"
+                "error",
+                f"{log.folder} is not truncated, because its records cannot be set aside: {error}; "
+                "check the disk and its free space; the broker keeps retrying",
             )
             self._runtime.after(AGAIN_MS, self._end)
 

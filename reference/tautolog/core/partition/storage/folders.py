@@ -90,7 +90,10 @@ class Folders:
                 if target is None or target in names:
                     target = _free_name(name + STRAY, names)
                     names[target] = None
-                    report("warning", f"{name} belongs to no topic; it was renamed to {target}")
+                    report(
+                        "warning",
+                        f"{name} belongs to no topic; it was renamed to {target}, which nothing reads, so you may delete it",
+                    )
                 storage.rename(name, target)
                 renamed = True
             else:
