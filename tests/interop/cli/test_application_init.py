@@ -9,13 +9,14 @@ import subprocess
 import sys
 import threading
 import tomllib
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
+from confluent_kafka import Consumer
 
-from tautolog.local.ports import free_port
+from tautolog.local.ports import free_port, reserve
 from tautolog.local.python import TAUTOLOG
 
 pytestmark = pytest.mark.slow
@@ -63,7 +64,8 @@ def test_service_with_replicas_and_a_server_gets_from_its_command_to_a_verdict(t
         assert (code, "Fill in a sample record" in said) == (0, True), said + warned
         assert "would reach your real servers" in warned
         seen = options(tmp_path)
-        assert seen.keys() - {"seeds"} == {"command", "env", "topic", "start-timeout", "dependency", "require"}
+        expected = {"command", "env", "topic", "start-timeout", "dependency", "require"}
+        assert seen.keys() - {"seeds"} == expected, said + warned
         assert "recovery" in seen["require"]
         assert (seen["topic"], seen["dependency"]) == ("orders", {"cache": address})
         answer(tmp_path, "value", "allow")
@@ -191,6 +193,18 @@ def test_fixed_port_in_the_output_gets_the_broker(tautolog_test, tmp_path):
     )
     code, said, warned = tautolog_test("--init", "--topic", "orders", "sh", "-c", line, "sh", *PICKY[1:])
     assert (code, options(tmp_path).get("port")) == (0, port), said + warned
+
+
+def test_topic_of_another_client_is_not_taken_for_one_that_the_program_needs(tautolog_test, tmp_path):
+    """Such a client may have been retrying since an earlier broker had this port."""
+    with ExitStack() as stack:
+        (port,) = reserve(1, stack)
+        other = Consumer({"bootstrap.servers": f"127.0.0.1:{port}", "group.id": "g", "reconnect.backoff.max.ms": 100})
+        stack.callback(other.close)
+        other.subscribe(["payments"])
+        code, said, warned = tautolog_test("--init", "--port", str(port), *PICKY)
+    found = options(tmp_path)
+    assert (code, found.get("topic"), found.get("create")) == (0, "orders", None), said + warned
 
 
 @pytest.mark.parametrize("habit", ["gives-up", "repartition"])

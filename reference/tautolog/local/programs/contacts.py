@@ -1,6 +1,9 @@
 """Notes how the clients of a cluster begin, so that a test can say why a program does not get to its work.
 
 It reads only the first responses of each connection, and no records. It begins when it is asked to, so the fixtures pay nothing.
+
+The groups and the unknown topics are only those of the program, because `--init` provides what they show. Other clients reach the broker
+too: a results command, or one that has been retrying since an earlier broker had this port.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ import attrs
 
 from tautolog.client.protocol import name_of_code
 from tautolog.client.traffic import FETCHES, HEARTBEATS, Frames
+from tautolog.local.programs.taps import RunTap
 from tautolog.local.proxy import Tap
 from tautolog.protocol.codec import decode_request, decode_response
 from tautolog.protocol.errors import ErrorCode, ProtocolError
@@ -56,9 +60,9 @@ class Contacts:
     is_logged_in: bool = False
     groups: list[str] = attrs.field(factory=list)
     asks_for_offsets: bool = False
-    """Whether a client has asked for committed offsets, which it can do without joining the group."""
+    """Whether the program has asked for committed offsets, which it can do without joining the group."""
     unknown_topics: list[str] = attrs.field(factory=list)
-    """The topics that did not exist when a client asked for them."""
+    """The topics that did not exist when the program asked for them."""
     created: list[str] = attrs.field(factory=list)
     """The topics that a client has tried to create."""
     compacted: list[str] = attrs.field(factory=list)
@@ -93,6 +97,7 @@ class ContactTap(Tap):
 
     def __init__(self, inner: Tap, contacts: Contacts) -> None:
         self._inner, self._contacts = inner, contacts
+        self._is_program = isinstance(inner, RunTap)
         self._requests, self._responses = Frames(), Frames()
         self._waiting: dict[int, tuple[int, int]] = {}
         self._count = 0
@@ -123,7 +128,7 @@ class ContactTap(Tap):
     def _asked(self, key: int, request: Any) -> None:
         if key == api_keys.SASL_HANDSHAKE:
             self._contacts.mechanism = request.mechanism
-        elif key in _JOINS:
+        elif key in _JOINS and self._is_program:
             _add(self._contacts.groups, request.group_id)
         elif key == api_keys.CREATE_TOPICS:
             _add(self._contacts.created, *(topic.name for topic in request.topics))
@@ -132,14 +137,14 @@ class ContactTap(Tap):
                     config.name == "cleanup.policy" and "compact" in (config.value or "") for config in topic.configs
                 ):
                     _add(self._contacts.compacted, topic.name)
-        elif key == api_keys.OFFSET_FETCH:
+        elif key == api_keys.OFFSET_FETCH and self._is_program:
             self._contacts.asks_for_offsets = True
 
     def _answered(self, key: int, response: Any) -> None:
         contacts = self._contacts
         if key == api_keys.SASL_AUTHENTICATE:
             contacts.is_logged_in = not response.error_code
-        elif key == api_keys.METADATA:
+        elif key == api_keys.METADATA and self._is_program:
             _add(contacts.unknown_topics, *(topic.name for topic in response.topics if not topic.partitions))
         api = type(response).__name__.removesuffix("Response")
         for code, name, reason in _errors(response, ""):
