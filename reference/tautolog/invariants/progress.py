@@ -130,6 +130,10 @@ class Progress(Rule):
         if replica.log.folder in clock.deleted:
             clock.deleted.remove(replica.log.folder)
 
+    def removing(self, replica: Replica) -> None:
+        """A truncation or a deletion cancels the checkpoint in flight, so the next one has a whole interval."""
+        self._clocks[replica.node].due.pop(f"{replica.name}: {_no_checkpoint(replica.log.end_offset)}", None)
+
     def closed(self, replica: Replica) -> None:
         """The files of this replica must go."""
         self._clocks[replica.node].deleted.append(replica.log.folder)
@@ -206,7 +210,7 @@ class Progress(Rule):
             and log.checkpoints.recovery_point < replica.end == replica.high_watermark
         ):
             limit_ms = config("log.flush.offset.checkpoint.interval.ms")
-            yield f"the records below offset {replica.end} get no checkpoint", limit_ms
+            yield _no_checkpoint(replica.end), limit_ms
         cleans = log.local.config.compacts and replica.node.broker.config.get_bool("log.cleaner.enable")
         cleans = cleans and (replica.node.broker.clock.may_expire or not log.local.config.min_compaction_lag_ms)
         if cleans and is_confirmed and not (clock.syncs and any(one.log.compaction.awaits_sync for one in replicas)):
@@ -279,6 +283,10 @@ class Progress(Rule):
         for name, state in () if refused else wanted[: node.broker.limits.elections_at_once]:
             if state.leader != state.replicas[0]:
                 node.fail(f"{name} does not get its preferred leader", Guarantee.PROGRESS)
+
+
+def _no_checkpoint(end_offset: int) -> str:
+    return f"the records below offset {end_offset} get no checkpoint"
 
 
 def _is_disk_error(text: str) -> bool:

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tautolog.core.log.checkpoints.writer import Checkpoints
 from tautolog.sim.plan import read
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka
 from tautolog.testing.stateful import machine
@@ -60,3 +61,20 @@ def test_only_the_stock_machine_has_the_checks_by_default(monkeypatch):
 def test_check_invariants_must_be_a_boolean():
     with pytest.raises(ValueError, match="check_invariants='no': expected True or False"):
         SimulatedKafka(check_invariants="no")
+
+
+@pytest.mark.slow
+def test_checkpoint_that_a_truncation_cancels_is_not_late(monkeypatch):
+    """A deposed leader appends a record, begins its checkpoint and truncates, all between two looks of the check."""
+    cancelled, cancel = [], Checkpoints.cancel
+    monkeypatch.setattr(Checkpoints, "cancel", lambda self: (cancelled.append(self.in_flight), cancel(self)))
+    with Cluster(SimulatedKafka(3, check_invariants=True)) as cluster:
+        cluster.create_topic("orders")
+        cluster.start_producer("shop")
+        cluster.send("shop", "orders")
+        cluster.wait(3000)
+        cluster.fault("pause", cluster.leader("orders").value, for_ms=6000)
+        cluster.send("shop", "orders", timeout_ms=10)
+        cluster.start_producer("shop")  # so that the new leader gets no retry
+        cluster.wait(12_000)
+        assert any(cancelled)
