@@ -23,6 +23,7 @@ PORT_IS_TAKEN = r"(?is)^(StartError|Refused|OSError): .*address already in use"
 
 # For the brokers that tests start: no test may pass over a contained exception.
 os.environ["TAUTOLOG_STOP_ON_BUG"] = "1"
+gc.set_threshold(10_000)  # with Python's 700, a simulation spends a twentieth of its time on collections
 api.import_all()  # otherwise the count of the calls for a request would depend on the earlier tests
 
 settings.register_profile(
