@@ -36,7 +36,9 @@ def redrive(cluster: Cluster, asked: Row) -> Row:
     with connect(cluster) as link:
         letters = [letter for found in whole(link, topic, places) if (letter := DeadLetterRecord.of(found))]
         if len(letters) < len(places):
-            raise Failed(f"{topic} has only {len(letters)} of these {len(places)} dead letters: nothing was sent")
+            raise Failed(
+                f"{topic} has only {len(letters)} of these {len(places)} dead letters: nothing was sent; reload the page, and select them again"
+            )
         for letter in letters:
             if letter.problem:
                 raise Failed(f"nothing was sent: {letter.problem}")

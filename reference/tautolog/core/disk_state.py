@@ -109,7 +109,9 @@ class DiskState:
             self._runtime.report("info", "the disk works again")
             self._quorum.reader.stop()
         else:
-            self._runtime.report("error", f"{problem.text}: other replicas take over, if there are any")
+            self._runtime.report(
+                "error", f"{problem.text}: other replicas take over, if there are any; see `tautolog cluster health`"
+            )
             if problem.kind is DiskProblemKind.FULL:
                 self._retention = self._runtime.after(0, self._retain)
             else:

@@ -140,10 +140,13 @@ class Lifecycle:
             if error is ErrorCode.DUPLICATE_BROKER_REGISTRATION:
                 self._runtime.report(
                     "warning",
-                    f"cannot register yet: another process is running as broker {self._node_id}, or has only just exited",
+                    f"cannot register yet: another process is running as broker {self._node_id}, or has only just exited; if this persists, stop that process",
                 )
             elif error:
-                self._runtime.report("error", f"the controller refuses to register this broker: {error.name}")
+                self._runtime.report(
+                    "error",
+                    f"the controller refuses to register this broker: {error.name}; check this broker's cluster.id and Tautolog version, and the controller's log",
+                )
         if error:
             if error is ErrorCode.DUPLICATE_BROKER_REGISTRATION:
                 self.epoch = -1  # the other process has replaced any earlier registration

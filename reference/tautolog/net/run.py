@@ -394,7 +394,9 @@ def _serve_http(options: Options, stack: contextlib.ExitStack) -> WebServer | No
     try:
         web = stack.enter_context(WebServer(*options.metrics))
     except OSError as error:
-        raise Refused(f"--metrics: cannot listen on {join(*options.metrics)}: {error.strerror}") from None
+        raise Refused(
+            f"--metrics: cannot listen on {join(*options.metrics)}: {error.strerror}; choose another address"
+        ) from None
     stack.enter_context(web.serving(starting))
     _say("info", f"metrics at {web.url}/metrics")
     return web

@@ -41,7 +41,9 @@ def frame_size(buffer: Buffer, position: int = 0, limit: int = MAX_FRAME) -> int
         return size
     for start, name in _STRANGERS.items():
         if head.startswith(start):
-            raise ProtocolError(f"a frame of {size} bytes announced: the peer speaks {name}, not Kafka's protocol")
+            raise ProtocolError(
+                f"a frame of {size} bytes announced: the peer speaks {name}, not Kafka's protocol; check the port and security.protocol"
+            )
     if size < 0:
         raise ProtocolError(f"a frame of negative size announced, {size}")
     raise ProtocolError(f"a frame of {size} bytes announced, the limit is {limit}")

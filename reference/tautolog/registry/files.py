@@ -68,7 +68,9 @@ class SchemaFiles:
             try:
                 _replace(path, data)
             except OSError as error:
-                _log.warning("the schema registry cannot save its schemas in %s: %s", path, error.strerror)
+                _log.warning(
+                    "the schema registry cannot save its schemas in %s: %s; check the disk", path, error.strerror
+                )
                 failures.append(error)
         if len(failures) == len(self._paths):
             raise failures[0]

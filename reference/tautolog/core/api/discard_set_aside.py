@@ -24,7 +24,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> DiscardSetAsideRes
     try:
         replicas.aside.discard(entry.folder)
     except StorageError as error:
-        broker.report("error", f"{body.folder} cannot be deleted: {error}")
+        broker.report("error", f"{body.folder} cannot be deleted: {error}; check the disk")
         return DiscardSetAsideResponse(ErrorCode.KAFKA_STORAGE_ERROR)
     finally:
         replicas.logs.former_replicas.remove(entry.folder)

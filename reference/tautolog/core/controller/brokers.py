@@ -224,7 +224,8 @@ class Brokers:
             more = f" and {count(len(alone) - 1, 'more partition')}" if alone[1:] else ""
             text = f"the data directory of broker {node_id} predates its last startup. If it is an older copy, {alone[0]}{more}"
             self._runtime.report(
-                "warning", f"{text} may lack records that no other replica has, and reuse their offsets"
+                "warning",
+                f"{text} may lack records that no other replica has, and reuse their offsets; check that it was started with the right directory",
             )
 
     def heartbeat(self, body: BrokerHeartbeatRequest, connection: int | None) -> BrokerHeartbeatResponse:
@@ -257,7 +258,9 @@ class Brokers:
         """Mark a broker whose disk does not work, and move its partitions. Return its new state. The next heartbeat repeats a failure."""
         image = self._controller.image
         if offline != disks.is_offline(broker) and not self._write([disks.marked(broker, offline=offline)], []):
-            level, text = ("warning", "does not work") if offline else ("info", "works again")
+            level, text = (
+                ("warning", "does not work; see `tautolog cluster health`") if offline else ("info", "works again")
+            )
             self._runtime.report(level, f"the disk of broker {broker.node_id} {text}")
         if offline:
             self._write([], list(handed_over(image, cache(self.rules))))
@@ -359,7 +362,7 @@ class Brokers:
         broker = self._controller.image.brokers.get(node_id)
         if self._controller.quorum.leader is None or broker is None or broker.epoch != epoch or broker.fenced:
             return
-        self._runtime.report("warning", f"broker {node_id} {why}: it is fenced")
+        self._runtime.report("warning", f"broker {node_id} {why}: it is fenced; check its log and its network")
         self._last_followers.settle()
         moved = self._moved_away(node_id)
         if self._write([BrokerRegistrationChangeRecord(node_id, epoch, fenced=1)], moved):

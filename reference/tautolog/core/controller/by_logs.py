@@ -234,7 +234,7 @@ class ByLogs:
         elif roles.recovering and not partition.recovering:
             self._runtime.reached.add(Situation.LAST_KNOWN_LEADER)
         if partition.doubts.has_lost(roles.leader):
-            text = f"broker {roles.leader} is now the leader although it has lost its log, so offsets may be reused"
+            text = f"broker {roles.leader} is now the leader although it has lost its log, so offsets may be reused; check the offsets of this partition's consumer groups"
             self._runtime.report("warning", f"{topic.name}-{index}: {text}")
         change = change_record(topic.topic_id, index, partition, roles)
         return [] if change is None else [change]

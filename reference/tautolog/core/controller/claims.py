@@ -174,7 +174,7 @@ class Claims:
         outcome = yield from task.outcome(partial(self._store.swap, key, before, claims.content_of(record)))
         if outcome is Swapped.UNCHECKED and not self._has_warned:
             self._has_warned = True
-            effect = "two copies of this cluster that start at the same moment may both use it for some seconds"
+            effect = "two copies of this cluster that start at the same moment may both use it for some seconds, so never start two copies together"
             self._runtime.report(
                 "warning", f"the remote storage {self._store.url} does not support conditional writes: {effect}"
             )

@@ -152,7 +152,7 @@ class Controller:
         except TooLarge:
             return creation.TOO_MANY_RECORDS
         except StorageError as error:
-            self.runtime.report("error", f"the metadata was not changed: {error}")
+            self.runtime.report("error", f"the metadata was not changed: {error}; check the disk")
             if isinstance(error, StorageFull):  # only another controller can remove this node from the in-sync replicas
                 self.runtime.after(0, self.quorum.end_epoch)
             return _STORAGE_ERROR

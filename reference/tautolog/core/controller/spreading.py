@@ -154,7 +154,9 @@ class Spreading:
                 records.append(note.without(done))
         for node_id, number in plan.too_large.items():
             text = f"broker {node_id} has too little free space for {number} of the partitions that were assigned while it was down"
-            controller.runtime.report("warning", f"{text}: they stay where they are")
+            controller.runtime.report(
+                "warning", f"{text}: they stay where they are; free some space, then run `tautolog cluster balance`"
+            )
         if plan.targets:  # the moves change the counts, so a note that needs nothing now may need something later
             records = [displaced.move_record(topic.topic_id, index, moving=True) for topic, index in plan.copying]
         if controller.write_in_batches(records) is not None or not plan.targets:

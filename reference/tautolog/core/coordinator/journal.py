@@ -240,7 +240,7 @@ class Journal:
         try:
             yield from self._read(index, replay)
         except (StorageError, RecordsError) as error:
-            self._complain(index, "cannot be read", error)
+            self._complain(index, "cannot be read", f"{error}; check the disk")
             self._hand_over(index, READ_AGAIN_MS)
             return
         self._in_memory.add(index)
@@ -418,7 +418,9 @@ class Journal:
             return error
         if not partition.has_min_isr():
             self._complain(
-                partition.index, "is rejecting writes", "it has fewer in-sync replicas than min.insync.replicas"
+                partition.index,
+                "is rejecting writes",
+                "it has fewer in-sync replicas than min.insync.replicas; see `tautolog cluster health`",
             )
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         batch, room = [], _room(partition)
@@ -431,7 +433,9 @@ class Journal:
             partition.append_internal(batch, self._runtime.now, producer, hold=hold)
         except StorageError as failure:
             if not self._refused:  # one line is enough, because all partitions are on the same disk
-                self._runtime.report("error", f"{self._topic}-{partition.index} cannot be written: {failure}")
+                self._runtime.report(
+                    "error", f"{self._topic}-{partition.index} cannot be written: {failure}; check the disk"
+                )
             self._refused = True
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         self._refused = False

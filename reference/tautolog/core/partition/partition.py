@@ -328,7 +328,7 @@ class Partition:
     def _storage_failed(self, error: StorageError) -> None:
         if not self._storage_failing:
             self._storage_failing = True
-            self.report("error", f"{self} cannot accept records: {error}")
+            self.report("error", f"{self} cannot accept records: {error}; check the disk")
 
     def append_internal(
         self, records: Sequence[Pair], now: Instant, producer: tuple[int, int] | None = None, *, hold: bool = False

@@ -91,5 +91,6 @@ def _handle(
         if answer is not None:
             check.edit(answer)
     if isinstance(request.body, ProduceRequest) and not request.body.acks:
-        raise ProtocolError("records sent with acks=0 were refused")  # this client reads no answer
+        # This client reads no answer.
+        raise ProtocolError("records sent with acks=0 were refused: check this user's ACLs")
     return answer

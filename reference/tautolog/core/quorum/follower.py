@@ -219,7 +219,10 @@ class Follower:
             reason = _name(answer.error_code)
             if answer.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID:
                 reason = f"its cluster.id is not {self._member.cluster_id}"
-            self._runtime.report("warning", f"voter {node_id} rejects this node's fetch requests: {reason}")
+            self._runtime.report(
+                "warning",
+                f"voter {node_id} rejects this node's fetch requests: {reason}; check the configs of both nodes",
+            )
             self._fetch_in(self._member.timing.request_timeout_ms, self._retry)
             return
         for endpoint in answer.node_endpoints:
@@ -243,7 +246,10 @@ class Follower:
         except NewerDataError:
             raise
         except (StorageError, RecordsError) as error:
-            self._runtime.report("error", f"fetched metadata cannot be appended: {error}")
+            self._runtime.report(
+                "error",
+                f"fetched metadata cannot be appended: {error}; if this persists, check the disks of this node and of the active controller",
+            )
             self._fetch_in(self._member.timing.request_timeout_ms, self._retry)
             return
         finally:  # some batches may have been appended before an error
@@ -389,7 +395,10 @@ class Follower:
                 self._lacking = {snapshot: lacked}
                 self._refuse(lacked)
         except (StorageError, RecordsError) as error:
-            self._runtime.report("error", f"a snapshot of the metadata cannot be used: {error}")
+            self._runtime.report(
+                "error",
+                f"a snapshot of the metadata cannot be used: {error}; if this persists, check the disks of this node and of the active controller",
+            )
             self._fetch_in(self._member.timing.request_timeout_ms, self._retry)
 
     def _installed(self, content: Snapshot) -> None:

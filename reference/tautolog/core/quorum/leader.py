@@ -291,7 +291,9 @@ class Leader:
         try:
             records = self._member.log.read(wanted.fetch_offset, wanted.partition_max_bytes)
         except StorageError as error:
-            self._runtime.report("error", f"cannot read the metadata log for a fetch from another node: {error}")
+            self._runtime.report(
+                "error", f"cannot read the metadata log for a fetch from another node: {error}; check the disk"
+            )
             return self._refusal(ErrorCode.KAFKA_STORAGE_ERROR)
         return fetched(self._member, PartitionData(records=records))
 
@@ -373,7 +375,8 @@ class Leader:
         silent = [voter.voter_id for voter in member.voters if not self.has_heard(voter, interval_ms)]
         if len(member.voters) - len(silent) < member.voters.majority:
             self._runtime.report(
-                "warning", "this controller is resigning, because it cannot reach a majority of the voters"
+                "warning",
+                "this controller is resigning, because it cannot reach a majority of the voters; check that they are running and reachable",
             )
             self._runtime.reached.add(Situation.LOST_MAJORITY)
             member.resign()

@@ -273,7 +273,7 @@ class MetadataLog:
         try:
             self._runtime.storage.replace(snapshot.path, data)
         except StorageError as error:
-            self._runtime.report("warning", f"{METADATA_FOLDER}: no snapshot was written: {error}")
+            self._runtime.report("warning", f"{METADATA_FOLDER}: no snapshot was written: {error}; check the disk")
             return
         self.snapshot_bytes = len(data)
         self._runtime.when_durable(lambda: self._drop_below(snapshot))
@@ -332,4 +332,6 @@ class MetadataLog:
                 if older.offset < snapshot.offset:
                     self._runtime.storage.remove(older.path)
         except StorageError as error:
-            self._runtime.report("warning", f"{METADATA_FOLDER}: old records and snapshots were not removed: {error}")
+            self._runtime.report(
+                "warning", f"{METADATA_FOLDER}: old records and snapshots were not removed: {error}; check the disk"
+            )

@@ -323,7 +323,7 @@ class Quorum(Member):
             if len(self.voters) == 1:
                 raise
             # The voters may share one disk. If each candidate stopped, the cluster could not even serve reads.
-            self.runtime.report("error", f"this node cannot become the controller: {error}")
+            self.runtime.report("error", f"this node cannot become the controller: {error}; check the disk")
             self.resign()
             return
         role = Election(self, self._attempts, pre_vote=False, granted=granted)
@@ -341,7 +341,7 @@ class Quorum(Member):
         except StorageError as error:
             if len(self.voters) == 1:
                 raise
-            self.runtime.report("error", f"this node cannot become the controller: {error}")
+            self.runtime.report("error", f"this node cannot become the controller: {error}; check the disk")
             self.end_epoch()
 
     def _check_election(self) -> None:
@@ -407,7 +407,7 @@ class Quorum(Member):
                 try:
                     batch = next(committed, None)
                 except StorageError as error:
-                    self.runtime.report("error", f"committed metadata cannot be read: {error}")
+                    self.runtime.report("error", f"committed metadata cannot be read: {error}; check the disk")
                     self.runtime.after(READ_AGAIN_MS, self._apply, TimerName.METADATA_READ)
                     return
                 if batch is None:

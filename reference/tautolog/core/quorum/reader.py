@@ -125,7 +125,10 @@ class QuorumReader:
                     member.not_reached(node_id)
                     self.leader_id = NOBODY
             except RecordsError as error:
-                self._runtime.report("error", f"fetched metadata cannot be used: {error}")
+                self._runtime.report(
+                    "error",
+                    f"fetched metadata cannot be used: {error}; if this persists, check the active controller's disk",
+                )
             finally:
                 if not continues:
                     self._later()

@@ -187,6 +187,6 @@ def _change(quorum: Quorum, voters: Voters) -> Refused:
     try:
         leader.change_voters(voters)
     except StorageError as error:
-        quorum.runtime.report("error", f"the voters are not changed: {error}")
+        quorum.runtime.report("error", f"the voters are not changed: {error}; check the disk")
         return ErrorCode.KAFKA_STORAGE_ERROR, "The metadata log could not be written."
     return DONE

@@ -32,7 +32,7 @@ def asking(task: Task, channel: ControllerChannel, request: AlterRemoteLogReques
         if (
             backoff_ms < longer(backoff_ms) == LONGEST_BACKOFF_MS
         ):  # once, and not for a refusal that the image will soon explain
-            task.warn(f"waits for the controller: {_text(outcome)}")
+            task.warn(f"waits for the controller: {_text(outcome)}; if this persists, see `tautolog cluster health`")
         backoff_ms = longer(backoff_ms)
 
 

@@ -211,7 +211,7 @@ class Evidence:
             self._again_later(key, check)
         elif count < len(segments) and _has(partition, segments[count]):
             if self._lacking.get(key) != (partition, segments[count]):
-                text = f"keeps its segments from offset {segments[count].base_offset} on, because {folder} lacks their copy"
+                text = f"keeps its segments from offset {segments[count].base_offset} on, because {folder} lacks their copy; see `tautolog cluster health`"
                 self._runtime.report("error", f"{partition.log.folder} {text}")
             self._lacking[key] = partition, segments[count]
             # The check stays open, because only a later list ends the report, and no further deletion may ask for one.

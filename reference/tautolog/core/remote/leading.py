@@ -248,7 +248,7 @@ class Leading:
                 lost = f"offsets {name.base_offset} to {start_offset - 1}"
                 self._runtime.report(
                     "error",
-                    f"{self._name}: {lost} cannot be read, because they are neither in the remote segments nor in the local log",
+                    f"{self._name}: {lost} cannot be read, because they are neither in the remote segments nor in the local log; see `tautolog cluster health`",
                 )
             task.leave_slot()
             request = self._request(name.base_offset if known_end < 0 else 0, SEGMENT.encode(copied))
@@ -265,7 +265,9 @@ class Leading:
 
     def _give_up(self, upload: Upload, error: StorageError) -> None:
         """Nobody has asked to publish this upload, so its objects can go at once. A sweep would wait until the end has passed them."""
-        self._runtime.report("warning", f"{self._name}: the upload failed and will be retried: {error}")
+        self._runtime.report(
+            "warning", f"{self._name}: the upload failed and will be retried: {error}; if this persists, check the disk"
+        )
         self._shared.copies.errors += 1
         self._copy_after_ms = self._runtime.now.monotonic_ms + LONGEST_BACKOFF_MS
         if upload.keys:
@@ -291,7 +293,7 @@ class Leading:
         if isinstance(content, NotFound) or not (yield from producers.loading(content)):
             self._runtime.report(
                 "error",
-                f"{key} is missing or damaged: new replicas will lack the state of producers that have not written since",
+                f"{key} is missing or damaged: new replicas will lack the state of producers that have not written since; restore this object if you have a backup",
             )
         return producers
 

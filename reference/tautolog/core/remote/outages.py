@@ -160,7 +160,9 @@ class Outages:
         before, self.reason = self.reason, None if first is None else _reason([first], self._down[first])
         if self.reason and not before:
             effect = "records that are not uploaded stay on the disk, and old records may be unreadable"
-            self._runtime.report("error", f"{self._name} is down ({self.reason}); {effect}")
+            self._runtime.report(
+                "error", f"{self._name} is down ({self.reason}); {effect}; see `tautolog cluster health`"
+            )
         elif before and not self.reason:
             self._runtime.report("info", f"{self._name} is available again")
 

@@ -120,7 +120,10 @@ class Restarts:
         except (StorageError, RecordsError) as error:
             if (now_ms := self._runtime.now.monotonic_ms) >= self._warn_ms:
                 self._warn_ms = now_ms + WARN_MS
-                self._runtime.report("warning", f"{partition.log.folder} cannot continue its remote segments: {error}")
+                self._runtime.report(
+                    "warning",
+                    f"{partition.log.folder} cannot continue its remote segments: {error}; if this persists, check the disk and the object store",
+                )
             yield from task.sleep(AGAIN_MS)
 
     def _syncing(self, task: Task) -> Work:
@@ -156,7 +159,8 @@ class Restarts:
         if self._does_without_index(partition):
             offset = remote.end_offset
             self._runtime.report(
-                "error", f"{log.folder} loses its producer state, because the last remote index cannot be read"
+                "error",
+                f"{log.folder} loses its producer state, because the last remote index cannot be read; see `tautolog cluster health`",
             )
         elif last is not None:
             if last is not remote.segments[-1] and self._reads.has_lost_index(partition, last):

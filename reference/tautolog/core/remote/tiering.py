@@ -315,7 +315,10 @@ class Tiering:
                             self._due[key] = None
                             break
                 except StorageError as error:
-                    self._runtime.report("warning", f"{log.folder}: tiered storage failed and will be retried: {error}")
+                    self._runtime.report(
+                        "warning",
+                        f"{log.folder}: tiered storage failed and will be retried: {error}; if this persists, see `tautolog cluster health`",
+                    )
                 except Exception:
                     self._run_soon()  # for the other partitions
                     raise

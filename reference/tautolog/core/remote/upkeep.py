@@ -298,7 +298,7 @@ class Upkeep:
             self._runtime.report(
                 "warning",
                 f"{self._name}: {self._folder} has {count(foreign, 'published segment')} that this cluster "
-                "does not know: a cluster with a copy of the same data directories has written them",
+                "does not know: a cluster with a copy of the same data directories has written them; see `tautolog cluster health`",
             )
 
     def _found(self, findings: Findings, *, changes: bool) -> None:
@@ -306,7 +306,10 @@ class Upkeep:
             line = (
                 f"{self._name}: {count(findings.incomplete, 'remote segment')} missing or incomplete in {self._folder}"
             )
-            self._runtime.report("error", line + ("; nothing is uploaded" if findings.has_none else ""))
+            self._runtime.report(
+                "error",
+                line + ("; nothing is uploaded" if findings.has_none else "") + "; see `tautolog cluster health`",
+            )
         self.findings = findings
         # The puts of the last leader arrive soon or never, so the pauses grow. But an operator waits for the end of a problem.
         self._intervals = 1 if changes or findings.incomplete or self.foreign_segments else self._intervals

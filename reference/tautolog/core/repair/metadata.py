@@ -72,7 +72,7 @@ class MetadataRepair:
         try:
             yield from restarting(self._checking_log, lambda: self._files.version)
         except StorageError as error:
-            self._runtime.report("warning", f"the metadata log was not checked: {error}")
+            self._runtime.report("warning", f"the metadata log was not checked: {error}; check the disk")
         self._files.integrity.suspicions.clear()
         snapshot = log.snapshot
         intact = not snapshot.offset or (yield from self._is_intact(snapshot)) or (yield from self._is_intact(snapshot))
@@ -80,7 +80,7 @@ class MetadataRepair:
         damages = self._files.integrity.damages
         problem = str(damages[0]) if damages else "" if self._bad_snapshot is None else snapshot.path
         if problem and not self._problem:
-            self._runtime.report("error", f"the metadata is damaged: {problem}")
+            self._runtime.report("error", f"the metadata is damaged: {problem}; see `tautolog cluster health`")
         elif self._problem and not problem:
             self._runtime.report("warning", f"the metadata is repaired: {self._problem}")
         self._problem = problem
@@ -116,6 +116,6 @@ class MetadataRepair:
                 files.local.roll(self._runtime.now)
             files.retention.drop_segments_below_start()
         except StorageError as error:
-            self._runtime.report("warning", f"the metadata is not repaired yet: {error}")
+            self._runtime.report("warning", f"the metadata is not repaired yet: {error}; check the disk")
         if files.integrity.damages or self._bad_snapshot is not None:
             self._quorum.write_snapshot_now()

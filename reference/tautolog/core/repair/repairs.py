@@ -299,7 +299,10 @@ class Repairs:
         for damage in known:
             if not any(_overlap(damage, old) for old in case.reported):
                 self.found += 1
-                self._runtime.report("error", f"a log is damaged: {damage}")
+                self._runtime.report(
+                    "error",
+                    f"a log is damaged: {damage}; the broker will try to repair it from another replica; check the disk",
+                )
         for old in case.reported:
             if not any(_overlap(damage, old) for damage in known):
                 deleted = old.end.offset <= case.log.start_offset or old.start.offset >= case.log.end_offset

@@ -241,7 +241,8 @@ class ShareLeader:
         elif isinstance(offset, str):
             name = f"{shared.partition.topic}-{shared.key.partition}"
             self._runtime.report(
-                "error", f"share group {shared.key.group_id} cannot determine its start offset in {name}: {offset}"
+                "error",
+                f"share group {shared.key.group_id} cannot determine its start offset in {name}: {offset}; if this persists, see `tautolog cluster health`",
             )
             self._loaded(shared, ErrorCode.UNKNOWN_SERVER_ERROR)
         else:

@@ -126,7 +126,7 @@ class Markers:
                         self._runtime.report(
                             "warning",
                             f"{partition} rejected the marker of transaction {name}, because it knows a later producer epoch; "
-                            "the transaction has already ended there, so no action is needed",
+                            "this is normal for a retried marker, but if read_committed consumers stall, see `tautolog transaction list --hanging`",
                         )
         ending.answers -= 1
         if ending.answers == 0:
@@ -145,6 +145,6 @@ class Markers:
         name = ending.transaction.transactional_id
         text = (
             f"transaction {name[:200]!r} cannot complete: its marker is still missing "
-            f"in {count(len(ending.left), 'partition')}, such as {topic}-{index}"
+            f"in {count(len(ending.left), 'partition')}, such as {topic}-{index}; see `tautolog cluster health`"
         )
         self._runtime.report("warning", text)

@@ -85,7 +85,9 @@ def claim(
         _create(root, system)
         lock = system.open(f"{root}/{LOCK}", os.O_RDWR | os.O_CREAT, 0o644)
     except OSError as error:
-        raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
+        raise Refused(
+            f"the data directory {root} cannot be used: {error.strerror}; check its path and permissions"
+        ) from None
     try:
         _lock(root, lock, system)
         # If two brokers start at once, only the one with the lock may write it.
@@ -107,7 +109,9 @@ def claim(
     except BaseException as error:
         system.close(lock)
         if isinstance(error, OSError):
-            raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
+            raise Refused(
+                f"the data directory {root} cannot be written: {error.strerror}; check its permissions and its disk"
+            ) from None
         raise
     return identity, lock
 
@@ -134,7 +138,9 @@ def check_not_empty(root: Path, system: System = REAL) -> None:
     except FileNotFoundError:
         names = []
     except OSError as error:
-        raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
+        raise Refused(
+            f"the data directory {root} cannot be used: {error.strerror}; check its path and permissions"
+        ) from None
     if MARKER not in names and NEW_NODE not in names:
         advice = f"mount its disk, or for a new node or a new disk, create the file {root / NEW_NODE}"
         raise Refused(f"the data directory {root} contains no node's data, and {REFUSE_EMPTY} is true: {advice}")
@@ -169,7 +175,9 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
+        raise Refused(
+            f"the data directory {root} cannot be used: {error.strerror}; check its path and permissions"
+        ) from None
     others = sorted(name for name in names if name == MARKER or not is_hidden("", name))
     if others and (written is None or written.get("written.by") != "tautolog"):
         if _holds_brokers(root, names, system):
@@ -234,7 +242,9 @@ def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None]
     try:
         _replace(root, LAST_RUN, up_since if kept else LOST, system)
     except OSError as error:
-        raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
+        raise Refused(
+            f"the data directory {root} cannot be written: {error.strerror}; check its permissions and its disk"
+        ) from None
     return kept
 
 

@@ -75,7 +75,11 @@ class CheckedConnection(Connection):
 
     def _check(self, now_ms: int) -> None:  # noqa: ARG002  # a subclass needs it
         if self.peer.principal == ANONYMOUS and not self._policy.allows_anonymous():
-            self.deny(LoginError("the cluster has users, and allow.anonymous.listeners does not name this listener"))
+            self.deny(
+                LoginError(
+                    "the cluster has users, and allow.anonymous.listeners does not name this listener: connect to a listener with authentication"
+                )
+            )
 
 
 class SecureConnection(CheckedConnection):

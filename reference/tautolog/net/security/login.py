@@ -126,7 +126,7 @@ class SaslConnection(SecureConnection):
             self._begin_login()
             self._choose(*self._open(frame))
         else:
-            self.deny(LoginError("the login has expired"))
+            self.deny(LoginError("the login has expired: the client must reauthenticate in time, or reconnect"))
         return 1
 
     def _before_login(self, now: Instant, key: int, frame: memoryview) -> None:
@@ -226,7 +226,7 @@ class SaslConnection(SecureConnection):
     def _expire(self) -> None:
         """An idle connection stays, because its client may log in again before its next request."""
         if any(request.key in WAITING and request.answer_bytes is None for request in self._answers.open):
-            self.deny(LoginError("the login has expired"))
+            self.deny(LoginError("the login has expired: the client must reauthenticate in time, or reconnect"))
 
     def _fail(self, request: OpenRequest, answer: Message, error: LoginError) -> None:
         self._audit(error)

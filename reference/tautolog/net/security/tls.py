@@ -104,7 +104,9 @@ def _load_key(context: ssl.SSLContext, settings: Settings) -> bool:
     except (OSError, ValueError) as error:
         where = "ssl.keystore.key" if inline else f"ssl.keystore.location={settings['ssl.keystore.location']}"
         if reason := getattr(error, "reason", None):
-            raise SettingsError(f"{where}: OpenSSL refuses the key or the certificate ({reason})") from None
+            raise SettingsError(
+                f"{where}: OpenSSL refuses the key or the certificate ({reason}); check that they belong together and are strong enough"
+            ) from None
         raise SettingsError(f"{where}: the key or the certificate is missing, or ssl.key.password is wrong") from None
     return True
 

@@ -95,7 +95,9 @@ class Tokens:
                 )
         if not named or "kid" not in header:
             self._outdated.set()
-            raise LoginError("the key of the token is not in the key set")
+            raise LoginError(
+                "the key of the token is not in the key set: check the token's issuer and sasl.oauthbearer.jwks.endpoint.url"
+            )
         raise LoginError("invalid token: its signature or its algorithm does not fit its key")
 
     def _read(self) -> list[jwt.PyJWK]:

@@ -148,7 +148,7 @@ class Connection(asyncio.BufferedProtocol):
         self._state = State.CLOSED
         if self._acks == 0 and self._has_unserved_produce():
             self._listener.warn(
-                f"{self.name}: the connection has ended, and its last records with acks=0 were not stored"
+                f"{self.name}: the connection has ended, and its last records with acks=0 were not stored; use acks=all if they must not be lost"
             )
         self._leave_queues()
         # These refer back to this connection, which would then stay until a full garbage collection.

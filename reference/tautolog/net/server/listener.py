@@ -215,7 +215,9 @@ class Listener:
         """End the most idle of the oldest connections, because another listener needs its file descriptor."""
         oldest = islice(self._connections.values(), SWEPT_AT_ONCE)
         connection = min(oldest, key=lambda one: (one.closed, one.last_ms))
-        self.warn(f"{connection.name}: another listener needs its file descriptor; the connection is closed")
+        self.warn(
+            f"{connection.name}: another listener needs its file descriptor; the connection is closed; raise the limit of open files (ulimit -n)"
+        )
         connection.abort()
         return connection.peer
 
@@ -282,5 +284,7 @@ class Listener:
                 continue
             connection.sweep(now_ms, self._limits.connections_max_idle_ms)
             if (reason := connection.blocks_others(now_ms)) is not None:
-                self.warn(f"{connection.name}: {reason}, and its queue is congested; the connection is closed")
+                self.warn(
+                    f"{connection.name}: {reason}, and its queue is congested; the connection is closed; check that client and its network"
+                )
                 connection.abort()

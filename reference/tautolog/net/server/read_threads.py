@@ -174,7 +174,9 @@ class ReadThreads:
         self._timer, now_s = None, self._loop.time()
         while self._deadlines_s and self._deadlines_s[extent := next(iter(self._deadlines_s))] <= now_s:
             if extent not in self._lines.connections:
-                self._warn(f"{extent.path}: the disk has not finished a read in {TIMEOUT_S} s")
+                self._warn(
+                    f"{extent.path}: the disk has not finished a read in {TIMEOUT_S} s; check the disk and the kernel log"
+                )
             self._end(extent, timed_out=True)
         keeps = self._storage.age_reads(LOOK_MS)
         self._begin_next()

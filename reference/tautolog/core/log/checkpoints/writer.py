@@ -95,7 +95,7 @@ class Checkpoints:
         try:
             self._prepare()
         except StorageError as error:
-            local.report("warning", f"{local.folder}: cannot write a checkpoint: {error}")
+            local.report("warning", f"{local.folder}: cannot write a checkpoint: {error}; check the disk")
             return
         local.when_durable(partial(self._complete, self._next))
 
@@ -173,7 +173,7 @@ class Checkpoints:
             of_segments = {checkpoint.snapshot, *local.base_offsets} if local.config.remote_storage_enable else ()
             local.snapshots.remove_old(local.end_offset, previous.snapshot, of_segments)
         except StorageError as error:
-            local.report("warning", f"{local.folder}: cannot write a checkpoint: {error}")
+            local.report("warning", f"{local.folder}: cannot write a checkpoint: {error}; check the disk")
 
     def cancel(self) -> None:
         """Give up the checkpoint in flight, because data to which it refers is about to be removed."""
@@ -245,7 +245,7 @@ class Checkpoints:
                 local.snapshots.write(base_offset, producers())
                 snapshot = base_offset
             except StorageError as error:
-                text = f"{local.folder}: cannot write a producer snapshot, so a crash would lose the producer state below offset {base_offset}: {error}"
+                text = f"{local.folder}: cannot write a producer snapshot, so a crash would lose the producer state below offset {base_offset}: {error}; check the disk"
                 local.report("warning", text)
         local.producers.changed |= bool(local.snapshots.offsets)  # the newest snapshot is no longer that of the end
         return self.written.scanning_from(base_offset, snapshot=snapshot)

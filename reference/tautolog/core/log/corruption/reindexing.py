@@ -43,7 +43,9 @@ class Reindexing:
         try:
             segment.save((suffix,))
         except StorageError as error:
-            self._report("warning", f"{segment.log_path}: its index will be rebuilt at the next startup: {error}")
+            self._report(
+                "warning", f"{segment.log_path}: its index will be rebuilt at the next startup: {error}; check the disk"
+            )
             return
         if suffix == TIMEINDEX:
             self._when_durable(partial(self._save, segment, rebuilds, INDEX))

@@ -27,7 +27,7 @@ def verified(segment: Segment, offset: int) -> Iterator[tuple[Batch, Buffer]]:
         if header.size == batch.size and check(again, 0, header):
             yield header, again
         elif again == chunk[batch.position : batch.position + batch.size]:
-            segment.report("error", f"{problem}: the batch is skipped")
+            segment.report("error", f"{problem}: the batch is skipped; check the disk")
         else:
             raise StorageError(problem)
 

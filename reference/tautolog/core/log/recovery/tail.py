@@ -112,6 +112,7 @@ def _copy_invalid_bytes(folder: LogFolder, tail: InvalidTail, later: list[Segmen
         with suppress(StorageError):  # the broker needs that room
             storage.truncate(target, size_before)
         folder.report(
-            "warning", f"{folder.path}: the invalid bytes at offset {tail.offset} could not be saved: {error}"
+            "warning",
+            f"{folder.path}: the invalid bytes at offset {tail.offset} could not be saved: {error}; check the disk",
         )
     storage.sync_all()

@@ -147,7 +147,7 @@ class Retention:
             self._local.report(
                 "warning",
                 f"{oldest.folder}: retention.ms deletes nothing from offset {oldest.base_offset} on, because a record there is "
-                f"{ahead_ms // 60_000} minutes in the future; message.timestamp.after.max.ms refuses such records",
+                f"{ahead_ms // 60_000} minutes in the future; check the producers' clocks; message.timestamp.after.max.ms refuses such records",
             )
 
     def check_invariants(self) -> None:

@@ -172,7 +172,8 @@ class FullTruncation:
                 self._take_step(discard)
             except StorageError as error:
                 local.report(
-                    "error", f"{local.folder} cannot accept records until its old segments are removed: {error}"
+                    "error",
+                    f"{local.folder} cannot accept records until its old segments are removed: {error}; check the disk",
                 )
             else:
                 if self.in_progress:

@@ -73,7 +73,9 @@ class TailTruncation:
             try:
                 self._truncate_now(deferred.offset, deferred.into)
             except StorageError as error:
-                local.report("error", f"{local.folder} was not truncated to offset {deferred.offset}: {error}")
+                local.report(
+                    "error", f"{local.folder} was not truncated to offset {deferred.offset}: {error}; check the disk"
+                )
         if then is not None:
             local.when_durable(then)
 

@@ -128,7 +128,8 @@ def read_partition(
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         except StorageError as failure:
             partition.report(
-                "error", f"{partition.topic}-{partition.index} cannot be read at offset {offset}: {failure}"
+                "error",
+                f"{partition.topic}-{partition.index} cannot be read at offset {offset}: {failure}; check the disk",
             )
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
     offsets = high_watermark, stable, start_offset

@@ -165,7 +165,9 @@ class FollowerSession:
             read.waiting[_AfterRead(self, partition)] = None
         except StorageError as error:
             if not isinstance(error, DamagedData):  # the repair reports that once
-                self._runtime.report("error", f"{partition.log.folder} cannot be read for a follower: {error}")
+                self._runtime.report(
+                    "error", f"{partition.log.folder} cannot be read for a follower: {error}; check the disk"
+                )
             self._runtime.after(READ_AGAIN_MS, partial(self.notify, partition))
         return b""
 

@@ -119,7 +119,9 @@ class SetAsideStore:
             try:
                 aside.tidy(self._runtime.storage, folder)
             except StorageError as error:
-                self._runtime.report("warning", f"{folder} keeps an unfinished copy until the next startup: {error}")
+                self._runtime.report(
+                    "warning", f"{folder} keeps an unfinished copy until the next startup: {error}; check the disk"
+                )
             self.found(folder)
             yield 4 * FILE
 
@@ -163,7 +165,10 @@ class SetAsideStore:
         entry = entry if topic is None else entry._replace(topic=topic.name)
         if self.entries.get(entry.folder) != entry:
             self.entries[entry.folder] = entry
-            self._runtime.report("error" if entry.acknowledged else "warning", f"this broker {_text(entry)}")
+            self._runtime.report(
+                "error" if entry.acknowledged else "warning",
+                f"this broker {_text(entry)}; see `tautolog cluster health`",
+            )
 
     def discard(self, folder: str) -> None:
         """Delete an entry. Raises `StorageError`; then the deletion continues in the background, or the next start finds it again."""

@@ -92,14 +92,18 @@ class Folders:
                     names[target] = None
                     report(
                         "warning",
-                        f"{name} belongs to no topic; it was renamed to {target}, which nothing reads, so you may delete it",
+                        f"{name} belongs to no topic; it was renamed to {target}. "
+                        "It may hold the only copy of its records, so keep it unless you are sure that nobody needs them",
                     )
                 storage.rename(name, target)
                 renamed = True
             else:
                 unknown.append(name)
         for name in unknown[:_MOST_NAMED]:
-            report("warning", f"{name} belongs to no topic; nothing reads it, so you may delete it")
+            report(
+                "warning",
+                f"{name} belongs to no topic; the broker ignores it, so you can move it out of the data directory",
+            )
         if len(unknown) > _MOST_NAMED:
             report("warning", f"found {count(len(unknown) - _MOST_NAMED, 'more folder')} without a topic")
         if renamed:
@@ -136,7 +140,7 @@ class Folders:
             self.make_room(folder)
         except StorageError as error:
             del self._to_rename[folder]
-            self._runtime.report("warning", f"{folder} is deleted, but its files remain: {error}")
+            self._runtime.report("warning", f"{folder} is deleted, but its files remain: {error}; check the disk")
 
     def _rename_all(self) -> Work:
         while self._to_rename:
@@ -162,7 +166,7 @@ class Folders:
                     storage.remove(f"{folder}/{name}")
             except StorageError as error:
                 self._runtime.report(
-                    "warning", f"{folder} is deleted, but files remain until the next startup: {error}"
+                    "warning", f"{folder} is deleted, but files remain until the next startup: {error}; check the disk"
                 )
             del self._to_remove[folder]
 

@@ -81,7 +81,7 @@ class LogManager:
         try:
             others = self.folders.start(owned)
         except StorageError as error:
-            runtime.report("error", f"the folders of old partitions cannot be renamed: {error}")
+            runtime.report("error", f"the folders of old partitions cannot be renamed: {error}; check the disk")
         former = list(filterfalse(is_entry, others))
         # The manifest comes first, because deleting a former replica removes its entry.
         self.watch.manifest.load(
@@ -126,7 +126,9 @@ class LogManager:
                 return log
             why = f"its log ends at offset {log.end_offset}, but this leader has written up to {log.manifest_entry.note.written_end}"
             if elects_by_logs(self._metadata):  # the report of the loss ends this epoch
-                runtime.report("error", f"{topic.name}-{index} needs another leader: {why}")
+                runtime.report(
+                    "error", f"{topic.name}-{index} needs another leader: {why}; see `tautolog cluster health`"
+                )
                 return log
         log.abandon()
         self._retry_later(key, why)
@@ -205,7 +207,7 @@ class LogManager:
         try:
             action()
         except StorageError as error:
-            self._runtime.report("error", f"{log.folder} was not closed cleanly: {error}")
+            self._runtime.report("error", f"{log.folder} was not closed cleanly: {error}; check the disk")
         except Exception as error:  # noqa: BLE001  # the other logs are still closed
             self._runtime.contain(f"the last checkpoint of {log.folder}", error)
         else:

@@ -231,7 +231,9 @@ class Maintenance:
                 if self._partitions.get(key) is not partition or partition.log is not log:
                     return False  # deleted or opened again in the meantime
         except StorageError as error:
-            self._runtime.report("warning", f"{log.folder}: {task} failed and will be retried: {error}")
+            self._runtime.report(
+                "warning", f"{log.folder}: {task} failed and will be retried: {error}; if this persists, check the disk"
+            )
         except Exception as error:  # noqa: BLE001  # a failure stays in its partition
             self._failed(task, partition, error)
         else:
