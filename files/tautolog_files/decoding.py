@@ -118,11 +118,11 @@ def _unpack(pieces: Iterator[bytes], kind: str, name: str, limit: int | None) ->
                     raise UnreadableError(name, f"it unpacks to more than the limit of {most}: unpack it first")
                 yield piece
     except EOFError as error:
-        raise UnreadableError(name, f"the {kind} file is cut off") from error
+        raise UnreadableError(name, f"the {kind} file is cut off: get a complete copy") from error
     except (OSError, zlib.error, getattr(module, "LZMAError", OSError)) as error:
-        raise UnreadableError(name, f"the {kind} file is damaged: {error}") from error
+        raise UnreadableError(name, f"the {kind} file is damaged: {error}; get an intact copy") from error
     except MemoryError:  # also because the header of an xz file says how much to allocate
-        raise UnreadableError(name, f"the {kind} file needs more memory than there is") from None
+        raise UnreadableError(name, f"the {kind} file needs more memory than there is: unpack it first") from None
 
 
 def _wide_encoding(head: bytes) -> str | None:
@@ -148,4 +148,6 @@ def _recode(pieces: Iterator[bytes], encoding: str, name: str) -> Iterator[bytes
         for text in codecs.iterdecode(pieces, encoding):
             yield text.encode()
     except UnicodeDecodeError as error:
-        raise UnreadableError(name, f"it begins as {encoding}, but is not valid {encoding}: {error.reason}") from error
+        raise UnreadableError(
+            name, f"it begins as {encoding}, but is not valid {encoding}: {error.reason}; save it as UTF-8"
+        ) from error

@@ -28,7 +28,9 @@ def dask_workers(address: str) -> Iterator[tuple[Executor, int]]:
     try:
         client = distributed.Client(f"tcp://{address}", timeout=CONNECT_SECONDS, set_as_default=False)
     except (OSError, ValueError) as error:
-        raise ClusterError(f"no Dask scheduler responded there within {CONNECT_SECONDS} seconds") from error
+        raise ClusterError(
+            f"no Dask scheduler responded there within {CONNECT_SECONDS} seconds; check the address, or start one with: dask scheduler"
+        ) from error
     with client:
         if not client.nthreads():
             raise ClusterError(

@@ -101,7 +101,9 @@ def run_seeds_twice(seeds: Sequence[int], run: Callable[[int], Result], jobs: in
         for result, again in zip(here(run, seeds), there(run, seeds), strict=True):
             if result.digest != again.digest:
                 digests = f"{result.digest} and {again.digest}"
-                raise RunFailed(f"seed {result.seed}, profile {result.profile}: two runs have the digests {digests}")
+                raise RunFailed(
+                    f"seed {result.seed}, profile {result.profile}: two runs have the digests {digests}, so the simulation is not deterministic"
+                )
             yield result
 
 

@@ -75,7 +75,9 @@ def verify(file: IO[bytes], name: str) -> Content:
     for number, record in _records(file, name):
         count += 1
         if record.partition not in range(header.partitions):
-            raise InvalidInput(f"{name} is damaged: line {number} needs a partition from 0 to {header.partitions - 1}")
+            raise InvalidInput(
+                f"{name} is damaged: line {number} needs a partition from 0 to {header.partitions - 1}; {_CUT_OFF}"
+            )
         largest = max(largest, record.size)
         keys = keys and record.key is not None
         if record.timestamp is not None and record.timestamp >= 0:
@@ -93,7 +95,9 @@ def _records(file: IO[bytes], name: str) -> Iterator[tuple[int, records.NewRecor
     for count, (number, line) in enumerate(rest):
         if end := _END.fullmatch(line):
             if int(end[1]) != count or next(rest, None) is not None:
-                raise InvalidInput(f"{name} is damaged: its last line does not match the number of records, {count}")
+                raise InvalidInput(
+                    f"{name} is damaged: its last line does not match the number of records, {count}; {_CUT_OFF}"
+                )
             return
         yield number, records.from_json(line.encode(), f"{name} is damaged: line {number}")
     raise InvalidInput(f"{name} is incomplete: its end is missing; {_CUT_OFF}")

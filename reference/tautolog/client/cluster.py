@@ -315,7 +315,9 @@ class Cluster:
         reason = (
             "no response in time" if isinstance(last, TimeoutError) else getattr(last, "strerror", None) or str(last)
         )
-        raise Failed(f"no broker can be reached at {self}: {reason.lower()}")
+        raise Failed(
+            f"no broker can be reached at {self}: {reason.lower()}; check the address, and that the broker is running"
+        )
 
     def _probe(self, address: Address) -> None:
         """Wait for the first answer. Raises `OSError` if the address cannot be reached, and `Failed` for other reasons."""

@@ -60,7 +60,7 @@ def split(properties: dict[str, str], *, chosen: bool = False) -> tuple[ClientSe
             raise InvalidInput(f"{name}={value} is not supported: name the broker's certificate in ssl.ca.location")
         if value and name not in _OF_CLIENTS and name not in definitions.broker() and not name.startswith(_OF_KERBEROS):
             raise InvalidInput(
-                f"{name}: the client has no config with this name, and unknown security configs are never ignored"
+                f"{name}: the client has no config with this name, and unknown security configs are never ignored; correct or remove it"
             )
     if "security.protocol" not in settings:  # the default would send everything without encryption
         for name, value in properties.items():

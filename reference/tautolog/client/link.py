@@ -209,14 +209,16 @@ class Link:
     ) -> Any:
         broker = str(self.cluster) if node_id == FIRST else f"broker {node_id} of {self.cluster}"
         if node_id not in self._addresses:
-            raise Unanswered(f"{broker} has no known address")
+            raise Unanswered(f"{broker} has no known address, so it may be down; see tautolog cluster health")
         reused = node_id in connections
         try:
             if not reused:
                 connections[node_id] = self.cluster.connection(self._addresses[node_id], self._answer_ms)
             version = connections[node_id].version(api)
             if version is None:
-                raise Unsupported(f"{broker} is too old for {type(body).__name__}, which this command needs")
+                raise Unsupported(
+                    f"{broker} is too old for {type(body).__name__}, which this command needs: upgrade the broker"
+                )
             return connections[node_id].ask(api.key, version, body)
         except BROKEN as error:
             if node_id in connections:
@@ -257,7 +259,7 @@ class Link:
                 if getattr(answer, "error_code", 0) != ErrorCode.NOT_CONTROLLER:
                     return answer
                 self._note_not_controller()
-                failure = Unanswered(f"{self.cluster} has no active controller")
+                failure = Unanswered(f"{self.cluster} has no active controller; see tautolog cluster health")
             deadline = deadline or time.monotonic() + self.cluster.retry_seconds
             if not retry or time.monotonic() > deadline:
                 raise failure
@@ -282,7 +284,7 @@ class Link:
                 return error
             if found and all(one.error_code == ErrorCode.NOT_CONTROLLER for one in found):
                 self._note_not_controller()
-                raise NotYet(f"{self.cluster} has no active controller")
+                raise NotYet(f"{self.cluster} has no active controller; see tautolog cluster health")
             return found
 
         outcome = self.retrying(attempt)

@@ -164,7 +164,7 @@ class Sources:
         leader = {partition: self._topic(partition[0]).leaders[partition]}
         end = partitions.offsets(self._link, leader, LATEST, committed=True).get(partition)
         if end is None:
-            raise Failed(f"the leader of {partition[0]}:{partition[1]} is not responding")
+            raise Failed(f"the leader of {partition[0]}:{partition[1]} is not responding; see tautolog cluster health")
         return end
 
     def _original(self, letter: DeadLetterRecord) -> Fetched | None:

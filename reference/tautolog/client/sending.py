@@ -74,7 +74,7 @@ class CountingSender:
         except KafkaTimeoutError:
             self._raise_failure()
             raise Failed(
-                f"{self._cluster} accepts no records for topic {self._topic}: timed out after max.block.ms"
+                f"{self._cluster} accepts no records for topic {self._topic}: timed out after max.block.ms; see tautolog cluster health"
             ) from None
         except ValueError as error:
             raise Failed(f"topic {self._topic} cannot be written to: {error}") from None

@@ -75,7 +75,9 @@ class BurstTrial:
         now_s = time.monotonic()
         if self._begin_s is None:
             if now_s > self._created_s + JOIN_S:
-                raise TimeoutError(f"the workers did not join their group within {JOIN_S:g} s")
+                raise TimeoutError(
+                    f"the workers did not join their group within {JOIN_S:g} s; the machine may be overloaded, so try again"
+                )
             if workers == LEAST:
                 self._begin_s = self._look_s = now_s
             return

@@ -173,7 +173,9 @@ async def _run(bootstrap: str, proxy: Proxy, combinations: Sequence[Settings]) -
     running = [asyncio.create_task(member.run()) for trial in trials for member in trial.members]
     try:
         if not await wait(JOIN_S, lambda: all(trial.ready() for trial in trials)):
-            raise TimeoutError(f"the consumers did not join their groups within {JOIN_S:g} s")
+            raise TimeoutError(
+                f"the consumers did not join their groups within {JOIN_S:g} s; the machine may be overloaded, so try again"
+            )
         await wait(SETTLE_S)
         for trial in trials:
             trial.cut(proxy)

@@ -80,7 +80,7 @@ class Cluster:
             )
         except OSError as error:
             which = f"port {port}" if brokers == 1 else f"one of the {brokers} ports from {port} on"
-            raise BrokerError(f"{which} cannot be used: {error.strerror}") from None
+            raise BrokerError(f"{which} cannot be used: {error.strerror}; choose another port") from None
         self._log = (folder / "broker.log").open("a", encoding="utf-8")
         self._stack = ExitStack()
         ports = reserve(2 * brokers, self._stack)

@@ -63,7 +63,9 @@ def needs_login(settings: Mapping[str, str]) -> bool:
     except SettingsError as error:
         raise BrokerError(str(error)) from None
     if protocol.tls:
-        raise BrokerError(f"{PROTOCOLS}: these brokers cannot have TLS, because a proxy reads the requests of clients")
+        raise BrokerError(
+            f"{PROTOCOLS}: these brokers cannot have TLS, because a proxy reads the requests of clients: use PLAINTEXT or SASL_PLAINTEXT"
+        )
     return protocol.sasl
 
 

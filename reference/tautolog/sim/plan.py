@@ -117,7 +117,9 @@ def from_json(data: Any) -> Plan:
         raise PlanError("is not a plan: it has no 'version'")
     version = json.dumps(data["version"])
     if version != str(VERSION):
-        raise PlanError(f"has version {version}, but this version of Tautolog reads version {VERSION}")
+        raise PlanError(
+            f"has version {version}, but this version of Tautolog reads version {VERSION}; replay it with the release that saved it"
+        )
 
     def field(name: str, kind: type, valid: Callable[[Any], bool] = lambda _: True) -> Any:
         value = data.get(name)

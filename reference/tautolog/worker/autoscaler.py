@@ -70,7 +70,7 @@ class Autoscaler:
         if new := sorted(self._hot & before - self._reported_hot):
             self._reported_hot.update(new)
             log.warning(
-                "messages arrive in %s faster than one worker can process them; more workers cannot help, because a partition has one owner",
+                "messages arrive in %s faster than one worker can process them; more workers cannot help, because a partition has one owner: speed up the handler, or spread the keys over more partitions",
                 ", ".join(new),
             )
 

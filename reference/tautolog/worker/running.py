@@ -277,7 +277,7 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
         raise AnswerError(f"the brokers do not know the new topic {min(new_sources)} yet")
     for name in subscriptions:
         if name in cluster.missing and name not in written:
-            log.warning("topic %s does not exist: the worker waits for it", name)
+            log.warning("topic %s does not exist: the worker waits for it; create it, or correct its name", name)
     return delayed
 
 

@@ -323,9 +323,7 @@ class TestProcesses:
         with socket.socket() as free:
             free.bind(("127.0.0.1", 0))
             address = f"127.0.0.1:{free.getsockname()[1]}"
-            assert shell.fails("topic", "list", "--bootstrap", address) == (
-                f"no broker can be reached at {address}: connection refused"
-            )
+            assert f"{address}: connection refused" in shell.fails("topic", "list", "--bootstrap", address)
             free.listen()
             text = shell.fails("topic", "list", "--bootstrap", address)
             assert text.startswith(f"{address} accepts connections")

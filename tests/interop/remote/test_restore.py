@@ -242,7 +242,9 @@ def test_topic_without_any_state_is_restored_on_request(new, lost):
 
 def test_cluster_needs_a_store_and_the_store_needs_the_topic(broker, lost):
     assert "start its brokers with --remote-storage" in restore(broker, lost)[1]
-    assert restore(broker, lost / "old") == (1, f"{lost / 'old'} has no topic {TOPIC}")
+    code, text = restore(broker, lost / "old")
+    assert code == 1
+    assert f"{lost / 'old'} has no topic {TOPIC}" in text
 
 
 @pytest.mark.parametrize("url", size(["directory"], ["directory", "s3"]), indirect=True)

@@ -76,7 +76,9 @@ def console(
     try:
         server = WebServer(*parse_address("--listen", listen))
     except OSError as error:
-        raise Usage(f"the console cannot listen on {listen}: {str(error.strerror).lower()}") from None
+        raise Usage(
+            f"the console cannot listen on {listen}: {str(error.strerror).lower()}; choose another address with --listen"
+        ) from None
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with server, contextlib.suppress(KeyboardInterrupt):
         has_login = (

@@ -82,7 +82,7 @@ def _act(
             printing.line(f"saved {printing.count(saved.records, 'record')} of {what} in {saved.file}")
         if saved.undecided:
             printing.problem(
-                f"{saved.undecided} of the records in {saved.file} are in transactions that may be aborted"
+                f"{saved.undecided} of the records in {saved.file} are in transactions that may be aborted: check them before you produce them again"
             )
         if not discard:
             printing.problem(

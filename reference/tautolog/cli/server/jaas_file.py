@@ -61,7 +61,9 @@ def configs(path: str, settings: Mapping[str, str]) -> dict[str, str] | None:
                 raise InvalidInput(f"{path}: Tautolog supports only the login modules {', '.join(_MECHANISMS)}")
             for name in (f"{prefix}{mechanism}.{_CONFIG}" for mechanism in _MECHANISMS[module]):
                 if name in found:
-                    raise InvalidInput(f"{path}: the section of the listener {listener} has two entries for {module}")
+                    raise InvalidInput(
+                        f"{path}: the section of the listener {listener} has two entries for {module}: merge them into one"
+                    )
                 if not {name, prefix + _CONFIG, _CONFIG}.intersection(configured):
                     found[name] = entry
     return found

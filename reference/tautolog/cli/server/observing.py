@@ -191,7 +191,9 @@ class ObservingOptions:
                 command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True
             )
         except OSError as error:
-            logging.getLogger("tautolog").warning("the console cannot start: %s", error)
+            logging.getLogger("tautolog").warning(
+                "the console cannot start: %s; run it separately with tautolog console", error
+            )
 
     def stop_console(self) -> None:
         """End the console. It has nothing to save."""

@@ -131,7 +131,9 @@ def restore(
         except OSError as error:
             with suppress(OSError):  # a later close would try to write the rest, and replace this error
                 copy.close()
-            raise Usage(f"{name} cannot be copied to {tempfile.gettempdir()}: {error.strerror}") from error
+            raise Usage(
+                f"{name} cannot be copied to {tempfile.gettempdir()}: {error.strerror}; name a file instead of a pipe, or set TMPDIR to another folder"
+            ) from error
         file = copy
     try:
         content = backup_file.verify(file, name)

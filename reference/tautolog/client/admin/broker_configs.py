@@ -66,7 +66,7 @@ def change(link: Link, node_id: int | None, changes: Changes, *, check_names: bo
 def _brokers(link: Link, node_id: int | None) -> list[int]:
     running = sorted(broker.node_id for broker in link.metadata([]).brokers)
     if node_id is not None and node_id not in running:
-        raise Failed(f"broker {node_id} is not running in {link.cluster}")
+        raise Failed(f"broker {node_id} is not running in {link.cluster}; see tautolog cluster")
     return running if node_id is None else [node_id]
 
 

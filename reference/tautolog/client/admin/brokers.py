@@ -55,7 +55,9 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
             link.cluster.check(f"the removal of broker {node_id}", answer)
             registered = True  # before Kafka 4.0, no request lists a broker that is down
     if not registered and not is_voter:
-        raise Failed(f"{link.cluster} has no broker and no voter {node_id}")
+        raise Failed(
+            f"{link.cluster} has no broker and no voter {node_id}; see tautolog cluster, and tautolog cluster voters"
+        )
     if is_voter and not dry_run:
         try:
             voters.remove(link, node_id)

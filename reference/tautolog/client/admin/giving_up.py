@@ -44,7 +44,7 @@ def plan(
     for topic, index in sorted(set(named) - {one.topic_partition for one in view.partitions}):
         raise Failed(f"{link.cluster} has no partition {topic}:{index}")
     for node_id in sorted(set(node_ids).difference(view.brokers, *(one.replicas for one in view.partitions))):
-        raise Failed(f"{link.cluster} has no broker {node_id}")
+        raise Failed(f"{link.cluster} has no broker {node_id}; see tautolog cluster")
     load = Counter(node_id for one in view.partitions for node_id in one.replicas)
     cordoned = cordons.states(link, view.running)
     takers = sorted(node_id for node_id in view.running if not cordoned.get(node_id))

@@ -102,7 +102,7 @@ class Drain:
 
     def plan(self, now: Snapshot) -> list[Move]:
         for node_id in sorted(self.leaving - now.racks.keys() - now.down):
-            raise Failed(f"the cluster has no broker {node_id}")
+            raise Failed(f"the cluster has no broker {node_id}; see tautolog cluster")
         try:
             return placement.drain(now.assignment, now.racks, now.takers, self.leaving, now.space)
         except ValueError as error:
@@ -130,7 +130,9 @@ class Resize:
                 now.assignment, now.racks, now.takers, self.topic, self.factor, now.in_sync, now.space
             )
         except ValueError:
-            raise Failed(f"topic {self.topic} cannot have {self.factor} replicas: {_takers(now.takers)}") from None
+            raise Failed(
+                f"topic {self.topic} cannot have {self.factor} replicas: {_takers(now.takers)}; choose fewer replicas, or start or add brokers"
+            ) from None
 
     def includes(self, move: Move) -> bool:
         return move.topic == self.topic
@@ -147,7 +149,9 @@ class Replicate:
         try:
             return placement.replicate(now.assignment, now.racks, now.takers, self.factor, now.space)
         except ValueError:
-            raise Failed(f"the topics cannot have {self.factor} replicas: {_takers(now.takers)}") from None
+            raise Failed(
+                f"the topics cannot have {self.factor} replicas: {_takers(now.takers)}; choose fewer replicas, or start or add brokers"
+            ) from None
 
     def includes(self, move: Move) -> bool:
         return len(move.before) < self.factor
@@ -378,7 +382,9 @@ class _Mover:
             if not other:
                 return
             if time.monotonic() > deadline:
-                raise Failed(f"another client has cancelled or changed the move of {other[0].topic}:{other[0].index}")
+                raise Failed(
+                    f"another client has cancelled or changed the move of {other[0].topic}:{other[0].index}; before you run this command again, see tautolog cluster moves"
+                )
             time.sleep(0.1)
 
     def _replicas(self, moves: Sequence[Move]) -> dict[TopicPartition, tuple[int, ...]]:

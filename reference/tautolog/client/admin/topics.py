@@ -200,7 +200,9 @@ def delete_records(link: Link, partition: TopicPartition, before: int) -> int:
         link.expect(f"{name}:{index}", ErrorCode.LEADER_NOT_AVAILABLE if leader == NOBODY else ErrorCode.NONE)
         (result,) = link.ask(leader, DELETE_RECORDS, request).topics[0].partitions
         if result.error_code == ErrorCode.POLICY_VIOLATION:
-            raise Failed(f"the records of {name} cannot be deleted, because its cleanup.policy is only compact")
+            raise Failed(
+                f"the records of {name} cannot be deleted, because its cleanup.policy is only compact: to delete a key, produce a tombstone for it"
+            )
         link.expect(f"{name}:{index}", result.error_code)
         return int(result.low_watermark)
 

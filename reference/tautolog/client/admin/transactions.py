@@ -71,7 +71,9 @@ def listed(link: Link, *, only_open: bool) -> list[DescribedTransaction]:
     """Return the transactions of all coordinators, ordered by id. Fails if one is missing, because the list would be incomplete."""
     metadata = link.metadata([TRANSACTIONS_TOPIC])
     if NOBODY in partitions.leaders(metadata).values():
-        raise Failed(f"a partition of {TRANSACTIONS_TOPIC} has no leader, so some transactions have no coordinator")
+        raise Failed(
+            f"a partition of {TRANSACTIONS_TOPIC} has no leader, so some transactions have no coordinator; see tautolog cluster health"
+        )
     request = ListTransactionsRequest(list(OPEN) if only_open else [])
     found = []
     for node_id in (broker.node_id for broker in metadata.brokers):
@@ -189,7 +191,9 @@ def _open_in(link: Link, leaders: dict[TopicPartition, int]) -> list[OpenInParti
     led: dict[int, list[TopicPartition]] = {}
     for (topic, index), leader in leaders.items():
         if leader == NOBODY:
-            raise Failed(f"partition {topic}:{index} has no leader, so its transactions cannot be read")
+            raise Failed(
+                f"partition {topic}:{index} has no leader, so its transactions cannot be read; see tautolog cluster health"
+            )
         led.setdefault(leader, []).append((topic, index))
     found = []
     for leader, own in led.items():

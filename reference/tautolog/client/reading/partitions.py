@@ -153,7 +153,7 @@ def all_offsets(
                 led.setdefault(led_by.get(partition, NOBODY), []).append(partition)
         if NOBODY in led:
             topic, index = led[NOBODY][0]
-            raise NotYet(f"partition {index} of {topic} on {link.cluster} has no leader")
+            raise NotYet(f"partition {index} of {topic} on {link.cluster} has no leader; see tautolog cluster health")
         for leader, its in led.items():
             for request in _offset_requests(its, timestamp, CONSUMER, int(committed)):
                 for answered in link.ask(leader, LIST_OFFSETS, request).topics:
@@ -161,7 +161,7 @@ def all_offsets(
                         link.expect(f"partition {one.partition_index} of {answered.name}", one.error_code)
                         found[answered.name, one.partition_index] = one.offset
         if any(partition not in found for partition in wanted):
-            raise NotYet(f"{link.cluster} omitted the offsets of some partitions from its response")
+            raise NotYet(f"{link.cluster} omitted the offsets of some partitions from its response: try again")
 
     link.retrying(ask)
     return {partition: found[partition] for partition in wanted}

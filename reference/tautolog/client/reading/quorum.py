@@ -29,5 +29,5 @@ def read(link: Link, running: Collection[int]) -> QuorumStanding:
     if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         raise Forbidden(link.cluster.refusal("the description of the quorum", answer.error_code, None))
     if answer.error_code or answer.topics[0].partitions[0].error_code:
-        raise Unanswered(f"{link.cluster} has no active controller")
+        raise Unanswered(f"{link.cluster} has no active controller; see tautolog cluster health")
     return of_answer(answer, running)

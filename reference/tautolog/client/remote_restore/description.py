@@ -92,7 +92,9 @@ async def find(bucket: Bucket, topic: str, wanted: str | None) -> SourceTopic:
     # An unfinished restore has no states either, so such a folder counts only if it is named, or there is no other one.
     found += [one for one in undescribed if not found or wanted == one.name]
     if not found:
-        raise Failed(f"{bucket.url} has no topic {topic}")
+        raise Failed(
+            f"{bucket.url} has no topic {topic}: check the name, and that the URL is the one that its cluster used"
+        )
     chosen = [one for one in found if wanted in {None, one.name, one.name.partition("/")[0]}]
     if len(chosen) != 1:
         count = f"{len(chosen)} topics" if chosen else f"no topic in {wanted}, but others"

@@ -162,7 +162,9 @@ def _ask(url: str, login: str | None, path: str) -> dict[str, Any] | None:
         raise RegistryFailed(f"the schema registry {url} {problem} (HTTP {status})", temporary=False)
     if status >= 500 or status in {HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS}:
         raise RegistryFailed(f"the schema registry {url} is not available (HTTP {status})", temporary=True)
-    raise RegistryFailed(f"{url} does not respond like a schema registry (HTTP {status} for /{path})", temporary=False)
+    raise RegistryFailed(
+        f"{url} does not respond like a schema registry (HTTP {status} for /{path}): check the URL", temporary=False
+    )
 
 
 def _is_schema(document: Any) -> bool:

@@ -20,7 +20,9 @@ def _fields(container: dict[Any, Any] | list[Any]) -> memoryview:
     size = type(container).__basicsize__ - _HEADER
     fields = memoryview((ctypes.c_char * size).from_address(id(container) + _HEADER)).cast("B")
     if ctypes.c_ssize_t.from_buffer(fields).value != len(container):
-        raise RuntimeError("the simulator cannot run programs in this implementation of Python")
+        raise RuntimeError(
+            "the simulator cannot run programs in this implementation of Python: use a standard build of CPython"
+        )
     return fields
 
 

@@ -18,7 +18,9 @@ class ServedRegistry(SchemaRegistry):
         try:
             server = self._stack.enter_context(WebServer("127.0.0.1", port or 0))
         except OSError as error:
-            raise RuntimeError(f"the schema registry cannot listen on port {port}: {error.strerror}") from None
+            raise RuntimeError(
+                f"the schema registry cannot listen on port {port}: {error.strerror}; choose another port"
+            ) from None
         self._stack.enter_context(server.serving(application(self._respond)))
         self.url = server.url
         self.environment = {"SCHEMA_REGISTRY_URL": self.url}

@@ -15,6 +15,7 @@ from tautolog.history.clients import History, Received
 from tautolog.protocol.records.record import batch_records
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.admin import Admin
+from tautolog.sim.clients.errors import name_of_code
 from tautolog.sim.cluster import PORT, Cluster
 from tautolog.sim.faults import Fault
 from tautolog.sim.machine import LOCAL, LOCAL_NAMES
@@ -115,7 +116,7 @@ class Kafka:
         process.kill()
         del self._world.processes[process.name]
         if results[0].error:
-            raise RuntimeError(f"topic {name} cannot be created: Kafka's error {results[0].error}")
+            raise RuntimeError(f"topic {name} cannot be created: {name_of_code(results[0].error)}")
 
 
 class SimulatedWorld:
@@ -184,7 +185,9 @@ class SimulatedWorld:
         for process in cluster.brokers:
             process.start_soon()
         if not await self.until(cluster.has_all_brokers, START_SECONDS):
-            raise RuntimeError(f"the Kafka cluster was not ready after {START_SECONDS} simulated seconds")
+            raise RuntimeError(
+                f"the Kafka cluster was not ready after {START_SECONDS} simulated seconds: check the configs given to world.kafka()"
+            )
         kafka = self._kafka = Kafka(cluster, self._injector.struck)
         for topic, partitions in (topics or {}).items():
             await kafka.create_topic(topic, partitions)
@@ -232,7 +235,9 @@ class SimulatedWorld:
             name = name.strip("[]")
             ports = self._world.aliases.setdefault(LOCAL if name in LOCAL_NAMES else name, {})
             if ports.setdefault(int(port), server) not in servers:
-                raise ValueError(f"the alias {address!r} already leads to {ports[int(port)][0]}")
+                raise ValueError(
+                    f"the alias {address!r} already leads to {ports[int(port)][0]}: give each server its own address"
+                )
 
     @blocks_plain_callers
     async def until(self, condition: Callable[[], object], seconds: float = 300) -> bool:

@@ -259,7 +259,7 @@ class ClusterAdmin:
                 return CallResult("ok", CreatedTopic(ZERO_UUID, {}))
             self._wait(REQUEST_MS // 4, lambda: False)
         raise MissingApiError(
-            f"this Kafka lacks CreateTopics, and creates no topic with {partitions} partitions by itself"
+            f"this Kafka lacks CreateTopics, and creates no topic with {partitions} partitions by itself: set auto.create.topics.enable=true and num.partitions={partitions} on its brokers"
         )
 
     def configure_topic(self, name: str, config: Mapping[str, str]) -> CallResult:

@@ -151,7 +151,7 @@ def security_of(client_config: Mapping[str, object] | str | os.PathLike[str] | N
 def addresses(bootstrap: str) -> list[tuple[str, int]]:
     """The hosts and ports in a value of `bootstrap.servers`. Raises `ValueError`."""
     if "@" in bootstrap:
-        raise ValueError("bootstrap: an address is HOST:PORT, and the login belongs into client_config")
+        raise ValueError("bootstrap: an address is HOST:PORT, and the login belongs in client_config")
     try:
         return [read_address("bootstrap", address.strip()) for address in bootstrap.split(",")]
     except Refused as refusal:

@@ -73,7 +73,9 @@ class BrokerConnection:
         except BaseException:
             self.close()
             raise
-        raise UnsupportedError(f"the broker at {self._address} does not support {api.name} version {api.lowest}")
+        raise UnsupportedError(
+            f"the broker at {self._address} does not support {api.name} version {api.lowest}, which a worker needs: use a broker that does"
+        )
 
     def close(self) -> None:
         """Close the connection at once. The next request opens it again."""

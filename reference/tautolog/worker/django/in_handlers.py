@@ -55,7 +55,9 @@ def atomic(
         raise UsageError("Django needs a plain handler (def), guarantee='inbox' and store='postgresql://...'")
     usual, rest = connections[using], rest_of_handler()
     if usual.vendor != "postgresql":
-        raise UsageError(f"Django's database {using} is {usual.display_name}, but the store is PostgreSQL")
+        raise UsageError(
+            f"Django's database {using} is {usual.display_name}, but the store is PostgreSQL: choose a PostgreSQL database of DATABASES with using="
+        )
     if is_django_test():
         check_block(usual.settings_dict, connection.info.dbname)
     parameters, is_own = usual.get_connection_params(), usual.connection is not connection

@@ -226,7 +226,11 @@ class Owned:
 
     def _log(self, cancelled: Collection[Job], seconds: float) -> None:
         for job in cancelled:
-            log.warning("%s: a handler was cancelled after %g s", job, seconds)
+            log.warning(
+                "%s: a handler was cancelled after %g s; to give handlers more time at a stop or a rebalance, raise stop_seconds",
+                job,
+                seconds,
+            )
 
     async def _release(self, partitions: Collection[Assigned]) -> None:
         await self.give_up(partitions)

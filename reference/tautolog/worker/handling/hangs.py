@@ -42,6 +42,9 @@ class Hangs:
             if seconds >= hang_seconds(timeout):
                 found.append((seconds, text := f"a handler is hanging: {job} has been running for {seconds:.0f} s"))
                 if not runner.hangs:
-                    log.error("%s; /health fails until it ends", text)
+                    log.error(
+                        "%s; /health fails until it ends: look for a blocking call in the handler, or set a longer timeout=",
+                        text,
+                    )
                 runner.hangs = True
         return max(found)[1] if found else None

@@ -129,7 +129,7 @@ async def serving(address: str, store: Store, vitals: Callable[[], Collection[Vi
     try:
         server = WebServer(host.strip("[]"), int(port))
     except OSError as error:
-        raise UsageError(f"metrics cannot be served at {address}: {error.strerror}") from error
+        raise UsageError(f"metrics cannot be served at {address}: {error.strerror}; choose another address") from error
     log.info("metrics at %s/metrics", server.url)
     resources = contextlib.ExitStack()
     resources.enter_context(server)

@@ -272,7 +272,7 @@ class Fetcher(Generic[Place]):
             self._counters.deleted += lost
             log.warning(
                 "%s: the offsets %d to %d were deleted before they were read, by retention or by an operator: "
-                "up to %d messages were never processed",
+                "up to %d messages were never processed; if retention deleted them, raise it or add workers",
                 *(source.partition, position, start - 1, lost),
             )
         source.backlog.skip_to(start)

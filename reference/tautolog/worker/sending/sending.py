@@ -216,7 +216,7 @@ class _Burst:
                 span.end()
         if records and isinstance(error, asyncio.CancelledError):
             _report(
-                f"a record for topic {self.topic} may be lost: the event loop ended before Kafka's response",
+                f"a record for topic {self.topic} may be lost: the event loop ended before Kafka's response; await worker.send before the loop ends",
                 len(records),
             )
         elif unheard and error is not None:

@@ -434,7 +434,11 @@ class PostgresqlStore(Store):
                 reason = error.__cause__
             revision, tables = await self._look()
             if dropped and tables.keys() >= set(dropped):
-                log.warning("%s had lost its tables %s: they are empty now", self._name, ", ".join(dropped))
+                log.warning(
+                    "%s had lost its tables %s: they are empty now, so finished messages may be processed again; find out what dropped them",
+                    self._name,
+                    ", ".join(dropped),
+                )
         if FIRST_TABLES - tables.keys():
             raise StoreError(
                 f"{self._name} has no tables for workers, and cannot create them ({reason and described(reason)}): "

@@ -445,7 +445,7 @@ class _OfAttempt(psycopg.BaseConnection[Any]):
     @prepare_threshold.setter
     def prepare_threshold(self, value: int | None) -> None:
         if value is not None:
-            raise StoreError("the connection of a handler cannot prepare statements")
+            raise StoreError("the connection of a handler cannot prepare statements: leave prepare_threshold at None")
 
     @contextlib.contextmanager
     def configured(self, context: AdaptContext, cursor_factory: Any) -> Iterator[None]:

@@ -214,7 +214,7 @@ class Sentinels(AnnouncedPrimary):
         except exceptions.AuthenticationError as error:
             raise StoreError(f"this Sentinel refused the login (option sentinel_password): {error}") from error
         if not found:
-            raise StoreError(f"this Sentinel knows no service {self._service!r}")
+            raise StoreError(f"this Sentinel knows no service {self._service!r}: check its name in the store's URL")
         return Address(found[0], int(found[1]))
 
 

@@ -45,7 +45,9 @@ def redirect(function: Any, substitute: Callable[..., Any]) -> Callable[[], None
     )
     one, other = (_FunctionFields.from_address(id(each) + object.__basicsize__) for each in (function, original))
     if (one[1] or id(None)) != id(function.__self__):
-        raise RuntimeError("the simulator cannot run programs in this implementation of Python")
+        raise RuntimeError(
+            "the simulator cannot run programs in this implementation of Python: use a standard build of CPython"
+        )
 
     def exchange() -> None:
         _ = function, original  # both must live as long as their memory is used
@@ -65,7 +67,9 @@ def put(owner: Any, name: str, value: Any) -> None:
         return
     flags = ctypes.c_ulong.from_address(id(owner) + _FLAGS_AT)
     if flags.value != owner.__flags__:
-        raise RuntimeError("the simulator cannot run programs in this implementation of Python")
+        raise RuntimeError(
+            "the simulator cannot run programs in this implementation of Python: use a standard build of CPython"
+        )
     # From Python 3.12 on, the attributes of a built-in class are where `setattr` does not write. It still updates the slots and the caches.
     (attributes,) = gc.get_referents(vars(owner))
     before, attributes[name] = attributes.get(name), value

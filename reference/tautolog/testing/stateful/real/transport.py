@@ -110,7 +110,7 @@ class SocketTransport:
 
     def __init__(self, target: Kafka | ExternalKafka) -> None:
         if not target.bootstrap:
-            raise ValueError("this Kafka does not run: use it with `with`")
+            raise ValueError("this Kafka is not running: use it in a `with` block")
         self.bootstrap: Sequence[tuple[str, int]] = addresses(target.bootstrap)
         self.prefix = f"{DEFAULT_PREFIX if isinstance(target, Kafka) else target.prefix}{secrets.token_hex(6)}-"
         self.faults: Collection[str] = faults_of(target)
