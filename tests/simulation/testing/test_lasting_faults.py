@@ -103,3 +103,12 @@ def test_machine_lets_only_the_faults_last_that_a_subclass_has_kept():
     assert {*machine._lasting_faults(KafkaMachine())} == {*progress.FAULTS}
     assert {*machine._lasting_faults(Mine(target))} == {*progress.FAULTS} - {"kill", "disk-slow"}
     assert not machine._lasting_faults(Mine())
+
+
+def test_cluster_is_not_healed_while_a_broker_still_shuts_down():
+    """Until its shutdown is approved, a broker looks healthy to clients. Its restart would be a second fault."""
+    cluster = checked()
+    cluster.fault("stop", "controller")
+    assert cluster.heal().ok
+    assert all(broker.is_serving for broker in cluster._session.transport._cluster.brokers)
+    assert finding(cluster) == "holds"

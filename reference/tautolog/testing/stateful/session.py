@@ -171,7 +171,8 @@ class Session:
         result = CallResult()
 
         def settled() -> bool:
-            result.error = self.admin.unsettled(self.partitions)
+            stopping = [f"broker {broker} is still shutting down" for broker in self.transport.stopping_brokers()]
+            result.error = self.admin.unsettled(self.partitions) or ", ".join(stopping)
             return not result.error
 
         if self.repeat(settled):

@@ -325,6 +325,9 @@ class SimulatorTransport:
             if fault.kind in {"cut", "cut-one-way"}:  # two isolated brokers share a link, which was just healed
                 FAULTS[fault.kind].begin(self.world, fault)
 
+    def stopping_brokers(self) -> list[int]:
+        return [node_id for node_id, process in enumerate(self._cluster.brokers, 1) if process.is_stopping]
+
     def why_unreachable(self) -> str:
         return ""
 

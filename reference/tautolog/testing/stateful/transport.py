@@ -80,5 +80,8 @@ class Transport(Protocol):
     def repair(self, faults: Mapping[int, Collection[str]]) -> None:
         """End the faults of these brokers."""
 
+    def stopping_brokers(self) -> list[int]:
+        """Those whose clean shutdown is not over, so that `repair` could not start them yet. Clients may see no sign of that."""
+
     def close(self) -> None:
         """End all clients."""

@@ -302,6 +302,10 @@ class SocketTransport:
 
     # faults
 
+    def stopping_brokers(self) -> list[int]:
+        """None, because the user's function returns when the broker has stopped."""
+        return []
+
     def hold(
         self, api: int, part: Part, client: str | None, on_held: Callable[[str, Request], None]
     ) -> Callable[[], None]:
