@@ -1,5 +1,7 @@
 """A replica that is away while the others compact still learns of each deletion, and of each record that it must truncate."""
 
+import pytest
+
 from support.broker.stepper import WALL_MS
 from support.clusters.cluster_world import ClusterWorld
 from tautolog.protocol.records.record import build
@@ -10,7 +12,7 @@ def compacting(brokers=3, **settings):
     world = ClusterWorld(
         1,
         brokers,
-        log_cleanup_policy="compact",
+        log_cleanup_policy="compact,delete",
         log_cleaner_backoff_ms=200,
         log_cleaner_delete_retention_ms=100,
         log_cleaner_min_cleanable_ratio=0,
@@ -34,7 +36,8 @@ def partition(process):
 
 
 def values(process):
-    return [record.value for record in partition(process).log.reader.records(0) if record.key == b"a"]
+    log = partition(process).log
+    return [record.value for record in log.reader.records(log.start_offset) if record.key == b"a"]
 
 
 def test_tombstone_stays_until_all_replicas_have_it():
@@ -51,26 +54,47 @@ def test_tombstone_stays_until_all_replicas_have_it():
     assert [values(process) for process in world.processes.values()] == [[], [], []]
 
 
-def test_leader_with_a_copy_of_a_compacted_log_knows_where_a_deposed_one_must_truncate():
-    """The record with which the second epoch begins is compacted away before the third leader copies it."""
+def three_replicas_without_the_third():
     world = compacting(5, min_insync_replicas=1, log_roll_ms=1000)
     replicas = partition(world.processes[world.leader("names", 0)]).replicas
     first, second, third = (world.processes[node_id] for node_id in replicas)
     write(world, first.node_id, (b"a", b"committed"))
     third.kill()
     assert world.run(10_000, lambda: len(partition(first).isr) == 2)
-    world.cut |= {(first.node_id, second.node_id), (second.node_id, first.node_id)}
-    world.run(600)  # the follower's waiting fetch would still get the record
-    write(world, first.node_id, (b"a", b"never committed"), acks=1, pause_ms=10)
+    return world, first, second, third
+
+
+def return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_offset):
     first.kill()
     world.cut.clear()
     assert world.run(10_000, lambda: partition(second).leads)
-    write(world, second.node_id, *[(b"b", b"other")] * 8)
-
+    write(world, second.node_id, *[(b"b", b"other")] * 12)
+    world.ask(second.node_id, requests.delete_records("names", start_offset), 2)
     third.start()
     assert world.run(10_000, lambda: third.node_id in partition(second).isr)
     second.kill()
     assert world.run(10_000, lambda: partition(third).leads)
+    assert not start_offset or partition(third).log.epochs.entries[0][1] > start_offset, "the copy begins with a gap"
     first.start()
     assert world.run(10_000, lambda: first.node_id in partition(third).isr)
-    assert values(first) == values(third) == [b"committed"]
+    assert partition(first).log_start_offset == partition(third).log_start_offset == start_offset
+    assert not [name for name in first.disk.list("") if "aside" in name]
+
+
+@pytest.mark.parametrize(("start_offset", "uncommitted"), [(0, 1), (2, 2), (2, 20)])
+def test_leader_with_a_copy_of_a_compacted_log_knows_where_a_deposed_one_must_truncate(start_offset, uncommitted):
+    """The record with which the second epoch begins is compacted away, or deleted, before the third leader copies it."""
+    world, first, second, third = three_replicas_without_the_third()
+    world.cut |= {(first.node_id, second.node_id), (second.node_id, first.node_id)}
+    world.run(600)  # the follower's waiting fetch would still get the record
+    write(world, first.node_id, *[(b"a", b"never committed")] * uncommitted, acks=1, pause_ms=10)
+    return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_offset)
+    assert values(first) == values(third) == [b"committed"][start_offset:]
+
+
+def test_committed_records_that_the_leader_has_compacted_away_are_not_taken_for_a_loss():
+    world, first, second, third = three_replicas_without_the_third()
+    write(world, first.node_id, *[(b"b", b"replaced")] * 3, pause_ms=10)
+    partition(first).log.checkpoints.begin()  # so that it still knows its high watermark after the restart
+    world.run(100)
+    return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_offset=2)

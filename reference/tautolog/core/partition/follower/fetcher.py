@@ -326,7 +326,11 @@ class Fetcher:
             state.sends_last_epoch = False  # one request seemed enough
         self._runtime.reached.add(Situation.TRUNCATION)
         fetch_again = self._next_fetch(partition)
-        if not self._guard.intercepts_truncation(partition, offset, data.high_watermark, fetch_again):
+        if offset <= data.log_start_offset:  # the leader has no batch to compare with (`ends_before_first_batch`)
+            intercepted = self._guard.intercepts_restart(partition, fetch_again)
+        else:
+            intercepted = self._guard.intercepts_truncation(partition, offset, data.high_watermark, fetch_again)
+        if not intercepted:
             partition.truncate(offset, fetch_again)
 
     def _handle_error(self, partition: Partition, error: ErrorCode, data: PartitionData) -> None:

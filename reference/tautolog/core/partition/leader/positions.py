@@ -13,7 +13,7 @@ from tautolog.core.partition.results import failed
 from tautolog.core.replication import truncation
 from tautolog.core.replication.commits import fence
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.fetch import FetchPartition, PartitionData
+from tautolog.protocol.messages.fetch import EpochEndOffset, FetchPartition, PartitionData
 
 
 def check_follower(partition: Partition, node_id: int, position: FetchPartition) -> PartitionData | None:
@@ -37,6 +37,12 @@ def check_follower(partition: Partition, node_id: int, position: FetchPartition)
         if diverging.epoch >= 0:
             # The watermark tells the follower whether other records are committed in place of its own.
             response.high_watermark = partition.high_watermark
+        return response
+    if truncation.ends_before_first_batch(log.local.epochs, log.local.start_offset, last_epoch):
+        response = failed(partition.index, ErrorCode.NONE)
+        response.diverging_epoch = EpochEndOffset(last_epoch, log.local.start_offset)
+        # With the start offset, the follower knows that the logs could not be compared, and suspects no loss.
+        response.high_watermark, response.log_start_offset = partition.high_watermark, log.local.start_offset
         return response
     return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.local.end_offset else None
 
