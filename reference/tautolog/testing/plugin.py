@@ -19,8 +19,9 @@ pytest_plugins = [
     "tautolog.testing.simulation.sim_hooks",
     "tautolog.testing.application.options",
     "tautolog.testing.terminal",
+    "tautolog.testing.plain_imports",
 ]
-"""The options and hooks for simulated tests, the options for programs under faults, and the progress of long tests."""
+"""The options and hooks for simulated tests, the options for programs under faults, the progress of long tests, and quicker imports."""
 USED = "_tautolog_used"
 """The attribute of a test with the Kafkas that it uses. pytest's `stash` is the better place, but pytest 6 does not have it."""
 BEGUN = "_tautolog_begun"

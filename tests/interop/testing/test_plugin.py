@@ -216,6 +216,17 @@ def test_waits(kafka_cluster):
     wait_for(lambda: not processes())
 
 
+def test_assertions_are_rewritten_in_the_tests_and_not_in_the_broker(run):
+    result = run("""
+from tautolog.core.replication import truncation
+
+def test_modules():
+    assert "@pytest_ar" in globals()
+    assert "@pytest_ar" not in vars(truncation)
+""")
+    result.assert_outcomes(passed=1)
+
+
 @pytest.mark.slow
 def test_projects_that_do_not_use_it_load_only_the_plugin(run):
     result = run("""
@@ -223,7 +234,7 @@ import sys
 
 def test_modules():
     used = {name for name in sys.modules if name.startswith("tautolog")}
-    plugin = ("plugin", "simulation", "simulation.sim_options", "simulation.sim_hooks", "application", "application.options", "terminal")
+    plugin = ("plugin", "simulation", "simulation.sim_options", "simulation.sim_hooks", "application", "application.options", "terminal", "plain_imports")
     assert used == {"tautolog", "tautolog.testing", *(f"tautolog.testing.{name}" for name in plugin)}
 """)
     result.assert_outcomes(passed=1)

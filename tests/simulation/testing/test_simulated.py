@@ -205,12 +205,14 @@ import pytest
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 
-pytest.register_assert_rewrite("tautolog.__main__")  # as pytest does for an installed package with a plugin
+pytest.register_assert_rewrite("migrate")  # as pytest does for an installed package with a plugin
 
 @simulated(seeds=1, faults=())
 async def test_work(world):
     kafka = await world.kafka(topics={"orders": 1})
     host = world.host("shop")
+    world.host("setup").run("migrate")
+    assert await world.until((world.folder / "migrated").exists, 120)
     host.run("tautolog", "work", "shop:worker", "--bootstrap", kafka.bootstrap)
     for name in ("first", "after a restart"):
         await Worker("test", bootstrap=kafka.bootstrap).send("orders", name)
@@ -229,5 +231,5 @@ worker.on("orders")(lambda message: Path(message.value.decode()).write_text("han
 
 @pytest.mark.slow
 def test_host_runs_the_work_command(pytester):
-    pytester.makepyfile(test_shop=WORK_TEST, shop=WORKER)
+    pytester.makepyfile(test_shop=WORK_TEST, shop=WORKER, migrate="open('migrated', 'w').close()")
     assert "1 passed" in run(pytester)
