@@ -480,9 +480,13 @@ class Partition:
         """
         if self.remote.start_offset >= self.log_start_offset:
             return self.log_start_offset
-        followers = (self.sessions.get(node_id) for node_id in self.isr if node_id != self.node_id)
-        starts = (-1 if session is None else session.positions[self].log_start_offset for session in followers)
+        starts = (self.start_offset_of(node_id) for node_id in self.isr if node_id != self.node_id)
         return min([self.log.start_offset, *starts])
+
+    def start_offset_of(self, follower: int) -> int:
+        """The start of a follower's local log according to its last fetch, or -1."""
+        session = self.sessions.get(follower)
+        return -1 if session is None else session.positions[self].log_start_offset
 
     # a follower replicates
 

@@ -126,6 +126,20 @@ class TestConsumersInARack:
         assert (found.error_code, found.high_watermark) == (0, 1)
         assert found.records
 
+    def test_leader_serves_the_records_that_the_replica_in_the_rack_has_deleted(self):
+        """That replica has led until just after a DeleteRecords, of which its followers have not heard."""
+        world, deposed, _ = cluster(replica_selector_class=BY_RACK)
+        process = world.processes[deposed]
+        process.broker.replicas.get("orders", 0).log.retention.delete_before(1)
+        process.kill()
+        assert world.run(10_000, lambda: world.leader("orders", 0) not in {deposed, -1, None})
+        leader = world.leader("orders", 0)
+        process.start()
+        assert world.run(10_000, lambda: deposed in world.processes[leader].broker.replicas.get("orders", 0).isr)
+        assert fetch(world, deposed).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+        assert fetch(world, leader, rack=f"rack-{deposed}").records
+        assert fetch(world, leader, rack=f"rack-{deposed}", offset=1).preferred_read_replica == deposed
+
     @pytest.mark.parametrize("rack", ["", "rack-9"])
     def test_consumers_in_other_racks_read_from_the_leader(self, rack):
         world, leader, _ = cluster(replica_selector_class=BY_RACK)

@@ -340,6 +340,9 @@ class Fetches:
         near = [node for node in partition.isr if node in brokers and brokers[node].rack == rack]
         if partition.node_id in near:
             return NO_REPLICA
+        # A follower may have deleted more than this log. It would send the consumer back here, again and again.
+        if not partition.remote.start_offset <= offset < partition.remote.end_offset:
+            near = [node for node in near if partition.start_offset_of(node) <= offset]
         ends = {node: known.end_offset for node, known in partition.in_sync.progress.items() if node in near}
         return max((node for node, end in ends.items() if end >= offset), key=ends.__getitem__, default=NO_REPLICA)
 
