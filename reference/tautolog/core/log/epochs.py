@@ -35,11 +35,6 @@ class EpochCache:
         return self._epochs[-1] if self._epochs else NO_EPOCH
 
     @property
-    def oldest(self) -> int:
-        """The first epoch, or -1."""
-        return self._epochs[0] if self._epochs else NO_EPOCH
-
-    @property
     def entries(self) -> list[tuple[int, int]]:
         """All pairs (epoch, start offset), the oldest first."""
         return list(zip(self._epochs, self._starts, strict=True))

@@ -52,16 +52,6 @@ def divergence(epochs: EpochCache, log_end: int, last_epoch: int, fetch_offset: 
     return None
 
 
-def ends_before_first_batch(epochs: EpochCache, log_start: int, last_epoch: int) -> bool:
-    """On the leader: whether a follower without a `divergence` ends in a gap with which this log begins. It then truncates to `log_start`.
-
-    A log has such a gap if it was copied from a compacted one, after DeleteRecords had removed the first batch of an epoch. It cannot
-    know where that epoch began, so the follower's records in the gap are either compacted away, or were never committed. Nobody
-    needs them in either case. A log that starts at 0 does know, because the cleaner keeps those batches.
-    """
-    return log_start > 0 and 0 <= last_epoch < epochs.oldest
-
-
 def common_end(epochs: EpochCache, log_end: int, leader: EpochEndOffset, without: frozenset[Protection]) -> int:
     """On the follower: return the offset from which it removes its records, after the leader has found a `divergence`.
 

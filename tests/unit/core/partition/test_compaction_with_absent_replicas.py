@@ -74,7 +74,8 @@ def return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_
     assert world.run(10_000, lambda: third.node_id in partition(second).isr)
     second.kill()
     assert world.run(10_000, lambda: partition(third).leads)
-    assert not start_offset or partition(third).log.epochs.entries[0][1] > start_offset, "the copy begins with a gap"
+    batch, _ = next(partition(third).log.reader.batches(start_offset))
+    assert not start_offset or batch.base_offset > start_offset, "the copy begins with a gap"
     first.start()
     assert world.run(10_000, lambda: first.node_id in partition(third).isr)
     assert partition(first).log_start_offset == partition(third).log_start_offset == start_offset

@@ -293,6 +293,8 @@ class Fetcher:
             segments = len(log.segments)
             in_sync = log.local.end_offset >= data.high_watermark
             count, size = partition.append_fetched(data.records, self._runtime.now)
+            if (gap := data.snapshot_id).epoch >= 0:  # see `leading_gap`
+                log.epochs.include({gap.epoch: gap.end_offset}, log.start_offset)
             if log.local.config.remote_storage_enable and self._backpressure is not None:
                 self._backpressure.appended((partition.topic, partition.index), size)
             if throttled.throttle.covers(partition):
@@ -326,11 +328,7 @@ class Fetcher:
             state.sends_last_epoch = False  # one request seemed enough
         self._runtime.reached.add(Situation.TRUNCATION)
         fetch_again = self._next_fetch(partition)
-        if offset <= data.log_start_offset:  # the leader has no batch to compare with (`ends_before_first_batch`)
-            intercepted = self._guard.intercepts_restart(partition, fetch_again)
-        else:
-            intercepted = self._guard.intercepts_truncation(partition, offset, data.high_watermark, fetch_again)
-        if not intercepted:
+        if not self._guard.intercepts_truncation(partition, offset, data.high_watermark, fetch_again):
             partition.truncate(offset, fetch_again)
 
     def _handle_error(self, partition: Partition, error: ErrorCode, data: PartitionData) -> None:

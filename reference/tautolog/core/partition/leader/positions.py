@@ -9,11 +9,13 @@ from __future__ import annotations
 
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.results import failed
+from tautolog.core.partition.results import NO_SNAPSHOT, failed
 from tautolog.core.replication import truncation
 from tautolog.core.replication.commits import fence
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.fetch import EpochEndOffset, FetchPartition, PartitionData
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.fetch import FetchPartition, PartitionData, SnapshotId
+from tautolog.protocol.records.batch import parse
 
 
 def check_follower(partition: Partition, node_id: int, position: FetchPartition) -> PartitionData | None:
@@ -38,12 +40,6 @@ def check_follower(partition: Partition, node_id: int, position: FetchPartition)
             # The watermark tells the follower whether other records are committed in place of its own.
             response.high_watermark = partition.high_watermark
         return response
-    if truncation.ends_before_first_batch(log.local.epochs, log.local.start_offset, last_epoch):
-        response = failed(partition.index, ErrorCode.NONE)
-        response.diverging_epoch = EpochEndOffset(last_epoch, log.local.start_offset)
-        # With the start offset, the follower knows that the logs could not be compared, and suspects no loss.
-        response.high_watermark, response.log_start_offset = partition.high_watermark, log.local.start_offset
-        return response
     return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.local.end_offset else None
 
 
@@ -67,3 +63,16 @@ def _check_at_log_start(partition: Partition, position: FetchPartition) -> Parti
         response = failed(partition.index, ErrorCode.NONE)
     response.log_start_offset = log.local.start_offset
     return response
+
+
+def leading_gap(partition: Partition, first_records: Buffer) -> SnapshotId:
+    """Return the start offset and its leader epoch, if DeleteRecords has moved the start into a gap of a compacted log.
+
+    A follower learns from the batches where the epochs begin, and the first batch of this one is deleted. As a later leader, it would take
+    the gap for a part of an older epoch, and let a deposed leader keep records there that were never committed. Only the metadata log
+    has snapshots, so their field is free for this.
+    """
+    log = partition.log
+    if first_records and 0 < log.start_offset < parse(first_records).base_offset:
+        return SnapshotId(log.start_offset, log.epochs.epoch_at(log.start_offset))
+    return NO_SNAPSHOT

@@ -17,7 +17,7 @@ import attrs
 
 from tautolog.core.errors import IllegalChange, require
 from tautolog.core.log.corruption.integrity import DamagedData
-from tautolog.core.partition.leader.positions import check_follower
+from tautolog.core.partition.leader.positions import check_follower, leading_gap
 from tautolog.core.partition.leader.throttling import ThrottledReader
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT
@@ -151,9 +151,10 @@ class FollowerSession:
                 high_watermark = self.sent_watermarks[partition] = log.local.high_watermark
                 # No follower needs the last stable offset, so its field says how far the cleaner has purged tombstones.
                 offsets = high_watermark, log.compaction.purged_to, partition.log_start_offset
-                data = PartitionData(
-                    partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, None, -1, records
+                gap = (
+                    leading_gap(partition, records) if position.fetch_offset == log.local.start_offset else NO_SNAPSHOT
                 )
+                data = PartitionData(partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, gap, None, -1, records)
             add_partition(topics, partition.topic_id, data)
         return topics
 
