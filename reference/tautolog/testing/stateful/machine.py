@@ -54,6 +54,8 @@ REAL_LATE_PERCENTS: Final = (0, 5, 10, 20)
 """A late request blocks its application for seconds. But a Kafka that has only an address offers few other faults."""
 REBALANCE_MS: Final = 1300
 """How long a group of the workload needs to notice a change: a heartbeat interval, and a few polls."""
+MOST_LASTING_FAULTS: Final = 2
+"""Each costs as much as ten other rules, and an example in which Hypothesis has switched most rules off would have dozens."""
 SETUP_MS: Final = 30_000
 FIRST_TRANSACTIONAL: Final = "transactional-1"
 """The setup must not read the state of the machine, because the rule that starts the cluster may have changed it already."""
@@ -274,7 +276,7 @@ class KafkaMachine(RuleBasedStateMachine):
         if problem := deadline_problem():
             raise InvalidArgument(problem)
         self.transactional = FIRST_TRANSACTIONAL
-        self._seed = 0
+        self._seed = self._outlasted_faults = 0
         self._in_transaction = self._deleted = self._has_stock_clients = False
         self._drawn_workload: Workload | None = None
         self._started_cluster: Cluster | None = None
@@ -591,10 +593,11 @@ class KafkaMachine(RuleBasedStateMachine):
                 )
             self.cluster.wait(for_ms - 100)
 
-    @precondition(lambda self: bool(_lasting_faults(self)))
+    @precondition(lambda self: self._outlasted_faults < MOST_LASTING_FAULTS and bool(_lasting_faults(self)))
     @rule(fault=_one_of(_lasting_faults), aim=st.sampled_from(strategies.LASTING_AIMS), delay_us=DELAYS)
     def outlast_a_fault(self, fault: str, aim: tuple[str, str], delay_us: int) -> None:
         """With `check_invariants`, let a fault of one broker last, and require that the work goes on without it."""
+        self._outlasted_faults += 1
         if _is_busy(self):
             self.cluster.outlast(fault, aim[0], after=aim[1], delay_us=delay_us)
         else:  # no request would come
