@@ -61,6 +61,14 @@ def test_damaged_file_is_refused_with_its_line(tmp_path, line, words):
     assert (code, "2" in text.replace(str(path), ""), words in text) == (64, True, True), text
 
 
+def test_file_that_is_truncated_between_two_lines_does_not_hold(tmp_path):
+    path = saved(losing(ById()), tmp_path / "history.jsonl")
+    before_the_fault = path.read_text().partition('{"type": "fault-armed"')[0]
+    path.write_text(before_the_fault)
+    code, text = command("check", path)
+    assert (code, "truncated" in text) == (64, True), text
+
+
 @pytest.mark.parametrize("line", ["password=s3cret-{}", '{{"user": "ann", "token": "s3cret-{}"}}'])
 def test_masks_keep_different_passwords_different(tmp_path, line):
     """With one mask for all, the second result of record 4 would stand in for the lost one of record 3."""

@@ -1,5 +1,7 @@
 """Stores a history as JSON Lines: the settings, and then one line for each entry, whose `type` is the name of its class.
 
+The first line also has the number of `entries`, because the beginning of a history that is violated may hold.
+
 The file has no environment variables, no commands, and none of the bytes that the service exchanges with its dependencies. It does have
 the input and the results. Each password in them gets a mask of its own, because equal masks could turn two results into duplicates.
 """
@@ -108,7 +110,8 @@ def write(path: Path, history: History, passwords: Passwords) -> None:
     """Store a history."""
     hide = cache(passwords.distinct_masks())
     with path.open("w", encoding="utf-8") as file:
-        print(json.dumps({"format": FORMAT, "version": VERSION, **_encoded(history.settings, hide)}), file=file)
+        header = {"format": FORMAT, "version": VERSION, "entries": len(history.entries)}
+        print(json.dumps(header | _encoded(history.settings, hide)), file=file)
         for entry in history.entries:
             print(json.dumps({"type": _NAMES[type(entry)], **_encoded(entry, hide)}), file=file)
 
@@ -127,6 +130,7 @@ def is_history(path: Path) -> bool:
 def read(path: Path) -> History:
     """Return a stored history, or raise `UnreadableError`."""
     history: History | None = None
+    expected = 0
     for number, text in lines(path, limit=MAX_LONG_LINE):
         if not text.strip():
             continue
@@ -135,6 +139,7 @@ def read(path: Path) -> History:
             if not isinstance(data, dict):
                 raise ValueError("expected a JSON object")  # noqa: TRY004, TRY301  # it gets the line as the others do
             if history is None:
+                expected = _decoded(data.pop("entries", 0), int)
                 history = History(_settings(data), [])
             else:
                 history.entries.append(_entry(data))
@@ -142,6 +147,10 @@ def read(path: Path) -> History:
             raise UnreadableError(str(path), str(error), number) from None
     if history is None:
         raise UnreadableError(str(path), "the file is empty")
+    if len(history.entries) < expected:
+        raise UnreadableError(
+            str(path), f"the file is truncated: it has {len(history.entries)} of {expected} entries, so copy it again"
+        )
     return history
 
 
