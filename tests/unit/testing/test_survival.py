@@ -19,6 +19,7 @@ from tautolog.testing.application.history import CheckSettings
 from tautolog.testing.application.ids import feeder
 from tautolog.testing.application.ids.reading import Reading
 from tautolog.testing.application.ids.rules import IdCheck
+from tautolog.testing.application.ids.sequence import FaultSequence, Strike
 from tautolog.testing.application.ids.survival import Survival
 from tautolog.testing.application.ids.watcher import Watcher
 from tautolog.testing.application.load import Load
@@ -265,3 +266,34 @@ def test_no_fault_excuses_a_loop_that_has_begun_before_it(monkeypatch):
     with pytest.raises(Blocked, match="blocked at offset 0"):
         seeds.run(0, ["kill"], ["after_fetch"])
     assert driving.progress.is_calm
+
+
+class RetryingInMemory(Member):
+    """After an error, it postpones a record for 6 s. Its timer commits that record after 4 s."""
+
+    def __init__(self):
+        super().__init__(0, 0)
+        self.sent, self.postponed, self.failed_at = 0, None, math.inf
+
+    def ask(self, command, *arguments):
+        if command == "produce":
+            first, self.sent = self.sent, self.sent + len(arguments[-1])
+            self.done += range(first + 1, self.sent + 1)
+            if "reset" in self.steps and self.failed_at == math.inf:
+                self.postponed, self.failed_at = self.done.pop(first), self.now
+            return first
+        if self.postponed and self.now >= self.failed_at + 6 and "kill" not in self.steps:
+            self.done.append(self.postponed)
+            self.postponed = None
+        if command != "backlog" and self.now >= self.failed_at + 4:
+            return 0, [Event(self.now, "billing #1", "committed", "billing", "orders", 0, -1, self.sent)]
+        return super().ask(command, *arguments)
+
+
+def test_kill_of_a_service_with_a_postponed_record_waits_for_its_commit_timer(monkeypatch):
+    member = RetryingInMemory()
+    _, seeds = begin(monkeypatch, member, allow=["reordering"], knows_dead_letters=True)
+    steps = ["dependencies", Strike(Fault.parse("reset@before_request:db#1"))]
+    monkeypatch.setattr(FaultSequence, "of_seed", lambda *_: steps)
+    with pytest.raises(Lost):
+        seeds.run(0, ["kill", "reset"], ["under_load"])

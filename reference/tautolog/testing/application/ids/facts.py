@@ -242,16 +242,18 @@ class Facts:
         found = self.comparison
         return {name for name in found.missing if not found.later_of_partition(self.last_record(name))}
 
-    def passed(self) -> list[str]:
-        """Return the ids without a result that are committed, and have a result after them in their partition."""
+    def skipped(self) -> list[str]:
+        """Return the ids without a result that have a result after them in their partition."""
         found = self.comparison
         return [
             name
             for name in found.missing
-            if name not in self.ignored
-            and self.traffic.is_committed(self.last_record(name))
-            and found.later_of_partition(self.last_record(name))
+            if name not in self.ignored and found.later_of_partition(self.last_record(name))
         ]
+
+    def passed(self) -> list[str]:
+        """Return the skipped ids that are committed."""
+        return [name for name in self.skipped() if self.traffic.is_committed(self.last_record(name))]
 
     def is_overtaken(self, name: str) -> bool:
         """Whether the result of an id could only come out of order."""

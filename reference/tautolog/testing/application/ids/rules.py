@@ -246,8 +246,16 @@ class IdCheck:
     @property
     def has_postponed_record(self) -> bool:
         """Whether the application has committed and skipped a record after an error, and may give its result out of order."""
-        facts, allow = self.facts, self.facts.settings.allow
-        return "reordering" in allow and "loss" not in allow and any(name in facts.errors for name in facts.passed())
+        return self._has_postponed(self.facts.passed())
+
+    @property
+    def may_commit_postponed_record(self) -> bool:
+        """Whether only a commit is missing for `has_postponed_record`."""
+        return self._has_postponed(self.facts.skipped()) and not self.has_postponed_record
+
+    def _has_postponed(self, names: list[str]) -> bool:
+        allow = self.facts.settings.allow
+        return "reordering" in allow and "loss" not in allow and any(name in self.facts.errors for name in names)
 
     @property
     def awaits_retry(self) -> bool:
