@@ -187,7 +187,9 @@ class Watch:
                 break
             # Some clients do not ask again, and a port for health checks must not make such a consumer look like a web service.
             if self.late_topics and not self.reads and quiet_s >= IDLE_S:
-                raise self.trouble(f"the program reads nothing since it has missed {', '.join(self.late_topics)}.")
+                raise self.trouble(
+                    f"the program has read nothing since it asked for topics that did not exist: {', '.join(self.late_topics)}. Name its input with --topic."
+                )
             if (is_late := now > self.began + timeout_s) or idle_s >= IDLE_S:
                 try:
                     self._require_input(topics, now - self.began)
@@ -208,7 +210,9 @@ class Watch:
         """Raise if the program reads only topics that it has created, because its real input may have come too late for it."""
         late = [topic for topic in self.late_topics if topic not in self.written]
         if late and self.reads and {*self.reads} <= {*self.contacts.created}:
-            raise self.trouble(f"the program reads only its own topics since it has missed {', '.join(late)}.")
+            raise self.trouble(
+                f"the program reads only its own topics, and has asked for others that did not exist: {', '.join(late)}. Name its input with --topic."
+            )
 
     def _require_input(self, topics: Collection[str], waited_s: float) -> None:
         longer = "If it needs longer for its start, give --start-timeout SECONDS."
