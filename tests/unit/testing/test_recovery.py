@@ -13,7 +13,7 @@ from tautolog.testing.application.history import Position, Sent
 from tautolog.testing.application.recovery import sentences
 
 RESET, KILL, OUTAGE = "reset@before_request:db#1", "kill@before_commit", "outage@from_request:db#1 for 40 s"
-HUNG = "has committed nothing for 15 s after an error"
+HUNG = "has committed nothing for 30 s after an error"
 
 
 @pytest.fixture(params=["ids", "comparison"])
@@ -27,8 +27,7 @@ def after(request):
 
 
 def hang(script):
-    seconds = TIMEOUT if script.check.history.settings.require else TIMEOUT // 2
-    return script.send(6).fetch().wait(seconds).event("hung", HUNG).restart().process().wait(3)
+    return script.send(6).fetch().wait(TIMEOUT).event("hung", HUNG).restart().process().wait(3)
 
 
 def give_up(script):
@@ -61,11 +60,10 @@ def test_kill_of_a_process_without_work_is_no_hang(after):
     assert script.event("hung", HUNG).restart().process().wait(3).failure() is None
 
 
-def test_kill_that_would_fail_the_test_waits_for_the_whole_timeout(after):
-    """Otherwise a service that retries every 20 s would be blamed, although the timeout allows that."""
-    assert after(RESET).check.progress.health_check_s == TIMEOUT / 2
-    script = after(RESET, require=["recovery"])
-    assert script.check.progress.health_check_s == TIMEOUT
+@pytest.mark.parametrize("require", [[], ["recovery"]])
+def test_kill_of_a_service_that_hangs_waits_for_the_whole_timeout(after, require):
+    """Otherwise a service that retries after 20 s would be blamed, and one that then drops its record would be saved by the kill."""
+    script = after(RESET, require=require)
     assert "the history ends" in str(script.send(6).fetch().wait(TIMEOUT + 1).failure())
 
 

@@ -202,7 +202,7 @@ class Driver(Monitor):
     def _arm(self, faults: list[str]) -> None:
         self.refresh()  # for the counts that end now
         topics = list(self.settings.topics)
-        self.control("arm", topics[0] if len(topics) == 1 else "", faults, self.progress.health_check_s)
+        self.control("arm", topics[0] if len(topics) == 1 else "", faults, self.settings.timeout_s)
 
     @property
     def waited_s(self) -> float:

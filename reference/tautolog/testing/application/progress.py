@@ -21,7 +21,6 @@ from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
 from tautolog.local.programs.state import Skip
 from tautolog.testing.application.changelogs import Changelogs
-from tautolog.testing.application.check import RECOVERY
 from tautolog.testing.application.history import (
     Awaited,
     CheckSettings,
@@ -231,17 +230,9 @@ class Progress:
         """Whether a result is lost that is still missing, if the service is past its record."""
         return self.rested_s(now) >= self.settings.timeout_s
 
-    @property
-    def health_check_s(self) -> float:
-        """How long a process may commit nothing after an error, until the test kills it.
-
-        If recovery is required, that kill fails the test, so the service gets its whole timeout. Otherwise it only lets the test go on.
-        """
-        return self.settings.timeout_s / (1 if RECOVERY in self.settings.require else 2)
-
     def is_stuck(self, now: float) -> bool:
         """Whether waiting is of no more use. A service that has just begun to rest gets the time until `is_overdue`."""
-        kill_s = self.health_check_s + self.settings.settle_s
+        kill_s = self.settings.timeout_s + self.settings.settle_s
         if any(now < struck.excuses_until + kill_s for struck in self.struck if struck.fault.kind in ERRORS):
             return False  # the kill of a process that hangs must come first
         will_know = self._rests_since is not None and not self.is_overdue(now)

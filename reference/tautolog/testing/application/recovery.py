@@ -120,5 +120,5 @@ class Hangs:
 
     def _has_waited(self, now: float) -> bool:
         progress = self._progress
-        latest = now - progress.health_check_s + SLACK_SHARE * progress.settings.timeout_s
+        latest = now - (1 - SLACK_SHARE) * progress.settings.timeout_s
         return progress.undisturbed_since(now) <= latest and any(since <= latest for _, since in self._waiting.values())

@@ -90,7 +90,7 @@ class Verdict:
         gaps = "".join(f"; but {'; '.join(texts)}" for texts in (self.not_recovered, self._gaps) if texts)
         printing.line(f"holds, with faults at these moments: {', '.join(self.moments)}{gaps}")
         if self.not_recovered:
-            printing.line("With --require recovery, that is a violation, and its report has a timeline.")
+            printing.line("With --require recovery, that is a violation, and its report has a timeline and advice.")
         printing.lines("\n  ".join(["not tried:", *self.not_tried]))
 
     def _show_failure(self, failure: str) -> None:
