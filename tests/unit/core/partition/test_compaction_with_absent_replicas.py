@@ -72,6 +72,11 @@ def return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_
     world.ask(second.node_id, requests.delete_records("names", start_offset), 2)
     third.start()
     assert world.run(10_000, lambda: third.node_id in partition(second).isr)
+    world.run(100)
+    third.kill()  # it must also know the epochs after a recovery
+    assert world.run(10_000, lambda: third.node_id not in partition(second).isr)
+    third.start()
+    assert world.run(10_000, lambda: third.node_id in partition(second).isr)
     second.kill()
     assert world.run(10_000, lambda: partition(third).leads)
     batch, _ = next(partition(third).log.reader.batches(start_offset))
@@ -99,3 +104,15 @@ def test_committed_records_that_the_leader_has_compacted_away_are_not_taken_for_
     partition(first).log.checkpoints.begin()  # so that it still knows its high watermark after the restart
     world.run(100)
     return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_offset=2)
+
+
+def test_corrupt_batch_at_the_start_does_not_fail_the_whole_fetch_of_a_follower(contained):
+    world, first, _, third = three_replicas_without_the_third()
+    write(world, first.node_id, *[(b"b", b"same size")] * 2, pause_ms=5)
+    world.ask(first.node_id, requests.delete_records("names", 2), 2)
+    segment = partition(first).log.segments[-1]
+    first.disk.overwrite(segment.log_path, segment.size - len(build([(b"b", b"same size")], timestamp=0)) + 16, b"\x07")
+    third.start()
+    assert world.run(3000, lambda: partition(third) and partition(third).log_start_offset == 2)
+    world.run(1000)
+    assert not contained

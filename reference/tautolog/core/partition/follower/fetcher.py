@@ -295,6 +295,7 @@ class Fetcher:
             count, size = partition.append_fetched(data.records, self._runtime.now)
             if (gap := data.snapshot_id).epoch >= 0:  # see `leading_gap`
                 log.epochs.include({gap.epoch: gap.end_offset}, log.start_offset)
+                log.checkpoints.begin()  # a recovery cannot find this epoch in the batches
             if log.local.config.remote_storage_enable and self._backpressure is not None:
                 self._backpressure.appended((partition.topic, partition.index), size)
             if throttled.throttle.covers(partition):

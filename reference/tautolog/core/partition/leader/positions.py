@@ -7,6 +7,8 @@ again at a later offset. These functions change nothing.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_SNAPSHOT, failed
@@ -16,6 +18,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.fetch import FetchPartition, PartitionData, SnapshotId
 from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.errors import RecordsError
 
 
 def check_follower(partition: Partition, node_id: int, position: FetchPartition) -> PartitionData | None:
@@ -73,6 +76,7 @@ def leading_gap(partition: Partition, first_records: Buffer) -> SnapshotId:
     has snapshots, so their field is free for this.
     """
     log = partition.log
-    if first_records and 0 < log.start_offset < parse(first_records).base_offset:
-        return SnapshotId(log.start_offset, log.epochs.epoch_at(log.start_offset))
+    with suppress(RecordsError):  # the follower reports a corrupt batch, and its other partitions go on
+        if first_records and 0 < log.start_offset < parse(first_records).base_offset:
+            return SnapshotId(log.start_offset, log.epochs.epoch_at(log.start_offset))
     return NO_SNAPSHOT
