@@ -79,9 +79,11 @@ def run_plan(
     if unknown:
         raise PlanError(f"has an unknown setting: {min(unknown)}")
     if fsync not in list(Fsync):
-        raise PlanError(f"has a wrong setting 'fsync': {fsync}")
+        raise PlanError(f"has a wrong setting 'fsync': {fsync}; choose from {', '.join(Fsync)}")
     if not isinstance(constant, list) or any(name not in STREAMS for name in constant):
-        raise PlanError(f"has a wrong setting 'constant': {constant}")
+        raise PlanError(
+            f"has a wrong setting 'constant': {constant}; expected a list of names among {', '.join(STREAMS)}"
+        )
     configs = plan.settings.get("configs", {})
     if not isinstance(configs, dict) or any(type(value) is not str for value in configs.values()):
         raise PlanError(f"has a wrong setting 'configs': {configs}")

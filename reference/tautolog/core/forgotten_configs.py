@@ -114,7 +114,7 @@ class ForgottenConfigs:
                 text = "has records that the default retention would have deleted before the upgrade"
                 self._runtime.report(
                     "warning",
-                    f"{log.folder} {text}, so the previous run may have had a longer retention; keeping all records for now",
+                    f"{log.folder} {text}, so the previous run may have had a longer retention; keeping all records for now; set log.retention.ms to the retention that you want",
                 )
                 self._kept[_RETENTION[0]] = "-1"
                 self._keep(self._noted | {_RETENTION[0]: "-1"})

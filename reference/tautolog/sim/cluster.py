@@ -185,4 +185,6 @@ class Cluster:
     def wait(self, condition: Callable[[], bool], what: str) -> None:
         """Run until a condition holds. Raises `RuntimeError` if it does not hold in time."""
         if not condition() and not self.world.run_for(WAIT_MS, condition):
-            raise RuntimeError(f"timed out after {WAIT_MS // 1000} simulated seconds, waiting until {what}")
+            raise RuntimeError(
+                f"timed out after {WAIT_MS // 1000} simulated seconds, waiting until {what}; check whether a fault is still active"
+            )

@@ -124,7 +124,7 @@ def _unrolled(named: dict[str, Any]) -> Any:
         if kind["type"] == "array":
             items = copy(kind["items"], level + 1)
             if not size(items)[1]:  # ten bytes could be 2^62 items
-                raise ValueError("it has an array whose items have no content")
+                raise ValueError("it has an array whose items have no content, which Tautolog does not decode")
             return {"type": "array", "items": items}
         return once(kind, level)
 

@@ -263,5 +263,5 @@ class Driver(Monitor):
         for topic in self.settings.topics:
             if topic in results_topics and topic not in self._written:
                 raise Interrupted(
-                    f"the test cannot fail: its results in {topic} are its own input, and the program has written nothing there"
+                    f"the test cannot fail: its results in {topic} are its own input, and the program has written nothing there; name the topic that it writes"
                 )

@@ -98,7 +98,7 @@ class BrokerConnection:
         answer = await self._exchange(*Session.first_request())
         if answer.error_code:
             raise AnswerError(
-                f"the broker at {self._address} returned {name_of_code(answer.error_code)} for ApiVersions"
+                f"the broker at {self._address} returned {name_of_code(answer.error_code)} for ApiVersions; check that broker's log"
             )
         self._session.learn(answer)
         if protocol.startswith("SASL"):
