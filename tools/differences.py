@@ -102,7 +102,8 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "Records below a committed offset are lost in a power cut",
             "with `--fsync interval`, OffsetFetch returns the offset at which the log resumed; it responds with "
-            "COORDINATOR_LOAD_IN_PROGRESS for a limited time if it knows of a possible loss and the partition's leader is offline",
+            "COORDINATOR_LOAD_IN_PROGRESS for a limited time if it knows of a possible loss and the partition's leader is offline; "
+            "an offset that no leader has checked gets a leader epoch, even if its commit had none",
             "returns the committed offset, so a consumer that does not validate it skips new records",
             Why.LOSS,
         ),

@@ -8,12 +8,14 @@ from support.lies import sets
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.messages.offset_fetch import OffsetFetchResponsePartitions
 from tautolog.protocol.records.batch import batches
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
 from tautolog.testing.stateful import machine
 from tautolog.testing.stateful.model.violations import NEEDED_FEATURES
 from tautolog.testing.stateful.replay import run_steps
 from tautolog.testing.stateful.swarm import FEATURES
+from tautolog.testing.stateful.swarm.members import is_among
 
 pytestmark = pytest.mark.slow
 
@@ -119,6 +121,22 @@ def test_committed_offset_must_keep_its_metadata_and_its_epoch(busy, lie, field)
     lie(keys.OFFSET_FETCH, sets(**field))
     cluster.committed("background-readers", "background-input")
     assert first_finding(cluster).startswith("changed-commit: OffsetFetch of admin got offset")
+
+
+@pytest.mark.parametrize(
+    ("offset", "metadata", "epoch", "has_loss", "holds"),
+    [
+        (1, "without an epoch", 0, False, True),
+        (2, "with an epoch", 0, False, False),
+        (1, "with an epoch", 0, True, True),
+        (1, "with an epoch", 0, False, False),
+        (2, "without an epoch", -1, True, False),
+    ],
+)
+def test_broker_may_add_a_missing_epoch_and_cap_an_offset_after_a_loss(offset, metadata, epoch, has_loss, holds):
+    commits = {1: {"without an epoch": -1}, 2: {"with an epoch": 3}}
+    fetched = OffsetFetchResponsePartitions(0, offset, epoch, metadata)
+    assert is_among(fetched, commits, may_be_capped=has_loss) == holds
 
 
 def test_share_group_must_not_get_an_acknowledged_record_again(busy, monkeypatch):

@@ -114,6 +114,19 @@ def _join_again(consumer: RecordedConsumer) -> None:
         consumer.node.membership.phase = Phase.UNJOINED
 
 
+def is_among(fetched: Any, commits: dict[int, dict[str, int]], *, may_be_capped: bool) -> bool:
+    """Whether a partition of an OffsetFetch response is one of the `commits`, which have the leader epoch of each text by offset.
+
+    A broker may add an epoch to a commit that has none, so that the consumer can validate its offset. After a loss of records, it may
+    cap the offset of a commit, which then keeps its text.
+    """
+    if may_be_capped and any(
+        fetched.metadata in commits[offset] for offset in commits if offset > fetched.committed_offset
+    ):
+        return True
+    return commits[fetched.committed_offset].get(fetched.metadata) in {fetched.committed_leader_epoch, -1}
+
+
 class CommitMetadata(Feature):
     """Each committed offset has a text of its own and a leader epoch. An OffsetFetch must return them with that offset."""
 
@@ -124,7 +137,7 @@ class CommitMetadata(Feature):
 
     def _begin(self) -> None:
         self._next_number = count(1).__next__
-        self._sent: dict[tuple[str, TopicPartition, int], dict[str, int]] = defaultdict(dict)
+        self._sent: dict[tuple[str, TopicPartition], dict[int, dict[str, int]]] = defaultdict(dict)
         """By group, partition and offset: the leader epoch of each text."""
         self._session.admin.after_response.append(partial(self._responded, None))
 
@@ -145,12 +158,8 @@ class CommitMetadata(Feature):
                 if not part.committed_metadata:  # a retry may have the same body
                     part.committed_metadata = f"commit {self._next_number()}" + "é" * self._chance.pick(self._LENGTHS)
                     _, part.committed_leader_epoch = (view.leaders if view else {}).get(part.partition_index, (-1, -1))
-                key = (
-                    body.group_id.removeprefix(self._name_prefix),
-                    (topic, part.partition_index),
-                    part.committed_offset,
-                )
-                self._sent[key][part.committed_metadata] = part.committed_leader_epoch
+                commits = self._sent[body.group_id.removeprefix(self._name_prefix), (topic, part.partition_index)]
+                commits.setdefault(part.committed_offset, {})[part.committed_metadata] = part.committed_leader_epoch
 
     def _responded(self, client: RecordedClient | None, request: Request, response: Any) -> None:
         if request.key != keys.OFFSET_FETCH or isinstance(response, Failure):
@@ -162,10 +171,11 @@ class CommitMetadata(Feature):
             for part in entry.partitions if group in {READERS, PROCESSORS} else ():
                 place = topic, part.partition_index
                 # The model of the groups reports an offset that nobody has committed.
-                if not part.error_code and (sent := self._sent.get((group, place, part.committed_offset))):
+                if not part.error_code and (sent := self._sent[group, place].get(part.committed_offset)):
                     self.uses += 1
                     self._model.violations.tested("changed-commit", "fetched offsets")
-                    if sent.get(part.metadata) != part.committed_leader_epoch:
+                    has_loss = bool(self._model.records.topics[topic].losses)
+                    if not is_among(part, self._sent[group, place], may_be_capped=has_loss):
                         metadata, epoch = next(reversed(sent.items()))
                         text = (
                             f"OffsetFetch of {request.client_id} got offset {part.committed_offset} of {key_of(place)} in group "
