@@ -111,7 +111,7 @@ def from_json(data: Any) -> Plan:
     >>> from_json({"version": 7})
     Traceback (most recent call last):
         ...
-    tautolog.sim.plan.PlanError: has version 7, but this version of Tautolog reads version 1
+    tautolog.sim.plan.PlanError: has version 7, but this version of Tautolog reads version 1; replay it with the release that saved it
     """
     if not isinstance(data, dict) or "version" not in data:
         raise PlanError("is not a plan: it has no 'version'")
