@@ -4,6 +4,7 @@ import pytest
 
 from support.broker.stepper import WALL_MS
 from support.clusters.cluster_world import ClusterWorld
+from tautolog.core.log import epochs
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
@@ -71,10 +72,12 @@ def return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_
     write(world, second.node_id, *[(b"b", b"other")] * 12)
     world.ask(second.node_id, requests.delete_records("names", start_offset), 2)
     third.start()
-    assert world.run(10_000, lambda: third.node_id in partition(second).isr)
-    world.run(100)
-    third.kill()  # it must also know the epochs after a recovery
-    assert world.run(10_000, lambda: third.node_id not in partition(second).isr)
+    assert world.run(10_000, lambda: partition(third) and partition(third).log_end_offset > max(start_offset, 1))
+    if start_offset:  # a power cut could keep the new batches, and undo an unsynced file
+        assert third.disk.files(durable=True)[f"{partition(third).log.folder}/{epochs.FILE}"].endswith(b" 2\n")
+    third.kill()  # it must also know the epochs after a recovery without a checkpoint
+    world.run(4000)
+    assert third.node_id not in partition(second).isr
     third.start()
     assert world.run(10_000, lambda: third.node_id in partition(second).isr)
     second.kill()

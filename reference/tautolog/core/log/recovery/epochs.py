@@ -42,3 +42,16 @@ def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, e
         if first_offset < end_offset:
             epochs.assign(epoch, first_offset)
     return epochs
+
+
+def restore_leading_gap(folder: LogFolder, epochs: EpochCache, start_offset: int) -> None:
+    """Add the epoch of a gap before the first batch of a compacted log. Only the file has it, even above the recovery point.
+
+    This follows the scan, because the file may be from before a truncation, and must not make a valid batch look corrupt.
+    """
+    if not epochs.entries or EPOCHS_FILE not in folder.names:
+        return
+    (first_epoch, first_offset), stored = epochs.entries[0], EpochCache()
+    if first_offset > start_offset and stored.load(folder.read(EPOCHS_FILE)):
+        starts = {epoch: start for epoch, start in stored.entries if start == start_offset and epoch <= first_epoch}
+        epochs.include(starts, start_offset)

@@ -28,6 +28,7 @@ from tautolog.core.partition.follower.session import FetchStage, FetchState, Ses
 from tautolog.core.partition.follower.throttling import ThrottledPartitions
 from tautolog.core.partition.losses.truncation_guard import TruncationGuard
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.results import NO_SNAPSHOT
 from tautolog.core.partition.throttles import Throttle
 from tautolog.core.partition.tiered_epochs import continues_remote
 from tautolog.core.remote.backpressure import Backpressure
@@ -290,12 +291,12 @@ class Fetcher:
                 return 5 * FILE, False
             if state.append_failed:  # a full disk needs the leader's deletions, even if the append fails again
                 partition.follow(data.high_watermark, data.log_start_offset)
+            if data.snapshot_id.epoch >= 0:
+                self._store_leading_gap(partition, data)
+                return 5 * FILE, False
             segments = len(log.segments)
             in_sync = log.local.end_offset >= data.high_watermark
             count, size = partition.append_fetched(data.records, self._runtime.now)
-            if (gap := data.snapshot_id).epoch >= 0:  # see `leading_gap`
-                log.epochs.include({gap.epoch: gap.end_offset}, log.start_offset)
-                log.checkpoints.begin()  # a recovery cannot find this epoch in the batches
             if log.local.config.remote_storage_enable and self._backpressure is not None:
                 self._backpressure.appended((partition.topic, partition.index), size)
             if throttled.throttle.covers(partition):
@@ -393,21 +394,39 @@ class Fetcher:
         DeleteRecords can move the leader's start offset there. A batch cannot be split, so the log restarts at its base offset,
         and appends it when the restart is durable.
         """
-        log, leader_epoch = partition.log, partition.leader_epoch
+        log = partition.log
         if log.local.start_offset < log.local.end_offset:
             return False
         data.records = bytes(data.records or b"")
         base_offset = parse(data.records).base_offset
         if base_offset >= log.local.end_offset:
             return False
+        log.full_truncation.restart_at(base_offset, self._deferred_append(partition, data, base_offset))
+        return True
 
-        def restarted() -> None:
-            if self._still_follows(partition, leader_epoch) and log.local.end_offset == base_offset:
+    def _store_leading_gap(self, partition: Partition, data: PartitionData) -> None:
+        """Write the epoch of a `leading_gap`, and append the records when it is durable.
+
+        A recovery cannot find this epoch in the batches, and the leader does not repeat it once this log has passed the gap.
+        """
+        log, gap = partition.log, data.snapshot_id
+        log.epochs.include({gap.epoch: gap.end_offset}, log.start_offset)
+        log.checkpoints.write_epochs()
+        data.snapshot_id, data.records = NO_SNAPSHOT, bytes(data.records or b"")
+        self._runtime.when_durable(self._deferred_append(partition, data, log.end_offset), Durable.DATA)
+
+    def _deferred_append(self, partition: Partition, data: PartitionData, end_offset: int) -> Action:
+        """Return an action that applies `data`, if the log ends at `end_offset` then."""
+        leader_epoch = partition.leader_epoch
+
+        def append() -> None:
+            if self._still_follows(partition, leader_epoch) and partition.log_end_offset == end_offset:
                 self._apply(partition, data)
+                # A response in flight still begins at the old end.
+                self.followed[partition.topic_id, partition.index].requested = None
                 self._start()
 
-        log.full_truncation.restart_at(base_offset, restarted)
-        return True
+        return append
 
     # retries
 
