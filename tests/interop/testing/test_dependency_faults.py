@@ -57,8 +57,8 @@ def test_comparison_has_error_responses_and_an_outage(billing, kafka):
 
 
 def test_backoff_after_an_outage_does_not_count_against_the_timeout(billing, kafka):
-    """The pauses are 0.9, 1.8 and 3.6 s, so the service is silent for more than half the timeout after the outage."""
-    assert billing("backs-off", faults="outage", outage=3) == {("outage", "from_request"): 1}
+    """The service pauses for 10 s, so it is silent for more than the timeout after the outage."""
+    assert billing("backs-off", faults="outage", outage=5) == {("outage", "from_request"): 1}
     assert "after an error" not in kafka.programs[0].output
 
 

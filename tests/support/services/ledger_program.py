@@ -2,7 +2,7 @@
 
 * `careless` retries a broken connection for ever, but takes any response for success.
 * `impatient` drops an order after six tries.
-* `backs-off` retries for ever, and doubles its pause each time.
+* `backs-off` retries for ever, after a pause of 10 s.
 * `crashes` ends at each error.
 """
 
@@ -33,10 +33,10 @@ def post(value):
 while True:
     if (order := consumer.poll(0.05)) is None or order.error():
         continue
-    for attempt in range(6) if mode == "impatient" else itertools.count():
+    for _ in range(6) if mode == "impatient" else itertools.count():
         if post(order.value()):
             break
         if mode == "crashes":
             sys.exit("the ledger has failed")
-        time.sleep(0.9 * 2**attempt if mode == "backs-off" else 0.1)
+        time.sleep(10 if mode == "backs-off" else 0.1)
     consumer.commit(order, asynchronous=False)

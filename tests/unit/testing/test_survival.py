@@ -269,7 +269,7 @@ def test_no_fault_excuses_a_loop_that_has_begun_before_it(monkeypatch):
 
 
 class RetryingInMemory(Member):
-    """After an error, it postpones a record for 6 s. Its timer commits that record after 4 s."""
+    """After an error, it postpones a record for 15 s. Its timer commits that record after 10 s."""
 
     def __init__(self):
         super().__init__(0, 0)
@@ -282,10 +282,10 @@ class RetryingInMemory(Member):
             if "reset" in self.steps and self.failed_at == math.inf:
                 self.postponed, self.failed_at = self.done.pop(first), self.now
             return first
-        if self.postponed and self.now >= self.failed_at + 6 and "kill" not in self.steps:
+        if self.postponed and self.now >= self.failed_at + 15 and "kill" not in self.steps:
             self.done.append(self.postponed)
             self.postponed = None
-        if command != "backlog" and self.now >= self.failed_at + 4:
+        if command != "backlog" and self.now >= self.failed_at + 10:
             return 0, [Event(self.now, "billing #1", "committed", "billing", "orders", 0, -1, self.sent)]
         return super().ask(command, *arguments)
 

@@ -18,7 +18,6 @@ from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.driver import Driver
 from tautolog.testing.application.forecast import Speed
-from tautolog.testing.application.giving_up import MOMENT_S
 from tautolog.testing.application.history import SETTLE_S, Earlier, Errors, Excused, LoadEnded, PartBegan, SeedEnded
 from tautolog.testing.application.ids.feeder import Feeder
 from tautolog.testing.application.ids.sequence import FaultSequence, Strike, expecting_commits
@@ -165,7 +164,7 @@ class Survival:
             return
         self.coverage.faults.append(fault)
         feeder.until_progress()
-        timer_fires_by = driver.now() + MOMENT_S
+        timer_fires_by = driver.now() + driver.moment_s
         while self._may_kill_retries and check.may_commit_postponed_record and driver.now() < timer_fires_by:
             feeder.wait_and_look()
         if self._may_kill_retries and check.has_postponed_record:
