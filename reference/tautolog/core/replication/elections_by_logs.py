@@ -224,9 +224,10 @@ def _most_complete(logs: Logs, trusted: Collection[int], short: Collection[int])
     replica that should be complete, and prefers another one only if that has the same records and more.
     """
     complete = [node for node in logs if node not in short] or list(logs)
-    base = logs[max([node for node in complete if node in trusted] or complete, key=lambda node: end_of(logs[node]))]
-    longer = [node for node in complete if _has(logs[node], end_of(base))]
-    return max(longer, key=lambda node: (logs[node].end_offset > base.end_offset, end_of(logs[node]), node in trusted))
+    first = max([node for node in complete if node in trusted] or complete, key=lambda node: end_of(logs[node]))
+    base = logs[first]
+    longer = [node for node in complete if logs[node].end_offset > base.end_offset and _has(logs[node], end_of(base))]
+    return max(longer, key=lambda node: (end_of(logs[node]), node in trusted), default=first)
 
 
 def _newest_commit(logs: Collection[ReportedLog], doubts: Doubts) -> Point:

@@ -129,6 +129,8 @@ def test_move_from_an_only_replica_does_not_hide_its_loss(before, unclean, candi
         ),
         pytest.param(partition(elr=[1]), logs("00", "??22"), 2, id="records without an epoch count as equal"),
         pytest.param(partition(elr=[1]), logs("??", "0022"), 2, id="also in the shorter log"),
+        pytest.param(partition(crashed=[2]), logs("0|0", "??|"), 2, id="a deposed leader only reaches an expired log"),
+        pytest.param(partition(elr=[2]), logs("0|0", "??|"), 2, id="the same after a clean shutdown"),
     ],
 )
 def test_most_complete_log_wins(before, candidates, leader):
