@@ -109,6 +109,43 @@ def test_committed_records_that_the_leader_has_compacted_away_are_not_taken_for_
     return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_offset=2)
 
 
+def third_about_to_copy_a_gap():
+    world, first, _, third = three_replicas_without_the_third()
+    write(world, first.node_id, *[(b"b", b"other")] * 12)
+    world.ask(first.node_id, requests.delete_records("names", 2), 2)
+    third.start()
+    assert world.run(10_000, lambda: partition(third) and partition(third).log_start_offset == 2)
+    return world, first, third
+
+
+@pytest.mark.parametrize(("start_in_file", "recovered"), [(2, 3), (4, 4)])
+def test_gap_keeps_its_epoch_if_a_deletion_has_written_only_one_of_its_two_files(start_in_file, recovered):
+    world, first, third = third_about_to_copy_a_gap()
+    assert world.run(1000, lambda: partition(third).log_end_offset > 2)
+    world.ask(first.node_id, requests.delete_records("names", 3), 2)
+    assert world.run(1000, lambda: partition(third).log_start_offset == 3)
+    third.disk.replace(f"{partition(third).log.folder}/{epochs.FILE}", b"0\n1\n0 %d\n" % start_in_file)
+    third.kill()
+    third.start()
+    assert world.run(10_000, lambda: partition(third))
+    assert partition(third).log.epochs.entries == [(0, recovered)]
+
+
+def test_epoch_in_which_a_follower_has_led_without_a_record_does_not_displace_that_of_the_gap():
+    world, _, third = third_about_to_copy_a_gap()
+    partition(third).log.epochs.assign(1, 2)
+    assert world.run(1000, lambda: partition(third).log_end_offset > 2)
+    assert partition(third).log.epochs.entries == [(0, 2)]
+
+
+def test_partition_is_left_out_of_the_fetches_until_the_epoch_of_the_gap_is_durable():
+    world, first, third = third_about_to_copy_a_gap()
+    assert world.run(1000, lambda: partition(third).log.epochs.entries)
+    [fetcher] = third.broker.replicas.replication._fetchers.values()
+    assert fetcher.is_paused((partition(third).topic_id, 0))
+    assert world.run(10_000, lambda: third.node_id in partition(first).isr)
+
+
 def test_corrupt_batch_at_the_start_does_not_fail_the_whole_fetch_of_a_follower(contained):
     world, first, _, third = three_replicas_without_the_third()
     write(world, first.node_id, *[(b"b", b"same size")] * 2, pause_ms=5)

@@ -53,5 +53,6 @@ def restore_leading_gap(folder: LogFolder, epochs: EpochCache, start_offset: int
         return
     (first_epoch, first_offset), stored = epochs.entries[0], EpochCache()
     if first_offset > start_offset and stored.load(folder.read(EPOCHS_FILE)):
-        starts = {epoch: start for epoch, start in stored.entries if start == start_offset and epoch <= first_epoch}
+        stored.truncate_from_start(start_offset)  # a deletion writes the file and the start offset separately
+        starts = {epoch: start for epoch, start in stored.entries if start < first_offset and epoch <= first_epoch}
         epochs.include(starts, start_offset)

@@ -135,8 +135,8 @@ class Fetcher:
 
     def is_paused(self, key: TopicIdPartition) -> bool:
         """Whether a partition is left out of the fetches because it waits for the throttle, or for a sync."""
-        is_new_copy = key in self.followed and self.followed[key].stage is FetchStage.SYNCING
-        return is_new_copy or key in self._throttled.held or key in self._flushing.since_ms
+        is_syncing = key in self.followed and self.followed[key].stage is FetchStage.SYNCING
+        return is_syncing or key in self._throttled.held or key in self._flushing.since_ms
 
     # the request
 
@@ -292,7 +292,7 @@ class Fetcher:
             if state.append_failed:  # a full disk needs the leader's deletions, even if the append fails again
                 partition.follow(data.high_watermark, data.log_start_offset)
             if data.snapshot_id.epoch >= 0:
-                self._store_leading_gap(partition, data)
+                self._store_leading_gap(key, state, data)
                 return 5 * FILE, False
             segments = len(log.segments)
             in_sync = log.local.end_offset >= data.high_watermark
@@ -362,17 +362,23 @@ class Fetcher:
 
     def _sync_copy(self, key: TopicIdPartition, state: FetchState) -> None:
         """Send no position for a new replica until its log is durable (`FetchStage`)."""
-        log, next_stage, fetch_again = state.partition.log, state.stage, self._next_fetch(state.partition)
-        require(next_stage is not FetchStage.SYNCING, "a new replica waits for one sync at a time", state.partition)
+        log = state.partition.log
+        if log.start_offset < log.end_offset:
+            self._pause_until_durable(key, state)
+
+    def _pause_until_durable(self, key: TopicIdPartition, state: FetchState, then: Action = lambda: None) -> None:
+        """Leave a partition out of the fetches until the next sync. `then` runs before its next position is sent."""
+        next_stage, fetch_again = state.stage, self._next_fetch(state.partition)
+        require(next_stage is not FetchStage.SYNCING, "a replica waits for one sync at a time", state.partition)
 
         def durable() -> None:
             if self.followed.get(key) is state:  # else the partition has left meanwhile
                 state.stage = next_stage
                 fetch_again()
+                then()
 
-        if log.start_offset < log.end_offset:
-            state.stage, self._session.forgotten[key] = FetchStage.SYNCING, None
-            self._runtime.when_durable(durable, Durable.DATA)
+        state.stage, self._session.forgotten[key] = FetchStage.SYNCING, None
+        self._runtime.when_durable(durable, Durable.DATA)
 
     def _waits_for_room(self, partition: Partition, data: PartitionData) -> bool:
         """Whether records that wait for their upload have almost filled the disk. Then the partition leaves the session for a while."""
@@ -404,16 +410,18 @@ class Fetcher:
         log.full_truncation.restart_at(base_offset, self._deferred_append(partition, data, base_offset))
         return True
 
-    def _store_leading_gap(self, partition: Partition, data: PartitionData) -> None:
+    def _store_leading_gap(self, key: TopicIdPartition, state: FetchState, data: PartitionData) -> None:
         """Write the epoch of a `leading_gap`, and append the records when it is durable.
 
         A recovery cannot find this epoch in the batches, and the leader does not repeat it once this log has passed the gap.
         """
-        log, gap = partition.log, data.snapshot_id
+        log, gap = state.partition.log, data.snapshot_id
+        log.epochs.truncate_from_end(log.end_offset)  # this broker may have led an epoch without a record
         log.epochs.include({gap.epoch: gap.end_offset}, log.start_offset)
         log.checkpoints.write_epochs()
         data.snapshot_id, data.records = NO_SNAPSHOT, bytes(data.records or b"")
-        self._runtime.when_durable(self._deferred_append(partition, data, log.end_offset), Durable.DATA)
+        state.requested = None  # a repetition of this response must not apply
+        self._pause_until_durable(key, state, self._deferred_append(state.partition, data, log.end_offset))
 
     def _deferred_append(self, partition: Partition, data: PartitionData, end_offset: int) -> Action:
         """Return an action that applies `data`, if the log ends at `end_offset` then."""

@@ -11,7 +11,7 @@ from tautolog.protocol.topic_partition import TopicIdPartition
 
 
 class FetchStage(Enum):
-    """A replica that a reassignment adds goes through all three stages. Any other replica is always `FOLLOWING`.
+    """A replica that a reassignment adds goes through all three stages. Any other replica leaves `FOLLOWING` only to sync a `leading_gap`.
 
     The fetch that shows a new replica caught up may complete the reassignment, and then the old replicas are deleted. A power cut must
     not take the new copy after that, so the copy is synced before this fetch.
