@@ -30,7 +30,7 @@ GUARANTEES: Final = {
     "zombie-commit": "a member must not commit a partition that another member has taken over",
     "not-exactly-once": "a loop that commits its offsets with its outputs writes one output for each input",
     "fenced-member": "a static member is fenced only by a later process with its instance id",
-    "changed-commit": "a group gets back the metadata and the leader epoch that it committed with an offset",
+    "changed-commit": "a group gets back the metadata and any leader epoch that it committed with an offset",
     "wrong-lookup": "a search by time finds the first record from that time on",
     "wrong-epoch": "leader epochs grow with the offsets, a leader knows where each ends, and it refuses an old one",
     "undelivered-record": "a share group gets each record",
