@@ -1,14 +1,17 @@
 """`KafkaMachine` holds on simulated brokers, and finds a bug. `make test-installs` also runs this file."""
 
+from collections import Counter
+
 import pytest
 from benchmarks.bugs import edits
 from benchmarks.bugs.sets import bugs_of
 from hypothesis import HealthCheck, Phase, settings
+from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
-from hypothesis.stateful import initialize, run_state_machine_as_test
+from hypothesis.stateful import initialize, rule, run_state_machine_as_test
 
 from support.sizes import size
-from tautolog.testing import KafkaMachine, SimulatedKafka, Workload
+from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
 
 
 @pytest.mark.parametrize(
@@ -110,6 +113,39 @@ def test_subclass_gets_no_fault_that_it_has_removed_and_no_workload_that_it_has_
     drawn = [step.arguments for step in steps if step.call == "start_workload"]
     assert {(workload["group_protocol"], workload["library"]) for workload in drawn} == {("consumer", "librdkafka")}
     assert len({str(workload["config"]) for workload in drawn}) > 1
+
+
+@pytest.mark.slow
+def test_hypothesis_shrinks_the_failure_of_a_rule_of_the_user(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+
+    class Mine(only("heal")):
+        target = SimulatedKafka(1)
+        background_workload = None
+
+        @rule(ms=st.integers(1, 100))
+        def believe(self, ms):
+            self.cluster.wait(ms)
+            assert ms < 7, "a false belief"
+
+    options = settings(stateful_step_count=4, report_multiple_bugs=False, phases=[Phase.generate, Phase.shrink])
+    with pytest.raises(AssertionError, match="a false belief") as failure:
+        run_state_machine_as_test(Mine, settings=options)
+    assert "state.start(seed=0, workload=None)\nstate.believe(ms=7)\n" in "\n".join(failure.value.__notes__)
+
+
+@pytest.mark.slow
+def test_example_has_at_most_two_lasting_faults(monkeypatch):
+    faults = Counter()
+    monkeypatch.setattr(Cluster, "outlast", lambda cluster, *_: faults.update([cluster]))
+
+    class Mine(only("outlast_a_fault", "slow_down", "heal")):
+        target = SimulatedKafka(1, fsync="interval", check_invariants=True)
+        background_workload = None
+
+    for seed in range(6):
+        Mine.search(seconds=1e-9, steps=20, seed=seed)
+    assert max(faults.values()) == 2
 
 
 def test_default_deadline_is_named_before_any_example_runs():
