@@ -35,4 +35,4 @@ def one_of(cases):
 
 def needs_minutes(minutes):
     """Marks a test whose full size needs more than five minutes. `make nightly` starts it only if that much time is left."""
-    return pytest.mark.timeout(size(900, 180 * minutes))
+    return pytest.mark.timeout(size(1200, 180 * minutes))

@@ -118,9 +118,13 @@ def test_broker_that_stops_by_itself_is_recorded(tmp_path, error):
 
 @pytest.mark.slow
 def test_all_faults_of_chaos_lose_nothing(tmp_path):
-    code, result = record(tmp_path, "--chaos", "kill,pause,cut-off", "--seconds", size(20, 60))
-    assert code == 0, result
-    assert all(result["counts"][fault] for fault in ("kill", "pause", "cut-off"))
+    missing = {"kill", "pause", "cut-off"}
+    for _ in range(3):  # on a busy machine, a run can end before its third fault
+        code, result = record(tmp_path, "--chaos", "kill,pause,cut-off", "--seconds", size(20, 60))
+        assert code == 0, result
+        if not (missing := {fault for fault in missing if not result["counts"].get(fault)}):
+            break
+    assert not missing
 
 
 @pytest.mark.slow

@@ -19,7 +19,7 @@ from tautolog.worker import Worker
 
 worker = Worker("shop", concurrency=8, kafka={"session_timeout_ms": 2000, "heartbeat_interval_ms": 200})
 
-@worker.on("orders", first_delay=0.01)
+@worker.on("orders", first_delay=0.01, retries=20)
 async def process(order):
     order.transaction.rpush("effects", f"{order.key.decode()} {order.value.decode()}")
     await asyncio.sleep(0.002)

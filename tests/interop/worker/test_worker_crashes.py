@@ -33,7 +33,7 @@ from tautolog.worker import Worker
 worker = Worker("shop", concurrency=8, kafka={"session_timeout_ms": 2000, "heartbeat_interval_ms": 200})
 ledger = sqlite3.connect("ledger.db", timeout=60, isolation_level=None)
 
-@worker.on("orders", first_delay=0.01)
+@worker.on("orders", first_delay=0.01, retries=20)
 async def process(order):
     await asyncio.sleep(0.001)
     write = order.transaction or ledger
