@@ -224,10 +224,19 @@ def _most_complete(logs: Logs, trusted: Collection[int], short: Collection[int])
     replica that should be complete, and prefers another one only if that has the same records and more.
     """
     complete = [node for node in logs if node not in short] or list(logs)
-    first = max([node for node in complete if node in trusted] or complete, key=lambda node: end_of(logs[node]))
-    base = logs[first]
-    longer = [node for node in complete if logs[node].end_offset > base.end_offset and _has(logs[node], end_of(base))]
-    return max(longer, key=lambda node: (end_of(logs[node]), node in trusted), default=first)
+    base = logs[max([node for node in complete if node in trusted] or complete, key=lambda node: end_of(logs[node]))]
+    longer = [node for node in complete if logs[node] is base or _continues(logs[node], base)]
+    return max(longer, key=lambda node: (logs[node].end_offset > base.end_offset, end_of(logs[node]), node in trusted))
+
+
+def _continues(log: ReportedLog, base: ReportedLog) -> bool:
+    """Whether `log` has the last record of `base`.
+
+    A log that retention or DeleteRecords has emptied reports no epoch, and a deposed leader may have other records at its offsets. But only
+    committed records are deleted, so those below the high watermark of `log` are the same.
+    """
+    epoch, end_offset = end_of(base)
+    return _has(log, (epoch, end_offset)) and (epoch != NO_EPOCH or log.high_watermark >= end_offset)
 
 
 def _newest_commit(logs: Collection[ReportedLog], doubts: Doubts) -> Point:

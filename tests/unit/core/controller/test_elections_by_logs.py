@@ -265,13 +265,15 @@ def test_uncommitted_records_are_cut_after_a_clean_failover_and_later_restarts()
     assert [(world.values(node), world.problems(node)) for node in (1, 2, 3)] == [(numbers(3), [])] * 3
 
 
-def test_deposed_leader_is_not_elected_over_an_equally_long_log_whose_records_have_expired():
+@pytest.mark.parametrize(("uncommitted", "power"), [(1, True), (3, True), (3, False)])
+def test_deposed_leader_is_not_elected_over_a_log_whose_records_have_expired(uncommitted, power):
     world = World((1, 2), min_insync_replicas=1, log_retention_check_interval_ms=200)
     world.write(2)
     world.separate(1, 2)
-    world.produce(1, "t", 0, b"99", acks=1)
+    for _ in range(uncommitted):
+        world.produce(1, "t", 0, b"99", acks=1)
     world.run(50)
-    assert world.values(1) == [1, 2, 99]
+    assert world.values(1) == [1, 2] + [99] * uncommitted
     world.kill(1)
     world.cut.clear()
     world.write(1)
@@ -279,12 +281,13 @@ def test_deposed_leader_is_not_elected_over_an_equally_long_log_whose_records_ha
     assert world.run(60_000, lambda: not world.values(2))
     world.ask(OTHER, requests.alter_configs("t", {"retention.ms": "-1"}), 1)  # or it would hide the uncommitted record
     world.run(600)
-    world.kill(2, power=True)
+    world.kill(2, power=power)
 
     world.restart(1, 2)
     world.in_sync(1, 2)
     world.write(1)
-    assert [(world.values(node), world.problems(node)) for node in (1, 2)] == [([4], [])] * 2
+    beyond_the_winner = ["unacknowledged-set-aside"] * (uncommitted > 1)
+    assert [(world.values(node), world.problems(node)) for node in (1, 2)] == [([4], beyond_the_winner), ([4], [])]
 
 
 def with_late_leader(end, meanwhile=lambda _: None, **options):
