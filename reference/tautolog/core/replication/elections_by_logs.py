@@ -230,7 +230,7 @@ def _most_complete(logs: Logs, trusted: Collection[int], short: Collection[int])
 
 
 def _continues(log: ReportedLog, base: ReportedLog) -> bool:
-    """Whether `log` has the last record of `base`.
+    """Whether `log` is known to have the last record of `base`.
 
     A log that retention or DeleteRecords has emptied reports no epoch, and a deposed leader may have other records at its offsets. But only
     committed records are deleted, so those below the high watermark of `log` are the same.
