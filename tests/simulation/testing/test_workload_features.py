@@ -3,13 +3,15 @@
 import re
 
 import pytest
+from hypothesis import Phase, find, settings
 
 from support.lies import sets
+from tautolog.core.broker import Broker
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.messages.offset_fetch import OffsetFetchResponsePartitions
-from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.batch import COMPRESSION_MASK, batches
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
 from tautolog.testing.stateful import machine
 from tautolog.testing.stateful.model.violations import NEEDED_FEATURES
@@ -57,6 +59,35 @@ def test_all_features_hold_together_and_each_check_does_some_work():
     assert cluster.features.keys() == FEATURES.keys()
     tested = {guarantee for guarantee, _ in cluster._session.model.violations.work}
     assert tested >= {guarantee for guarantee, needs in NEEDED_FEATURES.items() if needs[-1] in FEATURES}
+
+
+def produced(request):
+    topics = request.body.topic_data if request.key == keys.PRODUCE else ()
+    return [batch for topic in topics for part in topic.partition_data for batch in batches(part.records)]
+
+
+SHOWN_BY = {
+    "codecs": lambda request: any(batch.attributes & COMPRESSION_MASK for batch in produced(request)),
+    "large batches": lambda request: any(batch.size > 65_536 for batch in produced(request)),
+    "old versions": lambda request: request.key == keys.FETCH and request.version < 11,
+    "small limits": lambda request: (
+        request.key == keys.FETCH
+        and any(part.partition_max_bytes <= 1500 for topic in request.body.topics for part in topic.partitions)
+    ),
+}
+
+
+@pytest.mark.parametrize("feature", SHOWN_BY)
+def test_feature_shows_in_the_requests_that_the_broker_receives(busy, monkeypatch, feature):
+    shown, receive = set(), Broker.receive
+
+    def receiving(broker, now, peer, request):
+        shown.update(name for name, shows in SHOWN_BY.items() if shows(request))
+        return receive(broker, now, peer, request)
+
+    monkeypatch.setattr(Broker, "receive", receiving)
+    wait_until(busy(feature, ("transactions", "groups")), lambda: feature in shown)
+    assert shown == {feature}
 
 
 def by_time(_, request):
@@ -230,6 +261,16 @@ def test_subclass_draws_no_feature_that_undoes_its_choices():
 
     assert open_features(KafkaMachine) == FEATURES.keys()
     assert FEATURES.keys() - open_features(Mine) == {"reassignments", "delete records", "codecs"}
+    without_retention = type("Machine", (KafkaMachine,), {"set_retention": None})
+    assert FEATURES.keys() - open_features(without_retention) == {"delete records"}
+
+
+def test_examples_draw_each_feature_with_only_some_of_the_others():
+    workloads, options = machine._workloads(KafkaMachine()), settings(phases=[Phase.generate], max_examples=1000)
+    for feature in FEATURES:
+        assert find(
+            workloads, lambda drawn, name=feature: name in drawn.features and len(drawn.features) < 8, settings=options
+        )
 
 
 def test_drawn_features_reach_the_simulated_brokers_and_the_saved_plan(monkeypatch, tmp_path):
