@@ -187,3 +187,50 @@ async def test_history_has_the_sends_of_a_worker(world):
     (record,) = await read(cluster)
     assert [name for name, _ in record.headers] == ["tautolog-record"]
     assert_holds(history)
+
+
+async def replace(world, cluster, partitions):
+    """Let a new cluster take the address."""
+    (broker,) = cluster.brokers
+    broker.kill()
+    broker.process.disk.wipe()
+    broker.restart()
+    assert await world.until(cluster._cluster.has_all_brokers)
+    await cluster.create_topic("orders", partitions)
+
+
+def writers(cluster, partition):
+    """The producer id, the epoch and the sequence of each batch."""
+    log = cluster._cluster.serving("orders", partition).node.replicas.get("orders", partition).log
+    return [(header.producer_id, header.producer_epoch, header.base_sequence) for header, _ in log.reader.batches(0)]
+
+
+@pytest.mark.parametrize("old_begins", [False, True])
+@calm
+async def test_producer_that_outlives_its_cluster_loses_no_record(world, old_begins):
+    cluster = await world.kafka(1, {"orders": 2})
+    old, new = (Worker(name, bootstrap=cluster.bootstrap) for name in ("old", "new"))
+    for _ in range(10):
+        await old.send("orders", -1, partition=0)
+    assert writers(cluster, 0)[0] == (0, 0, 0)
+    await replace(world, cluster, 2)
+    for number, web in enumerate([old, new] * 10 if old_begins else [new, old] * 10):
+        await web.send("orders", number, partition=number // 10)
+    assert sorted(await numbers(cluster)) == list(range(20))
+    assert len({producer_id for producer_id, _, _ in writers(cluster, 1)}) == 2
+
+
+@calm
+async def test_new_producer_id_of_one_partition_leaves_the_others_their_sequences(world):
+    """Only a higher epoch of the same id fences the late copy of an abandoned batch."""
+    cluster = await world.kafka(1, {"orders": 3})
+    old, new = (Worker(name, bootstrap=cluster.bootstrap) for name in ("old", "new"))
+    for _ in range(3):
+        await old.send("orders", 0, partition=0)
+    await replace(world, cluster, 3)
+    await new.send("orders", 0, partition=0)
+    for partition in (1, 0, 1, 2):
+        await old.send("orders", 0, partition=partition)
+    assert writers(cluster, 0) == [(0, 0, 0), (1, 0, 0)]
+    assert writers(cluster, 1) == [(0, 0, 0), (0, 0, 1)]
+    assert writers(cluster, 2) == [(1, 0, 0)]

@@ -3,6 +3,11 @@
 A partition has one batch under way, which is repeated unchanged until Kafka acknowledges or refuses it, or no call waits for it. So
 any leader recognizes a repetition, and no record overtakes another. If a batch is given up, the next one has a higher producer epoch
 (KIP-360). Otherwise Kafka could take it for a repetition of the old one, or accept a late copy of the old one after it.
+
+A partition keeps its producer id for as long as its leader accepts it, because another id would not fence such a copy.
+If the leader disagrees about the sequence or the epoch, a higher epoch is not enough. The cluster may have been
+replaced or restored, and have given this id to another process. Both would raise their epochs in step, and the leader
+would acknowledge the batches of one as repetitions of the other's, without writing them.
 """
 
 from __future__ import annotations
@@ -95,11 +100,23 @@ class PartitionQueue:
         self._encoded = b""
         self._most_records = SEQUENCES
         self._producer: ProducerId | None = None
+        self._retired: ProducerId | None = None
         self._epoch = self._sequence = 0
 
-    def has_used_up(self, producer: ProducerId) -> bool:
-        """Whether this producer id has no epoch left for the next batch."""
-        return producer == self._producer and self._epoch >= EPOCHS
+    def has_retired(self, producer: ProducerId | None) -> bool:
+        """Whether this partition needs a new producer id, and cannot take this one."""
+        return self._producer is None and producer == self._retired
+
+    def adopt(self, producer: ProducerId | None) -> bool:
+        """Take this producer id if the partition has none. Return whether it has one now."""
+        if self._producer is None and producer is not None:
+            self._producer, self._epoch, self._sequence = producer, producer.epoch, 0
+        return self._producer is not None
+
+    def retire_producer_id(self) -> None:
+        """Send the current batch and all later ones with another producer id."""
+        self._retired, self._producer = self._producer, None
+        self._put_back(self._end_batch())
 
     def add(self, entry: QueuedRecord) -> None:
         self._waiting.append(entry)
@@ -117,12 +134,11 @@ class PartitionQueue:
         """About how many bytes the next batch has. Call this only if one is due."""
         return len(self._encoded) or min(self._waiting_bytes, max(self._room, self._waiting[0].size))
 
-    def next_batch(self, producer: ProducerId, codec: codecs.Codec, now_ms: int) -> bytes:
-        """The batch to send. Call this only if one is due."""
+    def next_batch(self, codec: codecs.Codec, now_ms: int) -> bytes:
+        """The batch to send. Call this only if one is due, and the partition has a producer id."""
         if self._sent:
             return self._encoded
-        if producer != self._producer:
-            self._producer, self._epoch, self._sequence = producer, producer.epoch, 0
+        assert self._producer is not None
         room, waiting, sent = self._room, self._waiting, self._sent
         while waiting and len(sent) < self._most_records and (not sent or waiting[0].size <= room):
             entry = waiting.popleft()
@@ -132,7 +148,7 @@ class PartitionQueue:
                 room -= entry.size
         built = record.build(
             [_on_the_wire(entry.record, now_ms) for entry in sent],
-            producer_id=producer.id,
+            producer_id=self._producer.id,
             producer_epoch=self._epoch,
             base_sequence=self._sequence,
         )
@@ -150,16 +166,10 @@ class PartitionQueue:
         """Kafka refuses a batch as a whole, so it is halved until the record that is the cause is alone."""
         if len(self._sent) > 1:
             self._most_records = len(self._sent) // 2
-            self.start_new_epoch()
+            self._put_back(self._give_up_batch())
         else:
             (entry,) = self._give_up_batch()
             entry.delivery.refuse(entry.record, RecordRefusedError(self.topic, entry.record.size, why))
-
-    def start_new_epoch(self) -> None:
-        """Put the records of the current batch into new batches."""
-        sent = self._give_up_batch()
-        self._waiting.extendleft(reversed(sent))
-        self._waiting_bytes += sum(entry.size for entry in sent)
 
     def drop_abandoned_batch(self) -> None:
         """Do not repeat a batch for which no call waits. It may be the cause of the failure, and would then block the partition for ever."""
@@ -172,9 +182,15 @@ class PartitionQueue:
         self._waiting_bytes = 0
         return entries
 
+    def _put_back(self, sent: list[QueuedRecord]) -> None:
+        self._waiting.extendleft(reversed(sent))
+        self._waiting_bytes += sum(entry.size for entry in sent)
+
     def _give_up_batch(self) -> list[QueuedRecord]:
         if self._sent:
             self._epoch, self._sequence = self._epoch + 1, 0
+            if self._epoch >= EPOCHS:
+                self._retired, self._producer = self._producer, None
         return self._end_batch()
 
     def _end_batch(self) -> list[QueuedRecord]:

@@ -59,8 +59,14 @@ log = logging.getLogger("tautolog.worker")
 PRODUCE = Api(api_keys.PRODUCE, 3, 11)
 """Later versions name a topic by its id, or belong to another protocol for transactions."""
 INIT_PRODUCER_ID = Api(api_keys.INIT_PRODUCER_ID, 0, 4)
-FORGOTTEN = {ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.UNKNOWN_PRODUCER_ID, ErrorCode.INVALID_PRODUCER_EPOCH}
-"""The leader has neither this batch nor the one before it, as after a truncation."""
+FORGOTTEN = {
+    ErrorCode.INVALID_PRODUCER_EPOCH,
+    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+    ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    ErrorCode.PRODUCER_FENCED,
+    ErrorCode.UNKNOWN_PRODUCER_ID,
+}
+"""The leader has another state for this producer id: its log was truncated, or another process has the same id."""
 UNKNOWN_TRIES = 6
 """UNKNOWN_SERVER_ERROR usually passes. If it does not, a record may be its cause."""
 SLOW_SECONDS = 3.0
@@ -86,7 +92,7 @@ class Producer:
         self._cluster = KnownCluster(bootstrap, settings, (), ask_seconds=math.inf)
         self._codec = Codec[settings["compression_type"] or "uncompressed"]
         self._loop = asyncio.get_running_loop()
-        self._id: ProducerId | None = None
+        self._id: ProducerId | None = None  # for the partitions that have none
         self._asking_for_id = asyncio.Lock()
         self._fresh_until: dict[str, float] = {}  # for the metadata of each topic
         self._lookups: dict[str, asyncio.Task[KafkaError | None]] = {}
@@ -325,19 +331,19 @@ class Producer:
 
     async def _produce(self, node: int, queues: list[PartitionQueue]) -> list[PartitionQueue]:
         """Send one request, and return the queues that must repeat their batches."""
-        if self._id and any(queue.has_used_up(self._id) for queue in queues):
+        if any(queue.has_retired(self._id) for queue in queues):
             self._id = None
-        if self._id is None or not queues:
-            return queues
+        failed = [queue for queue in queues if not queue.adopt(self._id)]
+        if not (queues := [queue for queue in queues if queue.adopt(self._id)]):
+            return failed
         now_ms, topics = int(time.time() * 1000), dict[str, list[PartitionProduceData]]()
         for queue in queues:
-            batch = queue.next_batch(self._id, self._codec, now_ms)
+            batch = queue.next_batch(self._codec, now_ms)
             topics.setdefault(queue.topic, []).append(PartitionProduceData(queue.number, batch))
         data = [TopicProduceData(name, partition_data=batches) for name, batches in topics.items()]
         request = ProduceRequest(None, -1, int(self._settings["request_timeout_ms"]), data)
         _, response = await self._cluster.ask(node, PRODUCE, request, GRACE_SECONDS, is_long_poll=False)
         results = {(topic.name, part.index): part for topic in response.responses for part in topic.partition_responses}
-        failed = []
         for queue in queues:
             result = results.get((queue.topic, queue.number))
             if result is None or not self._settle(queue, result.error_code, result.base_offset):
@@ -358,7 +364,8 @@ class Producer:
         else:
             self.problem = describe(topic_error(code, queue.topic))
             if code in FORGOTTEN:
-                queue.start_new_epoch()
+                queue.retire_producer_id()
+                self._id = None  # even if it is another one, it may come from the same earlier cluster
             return False
         return True
 
