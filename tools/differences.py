@@ -63,7 +63,7 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "The cleaner removes all records from the first batch of a leader epoch",
-            "the empty batch, or the marker, stays, so that a new replica learns where the epoch begins",
+            "the empty batch, or the marker, stays, so that a new replica learns where the epoch begins; fetches skip the empty batch",
             "removes it",
             Why.GUARANTEE,
         ),

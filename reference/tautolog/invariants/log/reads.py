@@ -1,7 +1,7 @@
 """Each answer to a consumer is the one that the log gives.
 
 * A fetch gets the next batches without a gap, and none above the high watermark or, with `read_committed`, the last stable offset.
-  Only batches without records may be left out, and an answer has only such batches only at the end.
+  Only batches without records may be left out. Such a batch is the last of its answer, and alone only at the end.
 * It gets the aborted transactions that let it skip exactly the aborted batches.
 * A fetch that could get a record gets one, and does not go on waiting.
 * A session takes each epoch once, tells each new offset, and gives each partition its turn.
@@ -271,11 +271,13 @@ def _check_records(replica: Replica, offset: int, data: PartitionData, *, commit
         if records.startswith(entry.data, position):
             sent.append(entry)
             position += len(entry.data)
-        elif sent or entry.batch.record_count:
+        elif position == len(records) or entry.batch.record_count:
             break
     if position < len(records):
         text = f"a fetch at offset {offset} gets bytes after {len(sent)} batches that are not the next committed batch"
         replica.fail(text, Guarantee.READS)
+    if not all(entry.batch.record_count for entry in sent[:-1]):
+        replica.fail(f"a fetch at offset {offset} gets a batch without records before other batches", Guarantee.READS)
     if sent and sent[-1].end < end and not any(entry.batch.record_count for entry in sent):
         replica.fail(
             f"a fetch at offset {offset} gets only batches without records, which traps clients", Guarantee.READS

@@ -44,6 +44,7 @@ _ATTRIBUTES_AT: Final = 21
 CHECKED_FROM: Final = _ATTRIBUTES_AT
 """The position of the first byte that the checksum covers."""
 _write_start: Final = Struct(">qii").pack_into
+_read_length: Final = Struct(">8xI").unpack_from
 
 
 class Batch:
@@ -195,6 +196,24 @@ def has_records(buffer: Buffer) -> bool:
     while buffer[end - 4 : end] == b"\0\0\0\0":  # the count is the last field
         end += HEADER_SIZE
     return end - HEADER_SIZE < len(buffer)
+
+
+def without_empty_batches(buffer: Buffer) -> Buffer:
+    """Remove the batches without records from these whole batches, except the last batch.
+
+    It reads only the lengths, and copies nothing unless it removes a batch, because it sees the records of most fetches.
+    """
+    view = memoryview(buffer)
+    parts: list[Buffer] = []
+    position = kept_from = 0
+    last_header = len(buffer) - HEADER_SIZE
+    while position < last_header:
+        size = _read_length(buffer, position)[0] + OVERHEAD
+        if size == HEADER_SIZE:
+            parts.append(view[kept_from:position])
+            kept_from = position + size
+        position += size
+    return b"".join([*parts, view[kept_from:]]) if parts else buffer
 
 
 def check(buffer: Buffer, position: int, batch: Batch) -> bool:

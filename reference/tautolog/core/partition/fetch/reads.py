@@ -3,9 +3,12 @@
 Records below the local log come from the object store, and a thread reads those that are not in the page cache. Until they have
 arrived, the response has no records, and the caller may wait.
 
-The cleaner may leave an empty batch at the end of a segment or the start of an epoch, where Kafka's leaves none. If a response has only
-empty batches, KafkaJS requests them for ever, and kafka-go goes back to offset 1. So a read skips them, unless they are the last
-batches that the consumer may read: then they move its position to the end, as in Kafka.
+The cleaner may leave an empty batch at the end of a segment or the start of an epoch, where Kafka's leaves none. Only
+replicas need these batches, and they break clients. So a consumer gets them under two rules:
+
+- Only the last batch of a response may be empty, because kafka-go panics at two empty batches in a row.
+- A response has a record, because otherwise KafkaJS repeats its request for ever, and kafka-go goes back to offset 1.
+  The exception is the last batch that the consumer may read: it moves the position to the end, as in Kafka.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
-from tautolog.protocol.records.batch import HEADER_SIZE, has_records, parse
+from tautolog.protocol.records.batch import HEADER_SIZE, has_records, parse, without_empty_batches
 from tautolog.protocol.shared_parts import SharedPartitionData
 
 MOST_LOADING: Final = 32
@@ -214,7 +217,15 @@ def _next_records(
             if committed and records and log.local.producers.aborted:
                 ended = log.local.producers.aborted_between(parse(records).base_offset, log.reader.read_end)
         if not records or offset >= end or has_records(records):
-            return records, ended
+            # No cleaner has seen the batches that this leader put into its active segment. The configs cannot tell
+            # that of other batches, because a topic may have been compacted earlier, and by another replica.
+            is_as_produced = (
+                partition.leader == partition.node_id
+                and log.local.active is not None
+                and start >= log.local.active.base_offset
+                and log.epochs.epoch_at(start) == partition.leader_epoch
+            )
+            return (records if is_as_produced else without_empty_batches(records)), ended
         # The next read may have to wait, and the cache may lose these batches meanwhile.
         partition.read_cache.empty_range = (partition.leader_epoch, log.version), start, offset
     return b"", ()
