@@ -8,12 +8,14 @@ The modules of this package also run with the code of a release, so they import 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 STORED = Path(__file__).parents[2] / "tests" / "fixtures" / "releases"
 """Has a folder for each release, named after its commit."""
-COMMITS = ("94a5fb4", "7f0d521", "c6bed733", "0a1ab350", "04b2b0d1", "5d0d0964", "9ee32c31")
+INTERFACES = STORED / "interfaces.txt"
+"""Has each fact once, in paragraphs. The first line of a paragraph names the releases that have its facts."""
+COMMITS = ("94a5fb4", "7f0d521", "c6bed733", "0a1ab350", "04b2b0d1", "5d0d0964", "9ee32c31", "a15bc0be")
 """The releases, from the first to the last."""
 FOLDERS = ("reference", "spec", "checkers", "files")
 """Where a checkout has its packages."""
@@ -21,8 +23,27 @@ FOLDERS = ("reference", "spec", "checkers", "files")
 
 def stored(release: str, *kinds: str) -> set[str]:
     """The facts of these kinds about a release."""
-    lines = (STORED / release / "interface.txt").read_text(encoding="utf-8").splitlines()
-    return {line for line in lines if line.split()[0] in kinds}
+    return {fact for fact in read_descriptions()[release] if fact.split()[0] in kinds}
+
+
+def read_descriptions(file: Path = INTERFACES) -> dict[str, set[str]]:
+    """The facts of each release."""
+    descriptions: dict[str, set[str]] = {}
+    for paragraph in file.read_text(encoding="utf-8").split("\n\n"):
+        releases, *facts = paragraph.splitlines()
+        for release in releases.split():
+            descriptions.setdefault(release, set()).update(facts)
+    return descriptions
+
+
+def write_descriptions(descriptions: Mapping[str, set[str]], file: Path = INTERFACES) -> None:
+    """Replace the file. Its order is fixed, so that a new release changes few lines."""
+    releases = sorted(descriptions)
+    paragraphs: dict[str, list[str]] = {}
+    for fact in sorted({fact for facts in descriptions.values() for fact in facts}):
+        heading = " ".join(release for release in releases if fact in descriptions[release])
+        paragraphs.setdefault(heading, [heading]).append(fact)
+    file.write_text("\n\n".join("\n".join(lines) for lines in paragraphs.values()) + "\n", encoding="utf-8")
 
 
 def breaks(released: set[str], today: Iterable[str]) -> list[str]:

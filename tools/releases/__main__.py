@@ -5,7 +5,17 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tools.releases import FOLDERS, STORED, commands, files, outputs, programs, python
+from tools.releases import (
+    FOLDERS,
+    STORED,
+    commands,
+    files,
+    outputs,
+    programs,
+    python,
+    read_descriptions,
+    write_descriptions,
+)
 
 if __name__ == "__main__":
     release, target = Path(sys.argv[1]).resolve(), STORED / sys.argv[2]
@@ -17,7 +27,7 @@ if __name__ == "__main__":
     for describe in (outputs.local, outputs.served, outputs.long):
         with TemporaryDirectory() as folder:
             facts.update(describe(Path(folder)))
-    (target / "interface.txt").write_text("".join(f"{fact}\n" for fact in sorted(facts)), encoding="utf-8")
+    write_descriptions(read_descriptions() | {target.name: facts})
     with TemporaryDirectory() as folder:
         files.write(Path(folder), target)
     programs.write(release, target)

@@ -1,7 +1,17 @@
 """Today's code offers all that each release offered. `python -m tools.releases` made the descriptions, with the code of the release."""
 
 import pytest
-from tools.releases import COMMITS, STORED, breaks, commands, outputs, python, stored
+from tools.releases import (
+    COMMITS,
+    STORED,
+    breaks,
+    commands,
+    outputs,
+    python,
+    read_descriptions,
+    stored,
+    write_descriptions,
+)
 
 MOVED = ("gone: column topic describe orders: 7 ", "gone: column topic describe orders: 8 ")
 """The second release put a new column before these two. The page about upgrades says that its layout stays."""
@@ -24,7 +34,14 @@ def broken(today, *kinds):
 
 def test_each_stored_release_is_listed():
     """The test of a year upgrades from the last one."""
-    assert {folder.name for folder in STORED.iterdir() if folder.is_dir()} == set(COMMITS)
+    assert {folder.name for folder in STORED.iterdir() if folder.is_dir()} == set(read_descriptions()) == set(COMMITS)
+
+
+def test_each_fact_is_stored_once_and_stays_with_its_releases(tmp_path):
+    descriptions, file = {"old": {"f", "g", "h"}, "next": {"f"}, "new": {"f", "g", "i"}}, tmp_path / "facts"
+    write_descriptions(descriptions, file)
+    assert read_descriptions(file) == descriptions
+    assert [file.read_text().splitlines().count(fact) for fact in "fghi"] == [1] * 4
 
 
 def test_commands_and_options():

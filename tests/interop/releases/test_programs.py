@@ -43,6 +43,8 @@ EXPECTED = {  # by page and group: the topics of its handlers, and a text in its
     "come-from-celery-or-faststream shop": ("welcomes", 'welcome, {"id":7'),
     "trace-a-worker shop": ("orders", '"order.id": 7'),
     "use-postgresql bank": ("payments transfers refunds fees", "[(4, 80)]"),
+    "use-postgresql ledger": ("payments transfers fees", "[(3, 60)]"),
+    "use-the-inbox-with-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
     "5d0d0964 use-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
     "9ee32c31 use-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
 }
@@ -71,7 +73,7 @@ def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, reque
     accounts = sqlite3.connect(tmp_path / "accounts.db")
     request.addfinalizer(accounts.close)
     accounts.executescript("CREATE TABLE accounts (id, balance); INSERT INTO accounts VALUES ('ada', 0)")
-    schema = request.getfixturevalue("postgresql").schema() if group == "bank" else None
+    schema = request.getfixturevalue("postgresql").schema() if "postgresql" in page else None
     if schema:
         schema.ask("CREATE TABLE entries (id serial PRIMARY KEY, source text, amount integer)")
     sender = Worker("test", bootstrap=bootstrap)
@@ -84,6 +86,7 @@ def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, reque
                     return [one.offset for one in (await admin.committed(group, places)).values()] == [1] * len(places)
 
             await admin.create_topic("invoices", 1)
+            await admin.create_topic("receipts", 1)
             for topic in topics.split():
                 await admin.create_topic(topic, 1)
                 await sender.send(topic, 20 if schema else ORDER, key="ada")
