@@ -89,6 +89,13 @@ def producer_ids(cluster: Cluster, size: int) -> Iterator[str]:
     cluster.crash(PLACE)
     yield "load"
     cluster.restart()
+    yield "purge"
+    cluster.crash(PLACE)
+    write(2)
+    cluster.call(PLACE, 2, requests.delete_records(TOPIC, -1))
+    yield "snapshot"
+    cluster.restart()
+    assert all(log.start_offset == 3 * size and len(log.producers.producers) == size for log in logs_of(cluster))
     yield "expire"
     cluster.skip(days=2)
     cluster.run(CHECK_MS)

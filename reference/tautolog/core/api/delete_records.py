@@ -31,7 +31,7 @@ _Deleted: TypeAlias = list[tuple[Partition, int, DeleteRecordsPartitionResult]]
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> DeleteRecordsResponse | None:
-    """Delete records in each partition, and answer when the in-sync replicas have deleted them, too."""
+    """Delete records in each partition, and respond when all possible next leaders have deleted them, too."""
     body = request.body
     assert isinstance(body, DeleteRecordsRequest)
     response = DeleteRecordsResponse()
@@ -98,7 +98,7 @@ def _answer(
 
 
 def _deleted(partition: Partition, offset: int, result: DeleteRecordsPartitionResult) -> bool:
-    """Whether the in-sync replicas have deleted all records before `offset`, or this broker is not the leader any more."""
+    """Whether the low watermark has reached `offset`, or this broker is not the leader any more."""
     result.low_watermark = partition.low_watermark
     if not partition.leads or offset > _start_to_come(partition):  # a new leader epoch forgets `requested_start_offset`
         result.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER

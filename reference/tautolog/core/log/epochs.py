@@ -3,6 +3,11 @@
 A follower uses the cache of its leader to find the end of its own last epoch there, and truncates the records after it.
 The cache is built from the leader epochs in the batches. The file `leader-epoch-checkpoint` has Kafka's text format: a
 version, the number of entries, and one line `epoch offset` for each entry.
+
+The cache of a log reaches back to the last deleted record, whose epoch is the *start epoch*. Raft calls it the last
+included term of a snapshot. With it, an emptied log still has a last record that can be compared, and a gap at the
+start of a compacted log has an epoch. No batch has the start epoch, so the log's checkpoint stores it, in the same
+atomic write as the start offset. It is unknown if that file was lost, or is from before data version 6.
 """
 
 from __future__ import annotations
@@ -99,14 +104,29 @@ class EpochCache:
             del self._epochs[:drop], self._starts[:drop]
             self.changed = True
 
+    def start_after(self, start_epoch: int, start_offset: int) -> None:
+        """Let the cache begin with the last deleted record, or at `start_offset` if the start epoch is unknown.
+
+        A start epoch that is newer than the first batch counts as unknown, because the batches are the better evidence.
+        """
+        self.truncate_from_start(start_offset)
+        if self._epochs[:1] == [start_epoch]:
+            self._starts[0] = start_offset - 1
+        elif start_epoch != NO_EPOCH and (not self._epochs or start_epoch < self._epochs[0]):
+            self._epochs.insert(0, start_epoch)
+            self._starts.insert(0, start_offset - 1)
+
     def clear(self) -> None:
         self.changed = True
         self._epochs.clear()
         self._starts.clear()
 
-    def encode(self) -> bytes:
-        """Return the content of the file."""
-        lines = [f"{epoch} {start}\n" for epoch, start in self.entries]
+    def encode(self, start_offset: int = 0) -> bytes:
+        """Return the content of the file. It begins at `start_offset`, which a log without a checkpoint reads there."""
+        entries = [(epoch, start) for epoch, start in self.entries if start > start_offset]
+        if (first_epoch := self.epoch_at(start_offset)) != NO_EPOCH:
+            entries.insert(0, (first_epoch, start_offset))
+        lines = [f"{epoch} {start}\n" for epoch, start in entries]
         return f"0\n{len(lines)}\n{''.join(lines)}".encode()
 
     def load(self, content: Buffer) -> bool:

@@ -15,7 +15,7 @@ FIRST: Final = 1
 """The version of a directory or a broker that names none."""
 TIERED: Final = 3
 """The first version with tiered storage."""
-CURRENT: Final = 5
+CURRENT: Final = 6
 FEATURE: Final = "tautolog.data.version"
 
 _SINCE: Final = {

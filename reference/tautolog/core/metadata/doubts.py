@@ -54,6 +54,8 @@ class DoubtfulElection(NamedTuple):
     """Whether a trusted replica has taken part in the election, with no sign that its log was incomplete."""
     after_crash: bool = False
     """Whether each such replica may have lost the records that it had not synced."""
+    start_offset: int = 0
+    """The start of the trusted log that the winner continues. The winner adopts it, or it would undo a deletion."""
 
     def lacked(self, last_epoch: int, end_offset: int) -> bool:
         """Whether a log with this end surely has records that this leader lacked. A log without records has the epoch -1."""
@@ -145,6 +147,7 @@ _ELECTION: Final = Layout(
         "seemed_complete": BOOL,
         "after_crash": BOOL,
     },
+    {0: ("start_offset", INT64)},
 )
 _LOST: Final = {"node_id": INT32, "directory_id": UUID, "end_offset": INT64}
 DOUBTS: Final = Layout(

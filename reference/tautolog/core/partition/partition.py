@@ -194,6 +194,7 @@ class Partition:
             self.log.epochs.assign(self.leader_epoch, self.log.end_offset)
             self.in_sync = None
             self.read_cache = ReadCache()  # the log may have other records at the same offsets now
+            self._adopt_elected_start()
         if self.in_sync is not None:
             self.in_sync.update(self.replicas, self.isr)
         elif len(self.replicas) > 1:
@@ -208,12 +209,19 @@ class Partition:
         self._try_commit()
         self.purgatory.try_deletions()
 
+    def _adopt_elected_start(self) -> None:
+        """A log that has won by its length may have missed a deletion. A tiered one has its start in the metadata."""
+        for election in self.doubts.elections[-1:]:
+            if election.leader_epoch == self.leader_epoch and self.remote.start_offset < 0:
+                self.start_at(election.start_offset)
+
     def apply_metadata(self, state: image.PartitionImage, runtime: Runtime, *, holds_commits: bool) -> None:
         """`update`, and pause or resume the commits (`core/controller/last_followers.py` says when)."""
         was_holding, self.holds_commits = self.holds_commits, holds_commits
         self.update(state, runtime.now, runtime.without)
         if was_holding:
             self._try_commit()
+            self.purgatory.try_deletions()
 
     def _step_down(self) -> None:
         """Drop all that was valid only in the leader epoch that has ended."""
@@ -468,20 +476,32 @@ class Partition:
         except StorageError as error:
             self._storage_failed(error)
             return ErrorCode.KAFKA_STORAGE_ERROR
-        for session in list(self.sessions.values()):
-            session.notify(self)
+        self.announce_start()
         return ErrorCode.NONE
+
+    def announce_start(self) -> None:
+        """Tell the followers that have not adopted the start of this partition."""
+        for session in list(self.sessions.values()):
+            if self.starts_after(self.start_offset_of(session.node_id)):
+                session.notify(self)
 
     @property
     def low_watermark(self) -> int:
-        """The lowest start offset among the in-sync replicas, which DeleteRecords waits for.
+        """The lowest start offset among the replicas that a clean election could choose, which DeleteRecords waits for.
 
-        A tiered partition need not ask its followers: its start offset is in the metadata, so it binds each later leader.
+        The start of a tiered partition is also in the metadata, but only until tiered storage is switched off.
         """
-        if self.remote.start_offset >= self.log_start_offset:
-            return self.log_start_offset
-        starts = (self.start_offset_of(node_id) for node_id in self.isr if node_id != self.node_id)
-        return min([self.log.start_offset, *starts])
+        if self.holds_commits or not self.has_min_isr():
+            electable = self.replicas  # nothing is committed, so those that have left the ISR may still be eligible
+        else:
+            electable = [*self.isr, *((self.in_sync and self.in_sync.proposal) or ())]
+        starts = (max(self.start_offset_of(node_id), 0) for node_id in electable if node_id != self.node_id)
+        return min([self.log_start_offset, self.log.start_offset, *starts])
+
+    def starts_after(self, follower_start: int) -> bool:
+        """Whether a follower has yet to adopt the start of this partition. -1 means that its start is unknown."""
+        start_offset = self.log_start_offset
+        return start_offset > follower_start and start_offset > 0
 
     def start_offset_of(self, follower: int) -> int:
         """The start of a follower's local log according to its last fetch, or -1."""
@@ -502,6 +522,9 @@ class Partition:
             correct_max_timestamp(records, batch)  # an earlier release may have stored a wrong max timestamp
         if headers[0].base_offset < self.log.local.end_offset:
             raise RecordsError(f"a batch at offset {headers[0].base_offset} comes after {self.log.local.end_offset}")
+        if headers[0].base_offset > self.log.local.end_offset and self.log.local.last_epoch != NO_EPOCH:
+            # A gap continues the epoch before it, and not one in which this broker has led without a record.
+            self.log.epochs.truncate_from_end(self.log.local.end_offset)
         size = headers[-1].position + headers[-1].size
         self.log.append(records if size == len(records) else memoryview(records)[:size], headers, now)
         if self._sync_order is not None and self._sync_order.holds(headers):
@@ -528,24 +551,22 @@ class Partition:
         self.truncating = True
         self.log.local.lower_high_watermark(end_offset)
 
-    def restart_at(self, offset: int, then: Action) -> None:
-        """Truncate the whole log, and start it again at `offset`. Call `then` when appends are possible again."""
-        require(not self.leads, "a leader never truncates its log", self)
-        self.log.full_truncation.restart_at(offset, partial(self._truncated, then))
-        self.truncating = True
-
     def discard(self, then: Action) -> None:
-        """Remove all records, because the leader's log starts where this log ends. Call `then` when appends are possible again.
+        """Remove all records, because the leader's log starts where this log ends, and has no start epoch to compare.
+
+        `then` is called when appends are possible again.
 
         The leader may never have had the records above the high watermark. If there are any, the producer states are dropped too.
         Otherwise this replica could later acknowledge a retry as the duplicate of a batch that is in no log.
         """
+        require(not self.leads, "a leader never truncates its log", self)
         log = self.log
         if self.high_watermark == log.end_offset:
             log.retention.delete_before(log.end_offset)
             then()
         else:
-            self.restart_at(log.end_offset, then)
+            log.full_truncation.restart_at(log.end_offset, partial(self._truncated, then))
+            self.truncating = True
 
     def _truncated(self, then: Action) -> None:
         self.truncating = False
@@ -609,6 +630,7 @@ class Partition:
             self.log.compaction.uncleanable = False
             self._apply_flush_configs(runtime)
             self._try_commit()  # `min.insync.replicas` may be lower now
+            self.purgatory.try_deletions()
 
     def replace_log(self, log: Log) -> None:
         """Continue with a log that was reloaded from the same files. Followers and waiting requests stay."""

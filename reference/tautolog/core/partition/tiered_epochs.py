@@ -30,6 +30,11 @@ def end_offset_for_epoch(partition: Partition, epoch: int) -> tuple[int, int]:
     return found, end_offset
 
 
+def starts_in_remote(partition: Partition) -> bool:
+    """Whether the metadata accounts for all offsets below the local log, so that no leader has other records there."""
+    return partition.log.start_offset <= partition.remote.end_offset
+
+
 def continues_remote(partition: Partition) -> bool:
     """Whether the log reaches the end of the remote segments, and has their history there. True if the topic is not tiered."""
     log, end_offset, epoch = partition.log, partition.remote.end_offset, partition.remote.last_epoch

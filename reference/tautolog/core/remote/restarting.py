@@ -184,7 +184,9 @@ class Restarts:
         if states.producers:
             log.full_truncation.prepare_restart(offset, states)
             yield from self._syncing(task)
-        yield from called_back(task, partial(log.full_truncation.restart_at, offset, producers=states))
+        start_epoch = partition.remote.epoch_at(offset - 1)
+        restart = partial(log.full_truncation.restart_at, offset, producers=states, start_epoch=start_epoch)
+        yield from called_back(task, restart)
         self.done += 1
         text = f"{log.folder} continues at offset {offset}, after its remote segments; its log ended at {old_end}"
         self._runtime.report("info", text)

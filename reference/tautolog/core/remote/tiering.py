@@ -353,7 +353,6 @@ class Tiering:
         return partition
 
     def _looking(self, key: TopicPartition, partition: Partition) -> Work:
-        partition.purgatory.try_deletions()
         ages, log = self._ages[key], partition.log
         yield from ages.keeping(self._runtime.clock)
         stable_offset = partition.last_stable_offset if partition.leads else None
@@ -365,6 +364,8 @@ class Tiering:
             leading.publish_forgotten()
             yield from leading.moving_start()
         yield from self._deleting(key, partition, ages)
+        partition.announce_start()
+        partition.purgatory.try_deletions()
         if (
             waits
             or _needs_checkpoint(log)

@@ -57,6 +57,8 @@ class Choice(NamedTuple):
     """The replicas that should have all committed records, and whose logs did not contradict that."""
     unclean: bool
     """Whether an operator has allowed the election to give up committed records."""
+    start_offset: int = 0
+    """`DoubtfulElection.start_offset`, or 0 if the winner's log does not start earlier."""
 
 
 # what the metadata expects
@@ -163,7 +165,7 @@ def choose(partition: PartitionImage, rules: Rules, logs: Logs) -> Choice:
     commit = _newest_commit(logs.values(), partition.doubts)
     short = [node for node, log in logs.items() if not _has(log, commit)]
     eligible = [node for node in logs if node in _eligible(partition)]
-    leader = _most_complete(logs, eligible or _trusted(partition), short)
+    base, leader = _most_complete(logs, eligible or _trusted(partition), short, partition.doubts)
     assert leader not in short or len(short) == len(logs), "the winner has the newest known commit, if any log has it"
     roles = elections.with_leader(partition, rules, leader, lost=short)
     if not eligible:
@@ -171,7 +173,8 @@ def choose(partition: PartitionImage, rules: Rules, logs: Logs) -> Choice:
         # longer have all committed records.
         roles = roles._replace(elr=[])
     whole = [node for node in _trusted(partition) if node in logs and node not in short]
-    return Choice(roles, whole, unclean=rules.unclean and not eligible)
+    start_offset = base.start_offset if base.start_offset > logs[leader].start_offset else 0
+    return Choice(roles, whole, unclean=rules.unclean and not eligible, start_offset=start_offset)
 
 
 def choose_blindly(partition: PartitionImage, rules: Rules) -> Choice | None:
@@ -210,14 +213,19 @@ def remembered(partition: PartitionImage, choice: Choice, reported: Logs) -> Dou
         trusted=sorted(set(_trusted(partition))),
         seemed_complete=bool(choice.whole),
         after_crash=not any(node in partition.elr for node in choice.whole),
+        start_offset=choice.start_offset,
     )
 
 
 # comparing logs
 
 
-def _most_complete(logs: Logs, trusted: Collection[int], short: Collection[int]) -> int:
-    """Return the replica with the most complete log. `short` lack a record that is known to be committed. Of equal logs, the first wins.
+def _most_complete(
+    logs: Logs, trusted: Collection[int], short: Collection[int], doubts: Doubts
+) -> tuple[ReportedLog, int]:
+    """Return the log with which the comparison begins, and the replica with the most complete log.
+
+    `short` lack a record that is known to be committed. Of equal logs, the first wins.
 
     Raft takes the log with the newest last epoch. That would be wrong here: a leader can commit records of an earlier epoch without
     writing one of its own, and a leader between the two may have left other records at their offsets. So the comparison begins with a
@@ -225,17 +233,22 @@ def _most_complete(logs: Logs, trusted: Collection[int], short: Collection[int])
     """
     complete = [node for node in logs if node not in short] or list(logs)
     base = logs[max([node for node in complete if node in trusted] or complete, key=lambda node: end_of(logs[node]))]
-    longer = [node for node in complete if logs[node] is base or _continues(logs[node], base)]
-    return max(longer, key=lambda node: (logs[node].end_offset > base.end_offset, end_of(logs[node]), node in trusted))
+    longer = [node for node in complete if logs[node] is base or _continues(logs[node], base, doubts)]
+    return base, max(
+        longer, key=lambda node: (logs[node].end_offset > base.end_offset, end_of(logs[node]), node in trusted)
+    )
 
 
-def _continues(log: ReportedLog, base: ReportedLog) -> bool:
+def _continues(log: ReportedLog, base: ReportedLog, doubts: Doubts) -> bool:
     """Whether `log` is known to have the last record of `base`.
 
-    A log that retention or DeleteRecords has emptied reports no epoch, and a deposed leader may have other records at its offsets. But only
-    committed records are deleted, so those below the high watermark of `log` are the same.
+    A log that was emptied before data version 6 reports no epoch, and a deposed leader may have other records at its
+    offsets. But only committed records are deleted, so those below the high watermark of `log` are the same.
     """
     epoch, end_offset = end_of(base)
+    start = _point_at(log, log.start_offset)
+    if end_offset < log.start_offset and start[0] > epoch and doubts.gave_up(*start):
+        return False  # it has deleted that offset in a history that the partition has left
     return _has(log, (epoch, end_offset)) and (epoch != NO_EPOCH or log.high_watermark >= end_offset)
 
 
@@ -246,9 +259,11 @@ def _newest_commit(logs: Collection[ReportedLog], doubts: Doubts) -> Point:
 
 
 def _has(log: ReportedLog, point: Point) -> bool:
-    """Whether a log has this point. Records that it has deleted, or whose epoch its report no longer names, count as equal."""
+    """Whether a log has this point. Records that its report no longer names count as equal, unless they cannot be."""
     epoch, end_offset = point
     own, _ = _point_at(log, end_offset)
+    if own == NO_EPOCH and log.epochs and log.epochs[0].epoch < epoch:
+        return False  # epochs never decrease within a log, so its deleted records were older than that point
     return log.end_offset >= end_offset and (own == epoch or NO_EPOCH in {own, epoch})
 
 

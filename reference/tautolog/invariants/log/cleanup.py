@@ -94,6 +94,8 @@ class Retention(Rule):
         self._requests: dict[Asked, Node] = {}
         self._deleted_copies: dict[tuple[bytes, int], int] = {}
         """For each tiered partition, the highest offset below which some replica has deleted its records."""
+        self._highest_starts: dict[tuple[bytes, int], int] = {}
+        """For each partition, the highest start that this rule has accepted of some replica."""
         self._ended: defaultdict[tuple[int, str], list[tuple[int, int]]] = defaultdict(list)
         """For a node and a folder, the offsets at which its segments have ended, each with the time of day."""
 
@@ -124,6 +126,10 @@ class Retention(Rule):
         if start <= replica.start:
             return
         allowed = max(replica.start, self._requested(replica) if replica.leads else committed.start)
+        highest = self._highest_starts.get(_key(replica), 0)
+        self._highest_starts[_key(replica)] = max(highest, start)
+        for election in replica.partition.doubts.elections[-1:]:  # its winner adopts the start of another log
+            allowed = max(allowed, min(election.start_offset, highest))
         configs, remote = replica.configs[-2:], replica.partition.remote
         former = self.observer.rule(FormerConfigs)
         if remote.start_offset >= 0 or replica.log.config.remote_storage_enable:

@@ -127,8 +127,11 @@ def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:
         if (last := leader.committed.at(leader.start - 1)) is not None:
             yield position(leader.start, last.epoch), True
             yield position(leader.start, last.epoch + 1), False
-    elif leader.start and ends and min(ends):  # the records that would show a difference are deleted
-        yield position(leader.start, min(ends) - 1), False
+    elif (last := leader.committed.at(leader.start - 1)) is not None:
+        if leader.log.local.start_epoch >= 0:  # a lost checkpoint takes it
+            yield position(leader.start, last.epoch), True
+        if last.epoch:
+            yield position(leader.start, last.epoch - 1), False
 
 
 class Proposals(Rule):

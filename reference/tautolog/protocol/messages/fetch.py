@@ -100,6 +100,7 @@ class PartitionData(Message):
     aborted_transactions: list[AbortedTransaction] | None = NEW
     preferred_read_replica: int = -1
     records: Buffer | None = b""
+    producer_snapshot: Buffer = b""
 
 
 class FetchableTopicResponse(Message):

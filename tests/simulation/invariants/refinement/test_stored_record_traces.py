@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from support.clusters.cluster_world import ClusterWorld
+from support.clusters.one_partition import OTHER, World
 from support.clusters.traces import failures, validated
 from support.sizes import seeds
 from tautolog.campaign.profiles import PROFILES
@@ -22,7 +23,6 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.invariants.refinement.stored_records import StoredRecords
 from tautolog.invariants.refinement.traces import documents_of
 from tautolog.sim import requests
-from unit.core.controller.test_elections_by_logs import OTHER, World
 
 pytestmark = pytest.mark.slow
 

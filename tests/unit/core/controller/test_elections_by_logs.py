@@ -2,13 +2,11 @@
 
 import pytest
 
-from support.clusters.cluster_world import ClusterWorld
+from support.clusters.one_partition import OTHER, SESSION_MS, World, without_start_epochs
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.last_followers import LastFollowers
-from tautolog.core.controller.partitions import UNCLEAN
-from tautolog.core.log.corruption import aside
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.segment import LOG, file_name
 from tautolog.core.log.truncation.tail import TailTruncation
@@ -32,80 +30,10 @@ from tautolog.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
-from tautolog.protocol.records.record import records
 from tautolog.sim import requests
 from tautolog.sim.stepped.cluster import SteppedProcess
 
 pytestmark = pytest.mark.slow
-
-SESSION_MS = 3000
-OTHER = 4
-"""The only voter. It has no replica, so the metadata stays whatever happens to the other nodes."""
-
-
-class World(ClusterWorld):
-    def __init__(self, replicas=(1, 2, 3), *, partitions=1, voters=(OTHER,), **options):
-        super().__init__(1, max(OTHER, *voters), **options)
-        self.voters = [self.voter(node_id) for node_id in voters]
-        self.start()
-        self.count = 0
-        body = requests.place_topic("t", [replicas] * partitions, timeout_ms=5000)
-        assert not self.ask(OTHER, body, 7).topics[0].error_code
-        self.run(100)
-
-    @property
-    def state(self):
-        return self.processes[OTHER].broker.image.partition("t", 0)
-
-    def write(self, count):
-        for _ in range(count):
-            self.count += 1
-            value = b"%d" % self.count
-            self.produce(self.state.leader, "t", 0, value)
-            assert self.run(1000, lambda value=value: value in self.acknowledged.get(("t", 0), {}).values())
-
-    def values(self, node_id):
-        log = self.processes[node_id].broker.replicas.get("t", 0).log
-        return [
-            int(one.value)
-            for one in records(log.reader.read(log.start_offset, 1 << 20, log.end_offset, at_least_one=True))
-        ]
-
-    def set_aside(self, node_id):
-        return [(one.first_offset, one.end_offset) for one in aside.entries(self.processes[node_id].disk)]
-
-    def problems(self, node_id):
-        return [one.kind for one in self.processes[node_id].broker.problems.now()]
-
-    def copy(self, node_id):
-        return self.processes[node_id].disk.copy(), self.processes[node_id].directory_id
-
-    def kill(self, *node_ids, power=False):
-        for node_id in node_ids:
-            process = self.processes[node_id]
-            process.power_off() if power else process.kill()
-            self.run(100)
-
-    def stop(self, *node_ids):
-        """Unlike `kill`, this saves the high watermarks."""
-        for node_id in node_ids:
-            self.run(600)
-            self.processes[node_id].broker.stop(self.instant())
-            self.kill(node_id)
-
-    def restart(self, *node_ids):
-        for node_id in node_ids:
-            self.processes[node_id].start()
-            assert self.run(10_000, lambda node_id=node_id: self.processes[node_id].ready), self.reports
-        self.run(100)
-
-    def in_sync(self, *node_ids):
-        assert self.run(2 * SESSION_MS, lambda: sorted(self.state.isr) == list(node_ids)), (self.state, self.reports)
-        self.run(600)
-
-    def give_up(self):
-        self.ask(OTHER, ElectLeadersRequest(UNCLEAN, None), 2)
-        self.run(100)
 
 
 def numbers(last):
@@ -196,15 +124,15 @@ def test_newer_commit_wins_and_the_older_records_are_set_aside(end):
     assert world.state.leader_epoch == epoch, "a leader that has won is not interrupted"
 
 
-@pytest.mark.parametrize("start", [10, 12])
-def test_records_are_set_aside_if_the_short_leader_has_deleted_their_offsets(start):
+@pytest.mark.parametrize(("start", "kept"), [(10, [(9, 10), (2, 9)]), (12, [(2, 10)])])
+def test_records_are_set_aside_if_the_short_leader_has_deleted_their_offsets(start, kept):
     world = with_short_leader(end=World.kill, min_insync_replicas=1)
     world.acknowledged.clear()
     world.write(11)
     world.processes[3].broker.replicas.get("t", 0).delete_records(start)
     world.restart(1)
     world.in_sync(1, 3)
-    assert (world.values(1), world.set_aside(1)) == (world.values(3), [(2, 10)])
+    assert (world.values(1), world.set_aside(1)) == (world.values(3), kept)
 
 
 def test_follower_whose_log_begins_behind_the_end_of_the_leader_gets_in_sync():
@@ -266,7 +194,12 @@ def test_uncommitted_records_are_cut_after_a_clean_failover_and_later_restarts()
 
 
 @pytest.mark.parametrize(("uncommitted", "power"), [(1, True), (3, True), (3, False)])
-def test_deposed_leader_is_not_elected_over_a_log_whose_records_have_expired(uncommitted, power):
+@pytest.mark.parametrize("old_format", [False, True])
+def test_deposed_leader_is_not_elected_over_a_log_whose_records_have_expired(
+    uncommitted, power, old_format, monkeypatch
+):
+    if old_format:
+        without_start_epochs(monkeypatch)
     world = World((1, 2), min_insync_replicas=1, log_retention_check_interval_ms=200)
     world.write(2)
     world.separate(1, 2)
@@ -286,7 +219,7 @@ def test_deposed_leader_is_not_elected_over_a_log_whose_records_have_expired(unc
     world.restart(1, 2)
     world.in_sync(1, 2)
     world.write(1)
-    beyond_the_winner = ["unacknowledged-set-aside"] * (uncommitted > 1)
+    beyond_the_winner = ["unacknowledged-set-aside"] if old_format and uncommitted > 1 else []
     assert [(world.values(node), world.problems(node)) for node in (1, 2)] == [([4], beyond_the_winner), ([4], [])]
 
 

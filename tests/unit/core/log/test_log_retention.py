@@ -205,13 +205,14 @@ class TestDeleteRecords:
         assert (tried.log.start_offset, tried.log.end_offset) == (10, 10)
         assert tried.append(b"v").base_offset == 10
 
-    def test_epochs_begin_at_the_new_start(self):
+    def test_epochs_begin_with_the_last_deleted_record(self):
         tried = TryLog()
         for epoch in range(4):
             tried.append(b"v", epoch=epoch)
         tried.delete_before(2)
-        assert tried.log.epochs.entries == [(2, 2), (3, 3)]
-        assert tried.reopen().epochs.entries == [(2, 2), (3, 3)]
+        assert tried.log.epochs.entries == [(1, 1), (2, 2), (3, 3)]
+        assert tried.reopen().epochs.entries == [(1, 1), (2, 2), (3, 3)]
+        assert [tried.log.local.end_offset_for_epoch(epoch) for epoch in range(3)] == [(0, 2), (1, 2), (2, 3)]
 
     def test_retention_deletes_segments_below_the_start(self):
         tried = grown(cleanup_policy=("compact",))

@@ -4,9 +4,17 @@ import pytest
 
 from support.broker.stepper import WALL_MS
 from support.clusters.cluster_world import ClusterWorld
+from support.clusters.one_partition import without_start_epochs
 from tautolog.core.log import epochs
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
+
+
+@pytest.fixture(params=[False, True], ids=["start epochs", "data version 5"])
+def old_format(request, monkeypatch):
+    if request.param:
+        without_start_epochs(monkeypatch)
+    return request.param
 
 
 def compacting(brokers=3, **settings):
@@ -73,7 +81,8 @@ def return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_
     world.ask(second.node_id, requests.delete_records("names", start_offset), 2)
     third.start()
     assert world.run(10_000, lambda: partition(third) and partition(third).log_end_offset > max(start_offset, 1))
-    if start_offset:  # a power cut could keep the new batches, and undo an unsynced file
+    if start_offset and partition(second).log.local.start_epoch < 0:
+        # A power cut could keep the new batches, and undo an unsynced file.
         assert third.disk.files(durable=True)[f"{partition(third).log.folder}/{epochs.FILE}"].endswith(b" 2\n")
     third.kill()  # it must also know the epochs after a recovery without a checkpoint
     world.run(4000)
@@ -91,6 +100,7 @@ def return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_
 
 
 @pytest.mark.parametrize(("start_offset", "uncommitted"), [(0, 1), (2, 2), (2, 20)])
+@pytest.mark.usefixtures("old_format")
 def test_leader_with_a_copy_of_a_compacted_log_knows_where_a_deposed_one_must_truncate(start_offset, uncommitted):
     """The record with which the second epoch begins is compacted away, or deleted, before the third leader copies it."""
     world, first, second, third = three_replicas_without_the_third()
@@ -101,6 +111,7 @@ def test_leader_with_a_copy_of_a_compacted_log_knows_where_a_deposed_one_must_tr
     assert values(first) == values(third) == [b"committed"][start_offset:]
 
 
+@pytest.mark.usefixtures("old_format")
 def test_committed_records_that_the_leader_has_compacted_away_are_not_taken_for_a_loss():
     world, first, second, third = three_replicas_without_the_third()
     write(world, first.node_id, *[(b"b", b"replaced")] * 3, pause_ms=10)
@@ -119,7 +130,7 @@ def third_about_to_copy_a_gap():
 
 
 @pytest.mark.parametrize(("start_in_file", "recovered"), [(2, 3), (4, 4)])
-def test_gap_keeps_its_epoch_if_a_deletion_has_written_only_one_of_its_two_files(start_in_file, recovered):
+def test_gap_keeps_its_epoch_if_a_deletion_has_written_only_one_of_its_two_files(start_in_file, recovered, old_format):
     world, first, third = third_about_to_copy_a_gap()
     assert world.run(1000, lambda: partition(third).log_end_offset > 2)
     world.ask(first.node_id, requests.delete_records("names", 3), 2)
@@ -128,17 +139,18 @@ def test_gap_keeps_its_epoch_if_a_deletion_has_written_only_one_of_its_two_files
     third.kill()
     third.start()
     assert world.run(10_000, lambda: partition(third))
-    assert partition(third).log.epochs.entries == [(0, recovered)]
+    assert partition(third).log.epochs.entries == [(0, recovered if old_format else 2)]
 
 
-def test_epoch_in_which_a_follower_has_led_without_a_record_does_not_displace_that_of_the_gap():
+def test_epoch_in_which_a_follower_has_led_without_a_record_does_not_displace_that_of_the_gap(old_format):
     world, _, third = third_about_to_copy_a_gap()
     partition(third).log.epochs.assign(1, 2)
     assert world.run(1000, lambda: partition(third).log_end_offset > 2)
-    assert partition(third).log.epochs.entries == [(0, 2)]
+    assert partition(third).log.epochs.entries == [(0, 2 if old_format else 1)]
 
 
-def test_partition_is_left_out_of_the_fetches_until_the_epoch_of_the_gap_is_durable():
+def test_partition_is_left_out_of_the_fetches_until_the_epoch_of_the_gap_is_durable(monkeypatch):
+    without_start_epochs(monkeypatch)
     world, first, third = third_about_to_copy_a_gap()
     assert world.run(1000, lambda: partition(third).log.epochs.entries)
     [fetcher] = third.broker.replicas.replication._fetchers.values()

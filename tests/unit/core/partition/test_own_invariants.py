@@ -1,5 +1,7 @@
 """The parts of `core/partition` notice a state that breaks their invariants, and refuse a change that their role forbids."""
 
+from functools import partial
+
 import pytest
 
 from support.clusters.cluster_world import ClusterWorld
@@ -60,9 +62,9 @@ def test_broken_state_is_noticed(brokers, monkeypatch, role, part, name, value, 
 
 def test_leader_refuses_the_steps_of_a_follower(brokers):
     leader = partition(brokers["leader"])
-    for truncate in (leader.truncate, leader.restart_at):
+    for truncate in (partial(leader.truncate, 0), leader.discard):
         with pytest.raises(IllegalChange, match="a leader never truncates"):
-            truncate(0, lambda: None)
+            truncate(lambda: None)
     with pytest.raises(IllegalChange, match="follows another broker"):
         leader.follow(1, 1)
     assert (leader.log_start_offset, leader.log_end_offset, leader.truncating) == (0, 1, False)

@@ -625,7 +625,8 @@ class TestMove:
         world.ask(world.first, requests.delete_records("t", start, timeout_ms=5000), 2)
         move(world, world.first, world.third)
         world.run(1000)
-        assert (entries(world, world.third), world.log(world.third).end_offset) == ([(8, 24, True)], 28)
+        kept = [(8, 24, True)] if start > 24 else [(22, 24, True), (8, 22, True)]  # a truncation, and then a restart
+        assert (entries(world, world.third), world.log(world.third).end_offset) == (kept, 28)
 
     @pytest.mark.parametrize("loses", [False, True])
     def test_move_back_keeps_the_records_that_differ_from_the_remote_ones(self, loses):

@@ -133,6 +133,15 @@ def test_move_from_an_only_replica_does_not_hide_its_loss(before, unclean, candi
         pytest.param(partition(elr=[2]), logs("0|00", "??|"), 2, id="uncommitted ones do not count"),
         pytest.param(partition(crashed=[2]), logs("0|0", "??|"), 2, id="a deposed leader only reaches an expired log"),
         pytest.param(partition(elr=[2]), logs("0|0", "??|"), 2, id="the same after a clean shutdown"),
+        pytest.param(partition(crashed=[2]), logs("0|00", "?0|"), 1, id="a start epoch shows who continues the log"),
+        pytest.param(partition(crashed=[2]), logs("0|00", "?1|"), 2, id="and who does not"),
+        pytest.param(partition(elr=[2]), logs("???0|0", "01|"), 2, id="deleted records of an older epoch are others"),
+        pytest.param(
+            partition(elr=[2], unclean=DoubtfulElection(2, 0, 2)),
+            {1: log("???1|", start_offset=4), 2: log("00|")},
+            2,
+            id="and so are those that an unclean election has given up",
+        ),
     ],
 )
 def test_most_complete_log_wins(before, candidates, leader):

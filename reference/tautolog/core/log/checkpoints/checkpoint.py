@@ -11,6 +11,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.segments.segment import Segment
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.crc32c import crc32c
@@ -18,6 +19,8 @@ from tautolog.protocol.records.crc32c import crc32c
 FILE: Final = "log-checkpoint"
 _VERSION: Final = 0
 _LISTS: Final = "segments", "sizes", "rewritten", "swapping"
+_OPTIONAL: Final = "discarded_to", "copying", "shortenings", "last_epoch", "number", "start_epoch", *_LISTS
+"""The file leaves these fields out while they have their default."""
 
 
 class Checkpoint(NamedTuple):
@@ -63,6 +66,8 @@ class Checkpoint(NamedTuple):
     number: int = 0
     """A number that grows with each checkpoint of a log, so that a checkpoint from an older copy of the directory does
     not replace a newer one."""
+    start_epoch: int = NO_EPOCH
+    """The leader epoch of the record before `start_offset`. A checkpoint from before data version 6 has none."""
 
     def scanning_from(self, base_offset: int, *, snapshot: int) -> Checkpoint:
         """Return a checkpoint for the same log that requires a scan from the start of this segment."""
@@ -102,7 +107,7 @@ class Checkpoint(NamedTuple):
         """Return the content of the file."""
         lines = [f"version {_VERSION}\n"]
         for name, value in self._asdict().items():
-            if value or name not in {"discarded_to", "copying", "shortenings", "last_epoch", "number", *_LISTS}:
+            if name not in _OPTIONAL or value != self._field_defaults[name]:
                 lines.append(f"{name} {','.join(map(str, value)) if name in _LISTS else value}\n")
         text = "".join(lines).encode()
         return text + f"crc32c {crc32c(text)}\n".encode()

@@ -200,6 +200,7 @@ class Checkpoints:
         local, checkpoint = self._local, checkpoint or self.written
         checkpoint = checkpoint.listing(local.segments)._replace(
             start_offset=local.start_offset,
+            start_epoch=local.start_epoch,
             high_watermark=local.high_watermark,
             cleaned_to=local.cleaned_to,
             swapping=self.swap.announced,
@@ -216,7 +217,7 @@ class Checkpoints:
         """Write the leader epochs, if they have changed."""
         local = self._local
         if local.epochs.changed:
-            local.storage.replace(f"{local.folder}/{epochs.FILE}", local.epochs.encode())
+            local.storage.replace(f"{local.folder}/{epochs.FILE}", local.epochs.encode(local.start_offset))
             local.epochs.changed = False
 
     # moving the recovery point out of segments that are removed

@@ -48,6 +48,8 @@ class LogRepair:
 
     def expect_copies(self, offset: int, epochs: Mapping[int, int]) -> None:
         """Prepare for batches of another replica from `offset` on. `epochs` has the first offset of each of their leader epochs."""
-        self._local.epochs.include(epochs, self._local.start_offset)
+        local, start_epoch = self._local, self._local.start_epoch
+        local.epochs.include(epochs, local.start_offset)
+        local.epochs.start_after(start_epoch, local.start_offset)
         self._checkpoints.write_epochs()
         self._compaction.clean_again_from(offset)

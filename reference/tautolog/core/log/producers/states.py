@@ -268,6 +268,25 @@ class ProducerStates:
             return known.batches[-1].last_offset == batch.last_offset
         return batch.is_control and batch.producer_epoch == known.epoch
 
+    def copying_below(self, offset: int) -> Steps[ProducerStates]:
+        """Return the part of these states that a replica cannot learn from the batches at `offset` and later.
+
+        A replica that applies those batches to the copy gets the same states as this log. Appends between two steps
+        do no harm, because they are among those batches.
+        """
+        copy = ProducerStates()
+        for known in list(self.producers.values()):
+            batches = [batch for batch in known.batches if batch.last_offset < offset]
+            if batches or not known.batches:  # without a batch, the epoch of a marker still fences older producers
+                timestamp = known.last_timestamp if batches == known.batches else batches[-1].timestamp
+                first_offset = known.current_txn_first_offset if known.current_txn_first_offset < offset else NO_OFFSET
+                copy.producers[known.producer_id] = Producer(
+                    known.producer_id, known.epoch, batches, timestamp, known.coordinator_epoch, first_offset
+                )
+            yield SPAN
+        copy._find_open()
+        return copy
+
     def forget_aborted(self, markers: AbstractSet[int]) -> None:
         """Forget the aborted transactions that end at these offsets, because the log has no records of them."""
         self.aborted = [ended for ended in self.aborted if ended.last_offset not in markers]
@@ -331,13 +350,16 @@ class ProducerStates:
         except (error, KeyError):
             self.clear()
             return False
+        self._find_open()
+        return True
+
+    def _find_open(self) -> None:
         open_at = [
             (known.current_txn_first_offset, known.producer_id)
             for known in self.producers.values()
             if known.current_txn_first_offset >= 0
         ]
         self._open = OrderedDict((producer_id, offset) for offset, producer_id in sorted(open_at))
-        return True
 
     def _load_entry(self, entry: tuple[int, ...]) -> None:
         producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, txn_offset = entry

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tautolog.common.steps import RECORD, Steps, bytes_cost
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
-from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.epochs import NO_EPOCH, EpochCache
 from tautolog.core.log.recovery.folder import LogFolder
 from tautolog.core.log.segments.segment import (
     Segment,
@@ -15,6 +15,8 @@ from tautolog.core.log.segments.segment import (
 def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, end_offset: int) -> Steps[EpochCache]:
     """Return the epochs of the records from `start_offset` to below `end_offset`, which are in `segments`."""
     epochs, stored = EpochCache(), []
+    if end_offset <= start_offset and folder.checkpoint.start_epoch != NO_EPOCH:
+        return epochs  # the file may be from before a restart of the log
     if EPOCHS_FILE in folder.names:
         if not epochs.load(folder.read(EPOCHS_FILE)):
             folder.report(
@@ -44,8 +46,17 @@ def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, e
     return epochs
 
 
-def restore_leading_gap(folder: LogFolder, epochs: EpochCache, start_offset: int) -> None:
-    """Add the epoch of a gap before the first batch of a compacted log. Only the file has it, even above the recovery point.
+def restore_start(folder: LogFolder, epochs: EpochCache, start_offset: int) -> None:
+    """Let the epochs of a scan begin with the start epoch, if the checkpoint has one for this offset."""
+    checkpoint = folder.checkpoint
+    if checkpoint.start_offset == start_offset and checkpoint.start_epoch != NO_EPOCH:
+        epochs.start_after(checkpoint.start_epoch, start_offset)
+    else:
+        _restore_leading_gap(folder, epochs, start_offset)
+
+
+def _restore_leading_gap(folder: LogFolder, epochs: EpochCache, start_offset: int) -> None:
+    """Add the epoch of a gap before the first batch of a compacted log. Without a start epoch, only the file has it.
 
     This follows the scan, because the file may be from before a truncation, and must not make a valid batch look corrupt.
     """

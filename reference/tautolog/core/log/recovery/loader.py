@@ -16,7 +16,7 @@ from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery import interrupted, verdicts
 from tautolog.core.log.recovery.corrupt import lost_checkpoint, lost_segments
-from tautolog.core.log.recovery.epochs import restore_leading_gap
+from tautolog.core.log.recovery.epochs import restore_start
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder, containing
 from tautolog.core.log.recovery.producers import producers_at_end, read_producers
@@ -108,9 +108,9 @@ def load_log(
         producers = yield from lost_segments.move_recovery_point_back(folder, facts, segments, end_offset)
     else:
         producers = yield from producers_at_end(folder, facts, segments, producers, end_offset)
-    epochs.truncate_from_end(end_offset)
     epochs.truncate_from_start(start_offset)
-    restore_leading_gap(folder, epochs, start_offset)
+    epochs.truncate_from_end(end_offset)
+    restore_start(folder, epochs, start_offset)
     _update_checkpoint(folder, segments, end_offset, has_new_segment=differences.lacks_merged_file)
 
     # 6. Make the changes durable before the first append.

@@ -60,9 +60,10 @@ class Retention:
                 checkpoints.cancel()
                 checkpoint = checkpoints.rebased(base, partial(checkpoints.producers_at, base, past_damage=False))
                 remove_snapshots = partial(local.snapshots.remove_below, base)
-        checkpoints.write(checkpoint, start_offset=offset)
+        start_epoch = local.epochs.epoch_at(offset - 1)
+        checkpoints.write(checkpoint, start_offset=offset, start_epoch=start_epoch)
         local.start_offset = offset
-        local.epochs.truncate_from_start(offset)
+        local.epochs.start_after(start_epoch, offset)
         local.producers.forget_before(offset)
         with suppress(StorageError):  # the next checkpoint writes them
             checkpoints.write_epochs()

@@ -17,7 +17,7 @@ from contextlib import suppress
 from tautolog.core.errors import IllegalChange, InvariantBroken, require
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.reindexing import Reindexing
-from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.epochs import NO_EPOCH, EpochCache
 from tautolog.core.log.producers.snapshots import Snapshots
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.segments.index import TIME_ENTRY
@@ -150,8 +150,21 @@ class LocalLog:
             self.set_high_watermark(end_offset, may_fall=True)
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
-        """Serve OffsetForLeaderEpoch, which tells a follower where to truncate (`EpochCache.end_offset_for`)."""
-        return self.epochs.end_offset_for(epoch, self.end_offset)
+        """Serve OffsetForLeaderEpoch (`EpochCache.end_offset_for`). As in Kafka, a deleted epoch ends at the start."""
+        found, end_offset = self.epochs.end_offset_for(epoch, self.end_offset)
+        if found != NO_EPOCH and end_offset <= self.start_offset:
+            return epoch, self.start_offset
+        return found, end_offset
+
+    @property
+    def start_epoch(self) -> int:
+        """The leader epoch of the last deleted record, or -1 if there is none or it is unknown."""
+        return self.epochs.epoch_at(self.start_offset - 1)
+
+    @property
+    def last_epoch(self) -> int:
+        """The leader epoch of the last record, even if that record is deleted, or -1."""
+        return self.epochs.epoch_at(self.end_offset - 1)
 
     def remove_last_segment(self, into: str | None) -> None:
         """Delete the active segment, or move it to the folder `into`."""

@@ -24,7 +24,7 @@ from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.checkpoints.manifest_entry import ManifestEntry
 from tautolog.core.log.checkpoints.writer import Checkpoints
 from tautolog.core.log.corruption.integrity import Integrity
-from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.epochs import NO_EPOCH, EpochCache
 from tautolog.core.log.producers.snapshots import Snapshots
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.retention.deletion import SegmentDeletions, StillThere
@@ -74,8 +74,19 @@ class FullTruncation:
         """Save the `producers` for `restart_at`. They must be durable first, or a power cut could keep the new log without them."""
         Snapshots(self._local.storage, self._local.folder).write(offset, producers)
 
-    def restart_at(self, offset: int, then: Action | None = None, producers: ProducerStates | None = None) -> None:
-        """Remove all records, and let the log start at `offset` with these `producers`.
+    def cancel_restart(self, offset: int) -> None:
+        """Undo `prepare_restart`, because the old log may grow past that snapshot, which lacks its transactions."""
+        if offset not in self._local.snapshots.offsets:
+            self._local.snapshots.remove([offset])
+
+    def restart_at(
+        self,
+        offset: int,
+        then: Action | None = None,
+        producers: ProducerStates | None = None,
+        start_epoch: int = NO_EPOCH,
+    ) -> None:
+        """Remove all records, and let the log start at `offset` with these `producers` and this `start_epoch`.
 
         `then` is called when the next append is allowed. An append at or after the old end is allowed at once.
         """
@@ -83,7 +94,8 @@ class FullTruncation:
         self.check_finished()
         if offset < local.start_offset:
             if any(segment.size and segment.base_offset >= offset for segment in local.segments):
-                self.restart_at(local.end_offset)  # or a recovery would take their deleted records for new ones
+                # These segments go first, or a recovery would take their deleted records for new ones.
+                self.restart_at(local.end_offset, start_epoch=local.last_epoch)
             self._deletions.check_gone(offset)
         producers = producers or ProducerStates()
         snapshot, kept = (offset, [offset]) if producers.producers else (-1, [])
@@ -91,24 +103,33 @@ class FullTruncation:
         try:
             if then is not None:
                 self._marker.set(syncs=2)
-            self._announce(offset, self._checkpoints.written.scanning_from(offset, snapshot=snapshot), offset)
+            checkpoint = self._checkpoints.written.scanning_from(offset, snapshot=snapshot)
+            self._announce(offset, start_epoch, checkpoint, cleaned_to=offset)
         except StorageError:
-            if offset > local.end_offset:  # the old log may grow past the snapshot, which lacks its transactions
-                local.snapshots.remove(kept)
+            if kept:
+                self.cancel_restart(offset)
             raise
         remove_snapshots = partial(local.snapshots.remove, [old for old in local.snapshots.offsets if old not in kept])
         self._deletions.schedule(local.segments.copy(), remove_snapshots, at_once=then is not None)
         local.set_segments([])
         self._integrity.forget()
         local.epochs, local.producers = EpochCache(), producers
+        local.epochs.start_after(start_epoch, offset)
         local.snapshots = Snapshots(local.storage, local.folder, kept, snapshot)
         if then is not None:  # one sync for the checkpoint, and one for the removal of the files
             local.when_durable(partial(local.when_durable, then))
 
-    def _announce(self, offset: int, checkpoint: Checkpoint, cleaned_to: int) -> None:
+    def _announce(self, offset: int, start_epoch: int, checkpoint: Checkpoint, cleaned_to: int) -> None:
         """Write the checkpoint of an empty log at `offset`, and then set the offsets in memory."""
         local, entry = self._local, self._manifest_entry
-        entry.announce_truncation(offset, checkpoint, start_offset=offset, high_watermark=offset, cleaned_to=cleaned_to)
+        entry.announce_truncation(
+            offset,
+            checkpoint,
+            start_offset=offset,
+            start_epoch=start_epoch,
+            high_watermark=offset,
+            cleaned_to=cleaned_to,
+        )
         local.start_offset = local.end_offset = offset
         local.set_high_watermark(offset, may_fall=True)
         local.cleaned_to, self._checkpoints.unscanned = cleaned_to, 0
@@ -144,7 +165,7 @@ class FullTruncation:
         self._tail.stop_background_work()
         producers = self._checkpoints.producers_at(start)
         marked = self._checkpoints.rebased(start, lambda: producers)._replace(discarded_to=local.end_offset)
-        self._announce(start, marked, min(local.cleaned_to, start))
+        self._announce(start, local.start_epoch, marked, min(local.cleaned_to, start))
         self._discard = Discard(local.segments.copy(), into)
         local.set_segments([])
         self._tail.roll_back_state(start, producers)

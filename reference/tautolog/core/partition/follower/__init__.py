@@ -10,4 +10,5 @@ Read in this order:
 2. `fetcher`: the loop that fetches, appends and truncates.
 3. `leader_health`: timeouts and warnings.
 4. `throttling`: replicas that catch up wait for their share of the rate.
+5. `restarts`: a log that cannot continue starts again where the leader's starts.
 """

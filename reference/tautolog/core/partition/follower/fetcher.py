@@ -9,7 +9,7 @@ A partition with held records is left out until they are durable (`flushing.py`)
 
 If the leader reports a diverging epoch, the follower truncates its log; `core/replication/truncation.py` says where. Before that,
 it asks the `TruncationGuard`, which steps in only if the leader may have lost committed records. Skip those calls on a first
-reading.
+reading. A log that cannot be continued starts again at the leader's start (`restarts.py`).
 """
 
 from __future__ import annotations
@@ -18,19 +18,23 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
-from tautolog.common.steps import ENTRY, FILE, RECORD, bytes_cost
+from tautolog.common.steps import ENTRY, FILE, RECORD, Steps, bytes_cost
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.errors import IllegalChange, InvariantBroken, require
+from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.log.producers.states import ProducerStates
+from tautolog.core.log.retention.deletion import StillThere
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.follower.flushing import FlushingPartitions
 from tautolog.core.partition.follower.leader_health import TIMEOUT, LeaderHealth
+from tautolog.core.partition.follower.restarts import LogRestart, decoding
 from tautolog.core.partition.follower.session import FetchStage, FetchState, SessionChanges
 from tautolog.core.partition.follower.throttling import ThrottledPartitions
 from tautolog.core.partition.losses.truncation_guard import TruncationGuard
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_SNAPSHOT
 from tautolog.core.partition.throttles import Throttle
-from tautolog.core.partition.tiered_epochs import continues_remote
+from tautolog.core.partition.tiered_epochs import continues_remote, starts_in_remote
 from tautolog.core.remote.backpressure import Backpressure
 from tautolog.core.replication import truncation
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
@@ -62,6 +66,8 @@ FETCH: Final = api_keys.FETCH, (17, 18)
 CHANNEL: Final = "replication"
 RETRY_MS: Final = 20
 """The pause before the next request, if the leader did not respond, refused the last one, or does not lead the partition yet."""
+BEFORE_ANY_START: Final = -1
+"""A fetch from this offset asks for the start of the leader's log. It acknowledges nothing."""
 
 
 class Fetcher:
@@ -195,8 +201,14 @@ class Fetcher:
                 self._retry_after(partition, RETRY_MS)
                 continue
             leader_epoch, offset = state.requested = partition.leader_epoch, log.local.end_offset
-            last_epoch = log.local.epochs.epoch_at(offset - 1) if state.sends_last_epoch and offset else -1
-            position = FetchPartition(partition.index, leader_epoch, offset, last_epoch, log.local.start_offset, limit)
+            start_offset = state.sent_start_offset = log.local.start_offset
+            last_epoch = log.local.epochs.epoch_at(offset - 1) if state.sends_last_epoch else NO_EPOCH
+            if start_offset == offset:
+                if state.start_diverges:
+                    offset, last_epoch = BEFORE_ANY_START, NO_EPOCH
+                elif starts_in_remote(partition):
+                    last_epoch = NO_EPOCH
+            position = FetchPartition(partition.index, leader_epoch, offset, last_epoch, start_offset, limit)
             topics.setdefault(partition.topic_id, []).append(position)
         return [FetchTopic("", topic_id, positions) for topic_id, positions in topics.items()]
 
@@ -249,7 +261,7 @@ class Fetcher:
         state = self.followed[key]
         try:
             if data.error_code:
-                self._handle_error(partition, ErrorCode(data.error_code), data)
+                self._handle_error(state, ErrorCode(data.error_code), data)
                 return RECORD, False
             if self.health.stalled_since_ms:
                 self.health.stalled_since_ms.pop(key, None)
@@ -267,14 +279,7 @@ class Fetcher:
                 state.sends_last_epoch = False  # one comparison in an epoch seemed enough
             return self._append(key, state, data)
         except (StorageError, RecordsError) as error:
-            if not state.append_failed:
-                state.append_failed = True
-                self._runtime.report(
-                    "error",
-                    f"{partition.log.folder}: fetched records cannot be appended: {error}; "
-                    "this follower keeps retrying; if it stays out of sync, run tautolog cluster health",
-                )
-            self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
+            self._failed(state, error)
         except (InvariantBroken, SyncFailed):
             raise
         except Exception as error:  # noqa: BLE001  # the other partitions of this response continue
@@ -287,11 +292,11 @@ class Fetcher:
         partition, log, throttled = state.partition, state.partition.log, self._throttled
         cost, more = RECORD, False
         if data.records:
-            if self._waits_for_room(partition, data) or self._starts_inside_batch(partition, data):
+            if self._waits_for_room(partition, data) or self._starts_inside_batch(state, data):
                 return 5 * FILE, False
             if state.append_failed:  # a full disk needs the leader's deletions, even if the append fails again
                 partition.follow(data.high_watermark, data.log_start_offset)
-            if data.snapshot_id.epoch >= 0:
+            if data.snapshot_id.epoch >= 0 and log.local.start_epoch == NO_EPOCH:
                 self._store_leading_gap(key, state, data)
                 return 5 * FILE, False
             segments = len(log.segments)
@@ -314,10 +319,9 @@ class Fetcher:
         elif state.stage is FetchStage.CATCHING_UP and not more:
             state.stage = FetchStage.FOLLOWING
             self._sync_copy(key, state)
-        start_offset = partition.log_start_offset
         log.compaction.leader_purged_to = data.last_stable_offset  # an older release sends -1
         partition.follow(data.high_watermark, data.log_start_offset)
-        if partition.log_start_offset != start_offset:
+        if log.local.start_offset != state.sent_start_offset:
             self._session.changed[key] = None  # the leader may wait until the records are deleted here, too
             cost += 4 * FILE
         return cost, more
@@ -330,33 +334,66 @@ class Fetcher:
             state.sends_last_epoch = False  # one request seemed enough
         self._runtime.reached.add(Situation.TRUNCATION)
         fetch_again = self._next_fetch(partition)
-        if not self._guard.intercepts_truncation(partition, offset, data.high_watermark, fetch_again):
+        if offset < log.start_offset and not starts_in_remote(partition):
+            if self._guard.intercepts_lower_start(partition, offset, data.high_watermark, fetch_again):
+                return
+            state.start_diverges = True
+        if log.start_offset == log.end_offset:
+            fetch_again()
+        elif not self._guard.intercepts_truncation(partition, offset, data.high_watermark, fetch_again):
             partition.truncate(offset, fetch_again)
 
-    def _handle_error(self, partition: Partition, error: ErrorCode, data: PartitionData) -> None:
+    def _handle_error(self, state: FetchState, error: ErrorCode, data: PartitionData) -> None:
         """Restart the log if the leader no longer has its next records. After any other error, retry."""
-        log, out_of_range = partition.log, error is ErrorCode.OFFSET_OUT_OF_RANGE
+        partition, log, out_of_range = state.partition, state.partition.log, error is ErrorCode.OFFSET_OUT_OF_RANGE
+        is_emptied = 0 < log.start_offset == log.end_offset
+        asked_for_start = is_emptied and state.start_diverges
         behind = out_of_range and data.log_start_offset > log.end_offset
         # If the log seems to continue the remote segments, the metadata of this broker does not have the last of them yet.
         moved = error is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE and not continues_remote(partition)
         if (behind or moved) and self._guard.intercepts_restart(partition, self._next_fetch(partition)):
             return
-        if out_of_range and not behind and 0 < log.start_offset == log.end_offset:
-            partition.restart_at(0, self._next_fetch(partition))  # this empty log begins after the end of the leader's
-            return
-        if behind:
+        if behind or (out_of_range and asked_for_start and data.log_start_offset >= 0):
             self._runtime.reached.add(Situation.BEHIND_LOG_START)
-            # The leader has deleted everything that is missing here.
-            partition.log.full_truncation.restart_at(data.log_start_offset)
-            self._session.changed[partition.topic_id, partition.index] = None
-            return
-        reason = f"{error.name} for {partition.log.folder} at offset {partition.log.end_offset}"
-        self.health.stalled((partition.topic_id, partition.index), reason)
-        if moved:
-            self._restart(partition, data.log_start_offset)
-            self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
-        else:
+            self._restart_at(
+                state, data.log_start_offset, data.snapshot_id.epoch, decoding(bytes(data.producer_snapshot))
+            )
+        elif out_of_range and is_emptied:  # it has no start epoch, but begins after the end of the leader's log
+            state.start_diverges = True
             self._retry_after(partition, RETRY_MS)
+        elif error is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE and asked_for_start and partition.remote.segments:
+            self._restart_at(state, partition.remote.start_offset, NO_EPOCH, decoding(b""))  # and then it is `moved`
+        else:
+            reason = f"{error.name} for {log.folder} at offset {log.end_offset}"
+            self.health.stalled((partition.topic_id, partition.index), reason)
+            if moved:
+                self._restart(partition, data.log_start_offset)
+            self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms") if moved else RETRY_MS)
+
+    def _restart_at(
+        self,
+        state: FetchState,
+        offset: int,
+        start_epoch: int,
+        producers: Steps[ProducerStates],
+        then: Action = lambda: None,
+    ) -> None:
+        """Replace the log with an empty one. `then` runs before its position is sent."""
+        partition = state.partition
+
+        def is_wanted() -> bool:
+            return self.followed.get((partition.topic_id, partition.index)) is state
+
+        def ended(error: Exception | None) -> None:
+            if error is None:
+                state.start_diverges = False
+                self._fetch_again(partition, partition.leader_epoch)
+                then()
+            else:
+                self._failed(state, error)
+
+        state.requested = None  # no response applies until the next position
+        LogRestart(self._runtime, partition, offset, start_epoch, is_wanted, ended).begin(producers)
 
     # rare reasons to pause a partition
 
@@ -394,24 +431,25 @@ class Fetcher:
         self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
         return True
 
-    def _starts_inside_batch(self, partition: Partition, data: PartitionData) -> bool:
+    def _starts_inside_batch(self, state: FetchState, data: PartitionData) -> bool:
         """Whether this log is empty, and starts in the middle of the first fetched batch.
 
         DeleteRecords can move the leader's start offset there. A batch cannot be split, so the log restarts at its base offset,
         and appends it when the restart is durable.
         """
-        log = partition.log
+        log = state.partition.log
         if log.local.start_offset < log.local.end_offset:
             return False
         data.records = bytes(data.records or b"")
         base_offset = parse(data.records).base_offset
         if base_offset >= log.local.end_offset:
             return False
-        log.full_truncation.restart_at(base_offset, self._deferred_append(partition, data, base_offset))
+        append = self._deferred_append(state.partition, data, base_offset)
+        self._restart_at(state, base_offset, NO_EPOCH, log.producers.copying_below(base_offset), append)
         return True
 
     def _store_leading_gap(self, key: TopicIdPartition, state: FetchState, data: PartitionData) -> None:
-        """Write the epoch of a `leading_gap`, and append the records when it is durable.
+        """In a log without a start epoch: write the epoch of a `leading_gap`, and append the records when it is durable.
 
         A recovery cannot find this epoch in the batches, and the leader does not repeat it once this log has passed the gap.
         """
@@ -437,6 +475,17 @@ class Fetcher:
         return append
 
     # retries
+
+    def _failed(self, state: FetchState, error: Exception) -> None:
+        """Retry after the log has refused a change. Old segments that wait for their removal are worth no report."""
+        if not state.append_failed and not isinstance(error, StillThere):
+            state.append_failed = True
+            self._runtime.report(
+                "error",
+                f"{state.partition.log.folder}: fetched records cannot be appended: {error}; "
+                "this follower keeps retrying; if it stays out of sync, run tautolog cluster health",
+            )
+        self._retry_after(state.partition, self._config.get_int("replica.fetch.backoff.ms"))
 
     def _retry_after(self, partition: Partition, delay_ms: int) -> None:
         """Fetch a partition again after a pause, if the leader epoch is still the same."""

@@ -33,6 +33,10 @@ class FetchState:
     stage: FetchStage = FetchStage.FOLLOWING
     requested: tuple[int, int] | None = None
     """The leader epoch and the offset of the last request. A response applies only while the partition is still there."""
+    sent_start_offset: int = -1
+    """The start of the log, as the leader knows it."""
+    start_diverges: bool = False
+    """Whether the deleted records are known not to be the leader's. Then the log must restart at the leader's start."""
     append_failed: bool = False
     """Whether the last append has failed. Only the first failure in a row is reported."""
 

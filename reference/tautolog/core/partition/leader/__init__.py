@@ -10,4 +10,5 @@ Read in this order:
 4. `isr_changes`: the leader asks the controller to expand or shrink the ISR.
 5. `leadership`: the leader confirms that it has not been replaced.
 6. `throttling`: followers that catch up wait for their share of the rate.
+7. `start_snapshots`: a follower behind the start of the log gets the producers of the deleted records.
 """

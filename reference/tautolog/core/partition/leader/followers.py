@@ -14,6 +14,7 @@ from tautolog.core.configs.throttles import FOLLOWER_REPLICAS
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.leader.positions import check_follower
 from tautolog.core.partition.leader.session import FollowerSession, add_partition
+from tautolog.core.partition.leader.start_snapshots import StartSnapshots
 from tautolog.core.partition.leader.throttling import ThrottledReader
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import failed
@@ -52,6 +53,7 @@ class Followers:
         throttle: Throttle,
     ) -> None:
         self._reader = ThrottledReader(runtime, throttle)
+        self._snapshots = StartSnapshots(runtime)
         self._caught_up = caught_up
         self._runtime = runtime
         self._metadata = metadata
@@ -119,8 +121,7 @@ class Followers:
             # The offset of a follower whose log differs does not count, because its records are not those of this log.
             if Protection.KAFKA_13141_DIVERGING_FETCH in self._runtime.without and not refused.error_code:
                 self._acknowledged(session, partition, position.fetch_offset)
-            session.reject(partition)
-            return refused
+            return session.reject(partition, refused)
         session.accept(partition, position)
         self._acknowledged(session, partition, position.fetch_offset)
         self._caught_up(partition, session.node_id)
@@ -166,7 +167,8 @@ class Followers:
                 old.forget(partition)
             old.respond(superseded=True)
         now_ms, expected = self._runtime.now.monotonic_ms, {} if old is None else old.expected
-        session = self._sessions[node_id] = FollowerSession(self._runtime, self._reader, node_id, now_ms, expected)
+        session = FollowerSession(self._runtime, self._reader, self._snapshots, node_id, now_ms, expected)
+        self._sessions[node_id] = session
         return session
 
     def _find(self, topic_id: bytes, index: int) -> Partition | None:

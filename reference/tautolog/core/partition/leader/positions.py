@@ -32,8 +32,10 @@ def check_follower(partition: Partition, node_id: int, position: FetchPartition)
     if node_id not in partition.replicas:
         return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
     log, offset, last_epoch = partition.log, position.fetch_offset, position.last_fetched_epoch
-    if offset <= log.local.start_offset:
-        return _check_at_log_start(partition, position)
+    if offset < log.local.start_offset:
+        return _behind_start(partition)
+    if offset == log.local.start_offset and (log.local.start_epoch == NO_EPOCH or _is_tiered(partition)):
+        return _check_without_start_epoch(partition, position)
     if last_epoch >= 0 and (
         diverging := truncation.divergence(log.local.epochs, log.local.end_offset, last_epoch, offset)
     ):
@@ -46,25 +48,36 @@ def check_follower(partition: Partition, node_id: int, position: FetchPartition)
     return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.local.end_offset else None
 
 
-def _check_at_log_start(partition: Partition, position: FetchPartition) -> PartitionData | None:
-    """`check_follower` if this log no longer has the follower's last record, because it was deleted or moved to the object store."""
-    log, offset = partition.log, position.fetch_offset
-    is_tiered = partition.remote.start_offset < log.local.start_offset <= partition.remote.end_offset
-    if offset == log.local.start_offset:
-        # Compare with the last remote record. Without one, the logs agree if the follower ends in the epoch that starts this log.
-        epoch = partition.remote.epoch_at(offset - 1) if is_tiered else log.local.epochs.epoch_at(offset)
-        has_older = 0 <= position.log_start_offset < offset
-        if not has_older or position.last_fetched_epoch in {NO_EPOCH, epoch}:
-            return None
-    if is_tiered:  # the follower compares its log with the store, or continues at the remote end
+def _is_tiered(partition: Partition) -> bool:
+    """Whether the object store has the record before the local log."""
+    return partition.remote.start_offset < partition.log.start_offset <= partition.remote.end_offset
+
+
+def _behind_start(partition: Partition) -> PartitionData:
+    """Tell a follower to continue after the remote segments, or else from the snapshot at the start of this log."""
+    log = partition.log.local
+    if _is_tiered(partition):
         response = failed(partition.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
-    elif offset < log.local.start_offset:
-        response = failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
     else:
-        # Its records may never have been committed, so it must remove them before its position counts. A response without an error
-        # and without a high watermark says so.
-        response = failed(partition.index, ErrorCode.NONE)
-    response.log_start_offset = log.local.start_offset
+        response = failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+        response.snapshot_id = SnapshotId(log.start_offset, log.start_epoch)
+    response.log_start_offset = log.start_offset
+    return response
+
+
+def _check_without_start_epoch(partition: Partition, position: FetchPartition) -> PartitionData | None:
+    """`check_follower` at the start of a log whose previous record is remote, or of an unknown epoch."""
+    offset, last_epoch = position.fetch_offset, position.last_fetched_epoch
+    if last_epoch == NO_EPOCH or not 0 <= position.log_start_offset < offset:
+        return None
+    if _is_tiered(partition):
+        return None if last_epoch == partition.remote.epoch_at(offset - 1) else _behind_start(partition)
+    if last_epoch == partition.log.epochs.epoch_at(offset):
+        return None
+    # Its records may never have been committed, so it must remove them before its position counts. A response without
+    # an error and without a high watermark says so.
+    response = failed(partition.index, ErrorCode.NONE)
+    response.log_start_offset = offset
     return response
 
 
@@ -73,7 +86,7 @@ def leading_gap(partition: Partition, first_records: Buffer) -> SnapshotId:
 
     A follower learns from the batches where the epochs begin, and the first batch of this one is deleted. As a later leader, it would take
     the gap for a part of an older epoch, and let a deposed leader keep records there that were never committed. Only the metadata log
-    has snapshots, so their field is free for this.
+    has snapshots beside its records, so their field is free for this. A follower with a start epoch does not need it.
     """
     log = partition.log
     with suppress(RecordsError):  # the follower reports a corrupt batch, and its other partitions go on

@@ -18,6 +18,7 @@ import attrs
 from tautolog.core.errors import IllegalChange, require
 from tautolog.core.log.corruption.integrity import DamagedData
 from tautolog.core.partition.leader.positions import check_follower, leading_gap
+from tautolog.core.partition.leader.start_snapshots import StartSnapshots
 from tautolog.core.partition.leader.throttling import ThrottledReader
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT
@@ -50,6 +51,7 @@ class FollowerSession:
 
     _runtime: Runtime
     _reader: ThrottledReader
+    _snapshots: StartSnapshots
     node_id: int
     compared_ms: int
     """The time of the last `compare_offsets`."""
@@ -71,16 +73,17 @@ class FollowerSession:
         self.positions[partition] = position
         self.expected.pop(partition, None)
         partition.sessions[self.node_id] = self
-        if position.fetch_offset < partition.log.local.end_offset:
+        if position.fetch_offset < partition.log.local.end_offset or partition.starts_after(position.log_start_offset):
             self.dirty[partition] = None
         else:
             self.dirty.pop(partition, None)
             self._reader.held.pop((self, partition), None)
 
-    def reject(self, partition: Partition) -> None:
-        """Drop an invalid position. The follower will soon send another one, for example after a truncation."""
+    def reject(self, partition: Partition, refusal: PartitionData) -> PartitionData:
+        """Drop an invalid position, and return its response. The follower will soon send another position."""
         self.forget(partition)
         self.expected[partition] = None
+        return self._snapshots.complete(partition, refusal)
 
     def forget(self, partition: Partition) -> None:
         """The follower no longer follows this partition, or this broker no longer leads it."""
@@ -103,9 +106,8 @@ class FollowerSession:
         """Mark the partitions dirty whose high watermark or start offset the follower does not know yet."""
         self.compared_ms = self._runtime.now.monotonic_ms
         for partition, position in self.positions.items():
-            log = partition.log.local
-            deleted = position.log_start_offset < log.start_offset and partition.remote.start_offset < 0
-            if deleted or log.high_watermark != self.sent_watermarks.get(partition):
+            deleted = partition.starts_after(position.log_start_offset)
+            if deleted or partition.log.local.high_watermark != self.sent_watermarks.get(partition):
                 self.dirty[partition] = None
 
     def wait(self, token: Token, wait_ms: int, *, compares: bool) -> None:
@@ -141,9 +143,9 @@ class FollowerSession:
             # A deletion may have passed the position since it was accepted. The next records would leave a gap in the follower's log,
             # and it would miss the transaction markers in that gap.
             if position.fetch_offset < log.local.start_offset and (
-                data := check_follower(partition, self.node_id, position)
+                refusal := check_follower(partition, self.node_id, position)
             ):
-                self.reject(partition)
+                data = self.reject(partition, refusal)
             else:
                 records = self._read(partition, position.fetch_offset, min(left, limit))
                 size += len(records)

@@ -232,7 +232,7 @@ class LogReports:
             log.start_offset,
             log.high_watermark,
             log.end_offset,
-            epochs if log.start_offset < log.end_offset else [],
+            epochs,
             partition.was_in_sync,
             _lost_end(log, partition, self._node_id),
             _has_set_aside(log, partition),

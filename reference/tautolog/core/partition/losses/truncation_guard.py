@@ -2,11 +2,12 @@
 
 Usually the records that a leader lacks were never committed, and the guard does nothing. Otherwise the follower disputes the
 leader, or sets the records aside if the leader has to stay. `core/replication/truncation.py` has that rule. This module applies
-it, and adds two cases:
+it, and adds three cases:
 
 * A reassignment has brought a replica back with its old log. The partition may have had a sole replica meanwhile, and the
   metadata shows neither that nor what it has lost. So the records that the leader lacks are always set aside.
 * The leader's log starts after the end of the follower's, so the logs cannot be compared (`intercepts_restart`).
+* The leader lacks records that the follower has already deleted (`intercepts_lower_start`).
 
 Set-aside records make the cluster unhealthy, unless they are only the uncommitted last writes of a crashed leader
 (`may_be_acknowledged`).
@@ -52,7 +53,7 @@ class TruncationGuard:
     ) -> bool:
         """The leader, with the high watermark `leader_committed`, lacks the records from `offset` on. False allows a plain truncation."""
         log = partition.log
-        end = _last_epoch(partition), log.end_offset
+        end = log.local.last_epoch, log.end_offset
         doubtful = truncation.may_be_committed(max(offset, log.start_offset), end, log.high_watermark, partition.doubts)
         returned = self._returned(partition)
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
@@ -70,6 +71,21 @@ class TruncationGuard:
             self._dispute(partition, fetch_again)
         return True
 
+    def intercepts_lower_start(
+        self, partition: Partition, offset: int, leader_committed: int, fetch_again: Action
+    ) -> bool:
+        """The leader lacks the record at `offset`, which is deleted here. False allows a restart at the leader's start.
+
+        Only committed records are deleted, so this leader has lost some. Nothing is left to set aside, but a dispute
+        can still keep the leader from reusing their offsets, and from serving records that a client has deleted.
+        """
+        disputes = self._why_leader_wins(partition, offset, leader_committed) is None
+        if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
+            disputes = False
+        if disputes:
+            self._dispute(partition, fetch_again)
+        return disputes
+
     def _set_aside_returned(
         self, partition: Partition, returned: ReturnedLog, offset: int, fetch_again: Action
     ) -> None:
@@ -82,7 +98,7 @@ class TruncationGuard:
             log.manifest_entry.note,
             partition.doubts,
             max(offset, log.start_offset),
-            (_last_epoch(partition), log.end_offset),
+            (log.local.last_epoch, log.end_offset),
             high_watermark=log.high_watermark,
             was_behind=was_behind,
             syncs_always=log.local.watch.syncs_always,
@@ -91,7 +107,7 @@ class TruncationGuard:
 
     def disputes_epoch(self, partition: Partition, fetch_again: Action) -> bool:
         """Dispute a leader whose epoch is older than the last record here. The metadata was restored from a backup, and must skip epochs."""
-        if ahead := _last_epoch(partition) > partition.leader_epoch:
+        if ahead := partition.log.local.last_epoch > partition.leader_epoch:
             self._dispute(partition, fetch_again)
         return ahead
 
@@ -103,7 +119,7 @@ class TruncationGuard:
         own = self._metadata.image.brokers.get(partition.node_id)
         why = truncation.why_leader_wins(
             offset,
-            (_last_epoch(partition), partition.log.end_offset),
+            (partition.log.local.last_epoch, partition.log.end_offset),
             partition.doubts,
             leader_epoch=partition.leader_epoch,
             leader_committed=leader_committed,
@@ -119,7 +135,9 @@ class TruncationGuard:
         Records that the leader once had were deleted on purpose. Records that it is known to have lacked are set aside first.
         """
         log = partition.log
-        end = _last_epoch(partition), log.end_offset
+        if log.start_offset == log.end_offset:
+            return False
+        end = log.local.last_epoch, log.end_offset
         lacking = [election for election in partition.doubts.elections if election.lacked(*end)]
         returned = self._returned(partition)
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
@@ -141,7 +159,7 @@ class TruncationGuard:
 
     def _returned(self, partition: Partition) -> ReturnedLog | None:
         """The old log with which this replica came back, unless it has since fetched newer records or joined the ISR."""
-        returned, end = self.returned_logs.get(partition), (_last_epoch(partition), partition.log.end_offset)
+        returned, end = self.returned_logs.get(partition), (partition.log.local.last_epoch, partition.log.end_offset)
         return returned if returned and end[0] >= 0 and end <= returned.end and not partition.was_in_sync else None
 
 
@@ -154,8 +172,3 @@ def _differs_from_remote(partition: Partition) -> int:
 
     both = range(log.start_offset, min(log.end_offset, remote.end_offset))
     return both[bisect_left(both, 1, key=differs)] if both and differs(both[-1]) else log.end_offset
-
-
-def _last_epoch(partition: Partition) -> int:
-    log = partition.log
-    return log.epochs.epoch_at(log.end_offset - 1) if log.start_offset < log.end_offset else -1
