@@ -21,7 +21,7 @@ from aiokafka.structs import OffsetAndMetadata
 from tautolog.worker.connections.epochs import OffsetAndEpoch
 from tautolog.worker.store.resume import MARK
 
-_EPOCH = re.compile(r" epoch=(\d{1,9}),offset=(\d{1,19}),cluster=(.*)")
+_EPOCH = re.compile(r" epoch=(1?\d{1,9}),offset=(\d{1,19}),cluster=(.*)")
 
 
 class CommitFormat(NamedTuple):

@@ -30,7 +30,7 @@ from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.commit_metadata import CommitFormat, is_of_worker, mark_of
 from tautolog.worker.group.leases import Leases, handover_of
 from tautolog.worker.group.member import Member
-from tautolog.worker.group.validation import validate
+from tautolog.worker.group.validation import validate, validate_stored
 from tautolog.worker.guarantees import Guarantee
 from tautolog.worker.sending.transactions import Transactions
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress
@@ -164,13 +164,12 @@ class Opener:
         committed = {
             topic_partition: offset for topic_partition, offset in committed.items() if topic_partition not in outdated
         }
+        of_commits = {name: formats[name.topic].position(committed[name]) for name in logs if name in committed}
+        of_store = {name: OffsetAndEpoch(known[key].end, known[key].epoch) for name, key in logs.items()}
+        committed_offsets = {name: commit.offset for name, commit in committed.items()}
         in_kafka, in_store = await asyncio.gather(
-            self._validate(
-                logs, {name: formats[name.topic].position(committed[name]) for name in logs if name in committed}
-            ),
-            self._validate(
-                logs, {name: OffsetAndEpoch(known[key].end, known[key].epoch) for name, key in logs.items()}
-            ),
+            validate(self._cluster, self._truncated(logs, of_commits)),
+            validate_stored(self._cluster, self._truncated(logs, of_store), committed_offsets),
         )
         self.unvalidated = {
             name for name in logs if name not in in_store or (name in committed and name not in in_kafka)
@@ -311,7 +310,7 @@ class Opener:
             if (topic_partition, partition) not in self._truncations:  # or else the reader has warned
                 log.warning(
                     "%s has lost the records from offset %d on, which this group had read, "
-                    "for example in a power cut: new messages reuse their offsets, and the worker continues at %s",
+                    "for example in a power cut or a restore: new messages reuse their offsets, and the worker continues at %s",
                     *(name, in_store.offset if is_cut else offset, "its first offset" if offset is None else offset),
                 )
             await self._count_restart(partition)
@@ -328,15 +327,15 @@ class Opener:
         self._restarts[note] += 1
         await self._store.save(Progress(finished={note: [range(self._restarts[note])]}), {})
 
-    async def _validate(
+    def _truncated(
         self, logs: Mapping[TopicPartition, Partition], positions: dict[TopicPartition, OffsetAndEpoch]
     ) -> dict[TopicPartition, OffsetAndEpoch]:
-        """Like `validate`, and also apply the truncations that the reader has found, except to progress from a later epoch."""
+        """Apply the truncations that the reader has found, except to progress from a later epoch."""
         for name, position in positions.items():
             end = self._truncations.get((name, logs[name]))
             if end and not 0 <= end.epoch < position.epoch:
                 positions[name] = position._replace(offset=min(position.offset, end.offset))
-        return await validate(self._cluster, positions)
+        return positions
 
     async def _first_offsets(
         self, partitions: list[TopicPartition], outdated: Collection[TopicPartition]

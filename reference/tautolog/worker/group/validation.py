@@ -2,6 +2,10 @@
 
 The committed offset and the store each have their own leader epoch, and each is validated by itself. Either can be newer than the other:
 workers may have separate stores, or crash between the two writes. Progress without an epoch is taken as it is.
+
+A cluster that was restored from a backup reuses its leader epochs, unless its operator has run `recover --restored`.
+One sign remains: a log never shrinks within an epoch, not even that of a deposed leader. Its high watermark may be
+behind, and so may its epoch, so neither of these proves a loss.
 """
 
 from __future__ import annotations
@@ -21,29 +25,62 @@ async def validate(
     cluster: KnownCluster, positions: Mapping[TopicPartition, OffsetAndEpoch]
 ) -> dict[TopicPartition, OffsetAndEpoch]:
     """Return how far the current log agrees with each position. A partition whose leader does not respond is absent: ask again later."""
-    valid = {}
-    by_leader: dict[int, dict[TopicPartition, tuple[int, int]]] = {}
-    for partition, position in positions.items():
-        leader = cluster.leader(partition)
-        if position.epoch in {-1, leader.epoch}:
-            valid[partition] = position
+    current = {name: cluster.leader(name).epoch for name in positions}
+    valid = {name: position for name, position in positions.items() if position.epoch in {-1, current[name]}}
+    asked = {name: (current[name], position.epoch) for name, position in positions.items() if name not in valid}
+    for name, end in (await _ends(cluster, asked)).items():
+        offset, epoch = positions[name]
+        if end < 0 or current[name] < epoch:  # this leader knows nothing of that epoch
+            valid[name] = OffsetAndEpoch(offset)
         else:
-            by_leader.setdefault(leader.node, {})[partition] = leader.epoch, position.epoch
+            valid[name] = OffsetAndEpoch(min(offset, end), current[name])
+    return valid
 
-    async def ask(node: int, epochs: dict[TopicPartition, tuple[int, int]]) -> None:
+
+async def validate_stored(
+    cluster: KnownCluster, positions: Mapping[TopicPartition, OffsetAndEpoch], commits: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, OffsetAndEpoch]:
+    """Like `validate`, for the progress in a store, which a restore of the cluster does not take back.
+
+    If the log ends before progress of its own epoch, that epoch was reused, and all its records are new. The group's
+    commit was restored with the log, so nothing below it is repeated.
+    """
+    ahead = {
+        name: (epoch, epoch)
+        for name, (offset, epoch) in positions.items()
+        if 0 <= epoch == cluster.leader(name).epoch and offset > commits.get(name, 0)
+    }
+    valid = await validate(cluster, {name: position for name, position in positions.items() if name not in ahead})
+    ends, reused = await _ends(cluster, ahead), {}
+    for name, end in ends.items():
+        offset, epoch = positions[name]
+        if 0 <= end < offset:
+            reused[name] = epoch, epoch - 1
+        else:
+            valid[name] = positions[name]
+    for name, start in (await _ends(cluster, reused)).items():
+        valid[name] = positions[name]._replace(offset=min(ends[name], max(start, commits.get(name, 0))))
+    return valid
+
+
+async def _ends(cluster: KnownCluster, epochs: Mapping[TopicPartition, tuple[int, int]]) -> dict[TopicPartition, int]:
+    """The end offsets of `ends_of_epochs`, from each leader that responds without an error."""
+    found = {}
+    by_leader: dict[int, dict[TopicPartition, tuple[int, int]]] = {}
+    for partition, pair in epochs.items():
+        by_leader.setdefault(cluster.leader(partition).node, {})[partition] = pair
+
+    async def ask(node: int) -> None:
         try:
-            ends = await ends_of_epochs(cluster, node, epochs)
+            ends = await ends_of_epochs(cluster, node, by_leader[node])
         except KafkaError as error:
             cluster.report(error)
             return
         for partition, end in ends.items():
-            offset, (current, earlier) = positions[partition].offset, epochs[partition]
             if end.error_code:
                 cluster.report(topic_error(end.error_code, partition.topic))
-            elif end.end_offset < 0 or current < earlier:  # this leader knows nothing of that epoch
-                valid[partition] = OffsetAndEpoch(offset)
             else:
-                valid[partition] = OffsetAndEpoch(min(offset, end.end_offset), current)
+                found[partition] = end.end_offset
 
-    await asyncio.gather(*(ask(node, epochs) for node, epochs in by_leader.items()))
-    return valid
+    await asyncio.gather(*map(ask, by_leader))
+    return found
