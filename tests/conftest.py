@@ -187,3 +187,9 @@ def postgresql():
         pytest.skip(postgresql_server.MISSING)
     with postgresql_server.PostgresqlServer() as server:
         yield server
+
+
+@pytest.fixture
+def producer_ids_from_zero(monkeypatch):
+    """A new cluster counts its producer ids from 0, as Apache Kafka does, so that a test can name them."""
+    monkeypatch.setattr("tautolog.core.controller.from_clock.PRODUCER_IDS_PER_MS", 0)

@@ -33,6 +33,8 @@ def test_only_an_accepted_recovery_of_a_stopped_node_changes_its_directory(tmp_p
     shown = json.loads(command("recover", root, "--lost", 1, "--json")[1])
     assert (shown["recovered"], shown["node"], shown["voters"], shown["gone"]) == (False, 2, [1, 2], [])
     assert shown["in_sync"] + shown["behind"] == [{"topic": "orders", "partition": 0}]
+    assert "add --restored" in command("recover", root)[1]
+    assert json.loads(command("recover", root, "--restored", "--json")[1])["restored"]
     assert files(root) == before
     assert command("recover", root, "--lost", 1, "--accept-data-loss")[0] == 0
     assert command("fsck", root)[0] == 0

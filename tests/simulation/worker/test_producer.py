@@ -9,6 +9,7 @@ from aiokafka import AIOKafkaConsumer
 from aiokafka.partitioner import DefaultPartitioner
 
 from support.sizes import seeds
+from tautolog.core.controller import from_clock
 from tautolog.protocol.messages.api_keys import INIT_PRODUCER_ID, PRODUCE
 from tautolog.protocol.records import codecs
 from tautolog.testing import assert_holds, simulated
@@ -207,7 +208,8 @@ def writers(cluster, partition):
 
 @pytest.mark.parametrize("old_begins", [False, True])
 @calm
-async def test_producer_that_outlives_its_cluster_loses_no_record(world, old_begins):
+async def test_producer_that_outlives_its_cluster_loses_no_record(world, old_begins, monkeypatch):
+    monkeypatch.setattr(from_clock, "producer_id", lambda _: 0)  # as in Apache Kafka
     cluster = await world.kafka(1, {"orders": 2})
     old, new = (Worker(name, bootstrap=cluster.bootstrap) for name in ("old", "new"))
     for _ in range(10):
@@ -221,8 +223,9 @@ async def test_producer_that_outlives_its_cluster_loses_no_record(world, old_beg
 
 
 @calm
-async def test_new_producer_id_of_one_partition_leaves_the_others_their_sequences(world):
+async def test_new_producer_id_of_one_partition_leaves_the_others_their_sequences(world, monkeypatch):
     """Only a higher epoch of the same id fences the late copy of an abandoned batch."""
+    monkeypatch.setattr(from_clock, "producer_id", lambda _: 0)
     cluster = await world.kafka(1, {"orders": 3})
     old, new = (Worker(name, bootstrap=cluster.bootstrap) for name in ("old", "new"))
     for _ in range(3):
@@ -234,3 +237,15 @@ async def test_new_producer_id_of_one_partition_leaves_the_others_their_sequence
     assert writers(cluster, 0) == [(0, 0, 0), (1, 0, 0)]
     assert writers(cluster, 1) == [(0, 0, 0), (0, 0, 1)]
     assert writers(cluster, 2) == [(1, 0, 0)]
+
+
+@calm
+async def test_new_cluster_does_not_give_out_the_producer_ids_of_the_one_before_it(world):
+    """With one id, the two would have the same sequence, and no error would tell them."""
+    cluster = await world.kafka(1, {"orders": 1})
+    old, new = (Worker(name, bootstrap=cluster.bootstrap) for name in ("old", "new"))
+    await old.send("orders", -1)
+    await replace(world, cluster, 1)
+    for number, web in enumerate([new, old, new, old]):
+        await web.send("orders", number)
+    assert await numbers(cluster) == [0, 1, 2, 3]

@@ -25,16 +25,20 @@ _ALWAYS: Final = (
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("directory", type=option_types.Path(exists=True, file_okay=False, path_type=Path))
 @click.option("--lost", metavar="ID,...", help="The nodes whose disks are permanently lost.")
+@click.option("--restored", is_flag=True, help="All nodes were restored from a backup, and have not started since.")
 @click.option(
     "--accept-data-loss", "accepted", is_flag=True, help="Perform the recovery. Without this flag, nothing is changed."
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document, with all affected partitions.")
-def recover(directory: Path, *, lost: str | None, accepted: bool, as_json: bool) -> int:
+def recover(directory: Path, *, lost: str | None, restored: bool, accepted: bool, as_json: bool) -> int:
     """Recover a cluster that has lost a majority of its voters' disks, or whose metadata is corrupt on every voter.
 
     DIRECTORY is the data directory of a stopped, surviving node. That node becomes the sole voter, and the other voters are added back
     when they start. The disks of the lost nodes can never be used again. First stop all nodes, and run the command without
     --accept-data-loss to see what may be lost. If this node's metadata is corrupt, --lost is not needed.
+
+    After you restore a cluster from a backup, run it with --restored on exactly one node, so that the cluster reuses no
+    leader epoch and no producer id. Never do that after a move, which loses nothing.
 
     Exit codes: 0 done, 1 refused, 74 the disk failed.
     """
@@ -47,9 +51,9 @@ def recover(directory: Path, *, lost: str | None, accepted: bool, as_json: bool)
         raise Usage(f"--lost {lost}: write node ids, such as 1,2")
     nodes = sorted(set(map(int, parts)))
     try:
-        recovery = _recovery(directory, nodes, write=False)  # so a refusal changes no file
+        recovery = _recovery(directory, nodes, restored=restored, write=False)  # so a refusal changes no file
         if accepted:
-            recovery = _recovery(directory, nodes, write=True)
+            recovery = _recovery(directory, nodes, restored=restored, write=True)
     except Refused as refusal:
         raise Usage(str(refusal)) from None
     except NotRecoverable as refusal:
@@ -64,7 +68,7 @@ def recover(directory: Path, *, lost: str | None, accepted: bool, as_json: bool)
     return DONE
 
 
-def _recovery(root: Path, lost: list[int], *, write: bool) -> ClusterRecovery:
+def _recovery(root: Path, lost: list[int], *, restored: bool, write: bool) -> ClusterRecovery:
     from tautolog.core.controller.recovery import ClusterRecovery
     from tautolog.core.runtime.ports import Storage
     from tautolog.core.runtime.runtime import Runtime
@@ -88,7 +92,7 @@ def _recovery(root: Path, lost: list[int], *, write: bool) -> ClusterRecovery:
         runtime = Runtime(storage, SystemChance())
         runtime.now = now()
         recovery = ClusterRecovery(
-            runtime, identity.node_id, identity.directory_id, lost, kept_data=predict_kept_data(root)
+            runtime, identity.node_id, identity.directory_id, lost, kept_data=predict_kept_data(root), restored=restored
         )
         if write:
             recovery.write()
@@ -110,6 +114,7 @@ def _document(recovery: ClusterRecovery, lost: list[int], *, accepted: bool) -> 
         "offset": recovery.position[1],
         "voters": recovery.before.ids,
         "lost": lost,
+        "restored": recovery.is_restored,
         "damaged_from": recovery.damaged_from,
         "damaged_records": recovery.lost_changes,
         "unknown_topics": recovery.unknown_topics,
@@ -135,6 +140,8 @@ def _print(recovery: ClusterRecovery, lost: list[int], *, accepted: bool) -> Non
     ):
         if found:
             printing.line(f"{printing.count(len(found), 'partition')} {text}: {_topics(found)}")
+    if recovery.is_restored:
+        printing.line("lost: all records and changes since the backup; recover only one node of the cluster")
     for text in _ALWAYS:
         printing.line(f"can also be lost: {text}")
     if recovery.tiered:

@@ -19,7 +19,7 @@ from tautolog.common.steps import RECORD, Steps
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.controller import config_changes, creation, remote_logs, user_changes
+from tautolog.core.controller import config_changes, creation, from_clock, remote_logs, user_changes
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.controller.invariants import check_records
 from tautolog.core.metadata import displaced, features, founding
@@ -334,6 +334,7 @@ class Controller:
 
     def allocate_producer_ids(self, broker_id: int, broker_epoch: int) -> int | Refusal:
         """Allocate a block of producer ids for a broker, and return the first id."""
-        first, count = self.image.next_producer_id, self.runtime.limits.producer_id_block
+        first = self.image.next_producer_id or from_clock.producer_id(self.runtime.now.wall_ms)
+        count = self.runtime.limits.producer_id_block
         refusal = self.write([ProducerIdsRecord(broker_id, broker_epoch, first + count)])
         return first if refusal is None else refusal

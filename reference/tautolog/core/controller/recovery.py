@@ -11,6 +11,9 @@ the old state or the new one. In this snapshot:
 * Retention and compaction are paused (`confirmed_metadata.py`), because a lost change may have told them to keep more.
 * No upload of a tiered partition counts as garbage, because the lost changes may have published it.
 * Offsets, epochs and producer ids jump ahead, because the lost changes may have used the next ones. Brokers and clients may still know those.
+
+A cluster that was restored from a backup has lost changes in the same way, but only its operator knows that. A backup
+can be restored more than once, so its leader epochs and producer ids jump to those of the clock (`from_clock.py`).
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from typing import Final
 from tautolog.common.steps import finish
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.confirmed_metadata import PAUSED
+from tautolog.core.controller import from_clock
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.corruption import aside
 from tautolog.core.metadata import data_version
@@ -63,11 +67,19 @@ class ClusterRecovery:
     """
 
     def __init__(
-        self, runtime: Runtime, node_id: int, directory_id: bytes, lost: Collection[int], *, kept_data: bool = False
+        self,
+        runtime: Runtime,
+        node_id: int,
+        directory_id: bytes,
+        lost: Collection[int],
+        *,
+        kept_data: bool = False,
+        restored: bool = False,
     ) -> None:
         self._runtime = runtime
         self._node_id = node_id
         self._lost = lost
+        self.is_restored = restored
         given_up.check_start(runtime.storage)
         self._metadata = Metadata()
         log, found = self._open(kept_data=kept_data)
@@ -174,10 +186,15 @@ class ClusterRecovery:
             for node_id in self._remaining(voters.ids)
             if node_id not in brokers or any(voters.has(node_id, one) for one in brokers[node_id].log_dirs)
         ]
-        if self.damaged_from is not None:
+        if self.is_restored and from_clock.leader_epoch(self._runtime.now.wall_ms) not in from_clock.LEADER_EPOCHS:
+            raise NotRecoverable("the new leader epochs come from the clock, whose year is wrong: set the clock")
+        if self.damaged_from is not None or self.is_restored:
             return  # the voters that remain may all have a loss, and only the operator can know that
         if not self._lost:
-            raise NotRecoverable("its metadata is intact; if other voters have lost their disks, name them with --lost")
+            raise NotRecoverable(
+                "its metadata is intact; if other voters have lost their disks, name them with --lost"
+                "; after the restore of a backup, add --restored"
+            )
         if len(voting) >= voters.majority:
             text = f"a majority of the voters {_ids(voters.ids)} remains: start {_ids(voting)}, and nothing is lost"
             raise NotRecoverable(text)
@@ -220,9 +237,11 @@ class ClusterRecovery:
         for name in [name for kind, name in image.configs if kind == Resource.BROKER]:
             image.apply(ConfigRecord(Resource.BROKER, name, PAUSED, None))  # the value of one broker would win
         image.apply(ConfigRecord(Resource.BROKER, "", PAUSED, "true"))
-        image.next_producer_id += SKIPPED_PRODUCER_IDS
-        snapshot = SnapshotId(self.position[1] + SKIPPED_OFFSETS, self._epoch + SKIPPED_EPOCHS)
         wall_ms = self._runtime.now.wall_ms
+        of_clock = from_clock.producer_id(wall_ms)
+        known = image.next_producer_id or of_clock - 1  # a lost first block of ids began at an earlier time
+        image.next_producer_id = self._unused(known, SKIPPED_PRODUCER_IDS, of_clock)
+        snapshot = SnapshotId(self.position[1] + SKIPPED_OFFSETS, self._epoch + SKIPPED_EPOCHS)
         data = snapshots.encode(self._metadata.snapshot(), self.voters, epoch=snapshot.epoch, wall_ms=wall_ms)
         self._runtime.storage.replace(snapshot.path, data)
         self._runtime.storage.sync_all()
@@ -236,8 +255,18 @@ class ClusterRecovery:
         last_leaders = [node_id for node_id in (partition.leader, *partition.last_known_elr) if node_id != NO_LEADER]
         best = [*self._remaining(last_leaders), *complete, *self._remaining(partition.replicas), *partition.replicas]
         partition.leader, partition.isr, partition.elr, partition.last_known_elr = NO_LEADER, [], complete, best[:1]
-        partition.leader_epoch += SKIPPED_EPOCHS
+        of_clock = from_clock.leader_epoch(self._runtime.now.wall_ms)
+        partition.leader_epoch = self._unused(partition.leader_epoch, SKIPPED_EPOCHS, of_clock)
         partition.partition_epoch += SKIPPED_EPOCHS
+
+    def _unused(self, known: int, skipped: int, of_clock: int) -> int:
+        """A number above those that the lost changes have used after `known`."""
+        if not self.is_restored:
+            return known + skipped
+        if of_clock > known:
+            return of_clock
+        # An earlier recovery has jumped ahead of the clock, or the clock was set back. Two restores must still differ.
+        return known + skipped + of_clock % skipped
 
 
 def _ids(nodes: Collection[int]) -> str:

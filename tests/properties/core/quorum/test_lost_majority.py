@@ -11,6 +11,7 @@ from tautolog.core.runtime.ports import DiskGivenUpError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment
 from tautolog.sim import requests
+from tautolog.sim.scheduler import EPOCH_WALL_MS
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +38,9 @@ def recovery(world, node_id, lost):
     for process in world.processes.values():
         process.kill()
     process = world.processes[node_id]
-    return ClusterRecovery(Runtime(process.disk, world.stream), node_id, process.directory_id, lost)
+    runtime = Runtime(process.disk, world.stream)
+    runtime.now = runtime.now._replace(wall_ms=EPOCH_WALL_MS + 3_600_000)
+    return ClusterRecovery(runtime, node_id, process.directory_id, lost)
 
 
 def all_vote(world):
@@ -164,3 +167,23 @@ def test_voter_whose_new_disk_has_no_vote_yet_is_no_part_of_a_majority():
     lost.replace_disk()
     world.settled()
     assert all_vote(world)
+
+
+def test_restores_differ_even_if_the_clock_is_behind_the_backup_and_refuse_a_clock_that_was_never_set():
+    world = cluster(1)
+    place(world, "orders", 1)
+    process = world.processes[1]
+    process.kill()
+
+    def restore(disk, wall_seconds):
+        runtime = Runtime(disk, world.stream)
+        runtime.now = runtime.now._replace(wall_ms=wall_seconds * 1000)
+        found = ClusterRecovery(runtime, 1, process.directory_id, [], restored=True)
+        found.write()
+        return found._image.partition("orders", 0).leader_epoch, found._image.next_producer_id
+
+    of_backup = restore(process.disk, 1_900_000_000)
+    first, second = (restore(process.disk.copy(), 1_800_000_000 + seconds) for seconds in (0, 60))
+    assert all(known < earlier < later for known, earlier, later in zip(of_backup, first, second, strict=True))
+    with pytest.raises(NotRecoverable, match="set the clock"):
+        restore(process.disk, 0)

@@ -85,6 +85,7 @@ class TestDescribeProducers:
         assert "b@d" in impossible.error_message
 
 
+@pytest.mark.usefixtures("producer_ids_from_zero")
 class TestInitProducerId:
     @pytest.fixture
     def broker(self):

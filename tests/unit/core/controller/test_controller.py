@@ -4,7 +4,7 @@ import pytest
 
 from support.broker.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.controller import creation
+from tautolog.core.controller import creation, from_clock
 from tautolog.core.controller.config_changes import Change, ConfigOperation
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.metadata.records import PartitionRecord
@@ -170,14 +170,27 @@ def test_producer_ids_are_unique_after_restarts(world):
         given += [world.controller.next_producer_id() for _ in range(SHIPPED.producer_id_block + 1)]
         world.restart()
     assert len(set(given)) == len(given)
-    assert given[: SHIPPED.producer_id_block + 1] == list(range(SHIPPED.producer_id_block + 1))
+    assert given[: SHIPPED.producer_id_block + 1] == list(range(given[0], given[0] + SHIPPED.producer_id_block + 1))
+
+
+def test_cluster_that_began_at_producer_id_0_goes_on_counting(world, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(from_clock, "producer_id", lambda _: 0)
+        assert world.controller.next_producer_id() == 0
+    world.restart()
+    assert world.controller.next_producer_id() == SHIPPED.producer_id_block
+
+
+@pytest.mark.parametrize("wall_ms", [-1, 0, 1_800_000_000_000, 2**53 // 1000, 2**63 - 1])
+def test_producer_ids_are_exact_in_javascript_whatever_the_clock_shows(wall_ms):
+    assert 0 <= from_clock.producer_id(wall_ms) < 2**53 - 10**15
 
 
 def test_no_producer_id_is_given_if_the_disk_fails(world):
     world.disk.failing = True
     assert world.controller.next_producer_id() is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     world.disk.failing = False
-    assert world.controller.next_producer_id() == 0
+    assert type(world.controller.next_producer_id()) is int
 
 
 # a disk that refuses

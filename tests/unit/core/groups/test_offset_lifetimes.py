@@ -22,6 +22,8 @@ from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFe
 from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.usefixtures("producer_ids_from_zero")
+
 RETENTION_MS = 60_000
 EXPIRY = {"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "1000"}
 FETCH = OffsetFetchRequest(groups=[OffsetFetchRequestGroup("g", topics=None)])

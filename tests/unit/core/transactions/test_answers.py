@@ -37,6 +37,8 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.sim.disk import SimDisk
 
+pytestmark = pytest.mark.usefixtures("producer_ids_from_zero")
+
 LAST_EPOCH = SHIPPED.highest_producer_epoch
 
 LATER = ErrorCode.CONCURRENT_TRANSACTIONS

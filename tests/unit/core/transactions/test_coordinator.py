@@ -32,6 +32,8 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.usefixtures("producer_ids_from_zero")
+
 LAST_EPOCH = SHIPPED.highest_producer_epoch
 
 STATE = Transaction(

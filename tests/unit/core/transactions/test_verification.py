@@ -11,6 +11,8 @@ from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
 
+pytestmark = pytest.mark.usefixtures("producer_ids_from_zero")
+
 
 @pytest.fixture
 def world():

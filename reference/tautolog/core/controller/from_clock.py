@@ -1,0 +1,29 @@
+"""Producer ids and leader epochs that no earlier cluster at this address has used.
+
+Clients outlive a cluster that is replaced, or restored from a backup. If the new cluster gives the id of a living
+producer to another one, it acknowledges the batches of one as repetitions of the other's. If it reuses a leader epoch,
+a consumer cannot notice that its offsets belong to new records. The new cluster has no record of the used numbers, so
+it takes them from the wall clock, which counts faster than a cluster does.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+PRODUCER_IDS_PER_MS: Final = 1000
+FIRST_PRODUCER_IDS: Final = 2**52
+"""As many ids again remain below 2^53, above which JavaScript and many parsers of JSON round numbers."""
+EPOCH_ZERO_MS: Final = 1_672_531_200_000
+"""The beginning of 2023."""
+LEADER_EPOCHS: Final = range(1, 2_000_000_000)
+"""These last until 2086, and leave room for elections in 31 bits."""
+
+
+def producer_id(wall_ms: int) -> int:
+    """The first producer id of a cluster that begins at this time."""
+    return wall_ms * PRODUCER_IDS_PER_MS % FIRST_PRODUCER_IDS
+
+
+def leader_epoch(wall_ms: int) -> int:
+    """One epoch for each second. The clock is wrong if the result is not in `LEADER_EPOCHS`."""
+    return (wall_ms - EPOCH_ZERO_MS) // 1000
