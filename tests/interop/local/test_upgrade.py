@@ -6,10 +6,12 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from itertools import product
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 from tools.releases import COMMITS
 
 from support.command import command
@@ -61,6 +63,9 @@ def brokers(request, tmp_path):
                 "transaction.state.log.num.partitions": 3,
                 "transaction.state.log.replication.factor": 3,
                 "min.insync.replicas": 2,
+                "log.initial.task.delay.ms": 0,
+                "log.retention.check.interval.ms": 300,
+                "log.cleaner.backoff.ms": 300,
             }
             broker = Served(tmp_path / str(node), settings, program=program)
             broker.port = ports[node - 1]
@@ -142,6 +147,55 @@ def transactions(bootstrap):
         assert consumer.committed([TopicPartition("bank", 0)], TIMEOUT_S)[0].metadata == str(committed[-1])
 
 
+class OldTopics:
+    """`expiring` loses all but its last segment to retention. `purged` is compacted, and loses its start inside a batch."""
+
+    CONFIGS = (("expiring", "retention.bytes=1"), ("purged", "cleanup.policy=compact,delete"))
+
+    def __init__(self, bootstrap):
+        self._settings = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 200, "log_level": 0}
+        for topic, config in self.CONFIGS:
+            configs = "--config", config, "--config", "segment.ms=1", "--config", "min.cleanable.dirty.ratio=0"
+            assert command("topic", "create", topic, "--partitions", "3", *configs, "--bootstrap", bootstrap)[0] == 0
+        self._producer = Producer(self._settings | {"enable.idempotence": True})
+        self._start = self._end = 0
+
+    def age(self):
+        """Move the start of each partition past the end that a stopped replica has. Each value is its own offset."""
+        self._start = self._end + 4
+        for _ in range(5):
+            for (topic, _), index, offset in product(self.CONFIGS, range(3), range(self._end, self._end + 3)):
+                self._producer.produce(topic, str(offset), str(offset) if offset % 3 else "replaced", index)
+            assert not self._producer.flush(TIMEOUT_S)
+            self._end += 3
+        admin = AdminClient(self._settings)
+        for deletion in admin.delete_records([TopicPartition("purged", n, self._start) for n in range(3)]).values():
+            assert deletion.result(TIMEOUT_S).low_watermark == self._start
+        self.check()
+
+    def check(self):
+        wait_for(self._are_clean)
+
+    def _are_clean(self):
+        """Assert that no live record is missing. Return whether retention and compaction have done their work."""
+        read = {(topic, index): [] for topic, _ in self.CONFIGS for index in range(3)}
+
+        def has_read_all():
+            for message in consumer.consume(1000, 0.1):
+                if not message.error():
+                    assert int(message.value()) == message.offset()
+                    read[message.topic(), message.partition()].append(message.offset())
+            return all(self._end - 1 in offsets for offsets in read.values())
+
+        with closing(Consumer(self._settings | {"group.id": "old", "auto.offset.reset": "earliest"})) as consumer:
+            consumer.assign([TopicPartition(*key, OFFSET_BEGINNING) for key in read])
+            wait_for(has_read_all)
+        live = [offset for offset in range(self._start, self._end) if offset % 3]
+        for index in range(3):
+            assert [offset for offset in read["purged", index] if offset % 3] == live
+        return all(self._start + 2 not in offsets for offsets in read.values())
+
+
 def add_user(broker):
     """Ask for a change that the previous version cannot read."""
     user = ScramCredentialUpsertion("alice", 1, 4096, b"salt", bytes(32))
@@ -178,7 +232,9 @@ def test_rolling_upgrade_loses_nothing(brokers, tmp_path):
 
 
 @pytest.mark.parametrize("brokers", COMMITS[-1:], indirect=True)
-def test_brokers_of_the_last_release_are_killed_and_upgraded_one_by_one_under_transactions(brokers, tmp_path):
+def test_brokers_of_the_last_release_are_killed_and_upgraded_under_transactions_retention_and_compaction(
+    brokers, tmp_path
+):
     history, bootstrap = tmp_path / "history.jsonl", ",".join(broker.bootstrap for broker in brokers)
     options = ["--bootstrap", bootstrap, "--out", history, "--seconds", "3600", "--rate", "100", "--json"]
     with (
@@ -188,15 +244,24 @@ def test_brokers_of_the_last_release_are_killed_and_upgraded_one_by_one_under_tr
         wait_for(history.exists)
         wait_for_work(brokers[0], history)
         wait_for_commits()
-        for broker in brokers:
+        old_topics = OldTopics(bootstrap)
+        old_topics.age()
+        # The last broker also returns once with the old release, so that each release restarts its logs behind the other.
+        for broker, program in [
+            (brokers[0], TAUTOLOG),
+            (brokers[2], brokers[2].program),
+            *product(brokers[1:], [TAUTOLOG]),
+        ]:
             broker.kill()
             broker.stop()
-            broker.program = TAUTOLOG
+            old_topics.age()
+            broker.program = program
             wait_for_work(broker.start(), history)
             # The new broker leads again, so that both versions lead and follow.
             with RawClient(broker.address) as client:
                 assert client.ask(43, 2, ElectLeadersRequest(topic_partitions=None)).error_code == 0
             wait_for_commits()
+            old_topics.check()
         record.terminate()
         output = record.communicate(timeout=TIMEOUT_S)[0]
     assert record.returncode == 0, output

@@ -206,6 +206,24 @@ def test_unclean_leader_uses_no_deleted_offset_again():
     assert world.append([(None, b"x")]).base_offset == 7
 
 
+@pytest.mark.parametrize("written", [7, 25])
+def test_start_from_before_an_unclean_election_hides_nothing_of_a_topic_that_is_tiered_since(written):
+    world, leader, follower = new_world(UNCLEAN | {"remote.storage.enable": "false"})
+    world.stop(follower)
+    world.write(20)
+    assert world.delete_records(20) == (0, 20)
+    world.processes[leader].kill()
+    world.processes[follower].start()
+    assert world.run(20_000, lambda: world.leader(TOPIC, 0) == follower and world.partition and world.partition.leads)
+    world.acknowledged.clear()
+    assert world.alter({"remote.storage.enable": "true"})[0] == 0
+    world.write(written)
+    world.only_remote(written - 1)
+    world.rejoins(leader)
+    world.stop(follower)
+    assert world.consume() == list(range(written))
+
+
 @pytest.mark.parametrize("seed", size([1], seeds(4)))
 @pytest.mark.parametrize("delay_ms", range(0, 12, 2))
 @pytest.mark.parametrize("leads", [False, True])
