@@ -116,8 +116,10 @@ def test_sync_of_a_folder_that_is_removed_meanwhile_makes_that_removal_durable(t
     assert synced == [tmp_path.stat().st_ino]
 
 
-@pytest.mark.parametrize(("folders", "small"), [(128, 8), (320, 10)])
-def test_slices_are_small_only_while_logs_are_awaited(folders, small):
+@pytest.mark.parametrize("folders", [128, 320])
+def test_awaited_logs_do_not_shrink_the_slices(folders):
+    """Otherwise one transactional producer would make a power cut take more records of all other topics."""
+
     def largest_slice():
         sizes = []
         while sliced.durability.busy:
@@ -129,7 +131,7 @@ def test_slices_are_small_only_while_logs_are_awaited(folders, small):
     sliced = SlicedDisk(range(folders - 2), slice_folders=32)
     sliced.disk.append("bank/log", b"payment")
     sliced.wait("payment", folder="bank")
-    assert largest_slice() == small
+    assert largest_slice() == 32
     for folder in range(folders):
         sliced.disk.append(f"{folder}/log", b"more")
     sliced.durability.want_all()

@@ -14,7 +14,9 @@ effect that needs all data waits for the last slice of a full sync that began af
 
 The node continues between two slices. A slice takes its folders as they are then, so it covers a later truncation, replacement or removal
 in place of the write that this has superseded. It also covers the folders into which files were moved (`tautolog.net.disk.unsynced`).
-With more than 32 dirty folders there are up to 32 slices of 8 or more, and a step of a transaction waits for one or two of them.
+With more than 32 dirty folders there are up to 32 slices of 32 or more, and a step of a transaction waits for one or two of them.
+Smaller slices would shorten that wait, but leave threads idle, so
+that a power cut would take more records of other topics.
 With `--fsync always` there are no slices, because nearly all effects need all data.
 
 The server runs these syncs in threads (`tautolog.net.server.syncs`). The harnesses of the tests run them in virtual time.
@@ -33,9 +35,6 @@ from tautolog.core.runtime.node import METADATA_FOLDER, Durable, Effect, Synced
 
 MOST_SLICES: Final = 32
 """A full sync of very many folders has larger slices, because the disk idles after each slice until the event loop begins the next."""
-SLICE_DIVISOR: Final = 4
-"""Slices are this much smaller while logs are awaited, because each step of a transaction waits for one. On a disk that works in parallel,
-the full sync may take this much longer."""
 
 
 class RunningSync(Protocol):
@@ -110,8 +109,6 @@ class Durability:
         """The folders that the next sync of the data must cover."""
         self._dirty_folders: Callable[[], Iterable[str]] = getattr(storage, "dirty_folders", tuple)
         self._slice_folders = limits.sync_slice_folders
-        self._logs_were_awaited = False
-        """Whether an effect has waited for a log since the last full sync began."""
         self._slices: deque[list[str]] = deque()
         """The slices of the current full sync that have not begun."""
         self._first_slice = self._latest_slice = 0
@@ -205,14 +202,10 @@ class Durability:
     def _plan_slices(self) -> deque[list[str]]:
         """Divide the dirty folders into slices. The result is empty if one sync should cover them all."""
         folders = [] if self._always else [folder for folder in self._dirty_folders() if folder != METADATA_FOLDER]
-        were_awaited, self._logs_were_awaited = self._logs_were_awaited, False
         if len(folders) <= self._slice_folders:
             return deque()
         smallest = ceil(len(folders) / MOST_SLICES)
-        if were_awaited:
-            size = max(smallest, self._slice_folders // SLICE_DIVISOR)
-        else:
-            size = self._slice_folders * ceil(smallest / self._slice_folders)
+        size = self._slice_folders * ceil(smallest / self._slice_folders)
         return deque(folders[start : start + size] for start in range(0, len(folders), size))
 
     def _note_all_begun(self) -> None:
@@ -242,7 +235,6 @@ class Durability:
         if not self._storage.dirty_in(folder):
             return self._data.begun
         self._folders[folder] = None
-        self._logs_were_awaited = True
         return self._want(self._data)
 
     def _want(self, series: Series) -> int:
