@@ -40,6 +40,7 @@ from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.config_notices import Notices
 from tautolog.net.descriptors import divide
+from tautolog.net.disk.clean_stop import CleanStop
 from tautolog.net.disk.directory import (
     MARKER,
     Identity,
@@ -51,7 +52,6 @@ from tautolog.net.disk.directory import (
     joined,
     kept_data,
     refuses_empty,
-    stopped_cleanly,
     sync_failed,
 )
 from tautolog.net.disk.disk_probe import DiskProbe
@@ -256,6 +256,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             "log.dirs": str(options.data.absolute()),
         } | options.settings
         voters = _first_voters(options, identity, found)
+        clean_stop = CleanStop(options.data)
         broker = _broker(identity, voters, storage, listeners, settings, root=options.data, fsync=options.fsync)
         _follow_configs(broker, listeners.security)
         if not crc32c.FAST:
@@ -311,12 +312,16 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
 
         with asyncio.Runner(loop_factory=_fast_loop()) as runner:
             error = runner.run(serve())
+        if error is None:
+            try:
+                clean_stop.record(_say)
+            except SyncFailed as failure:
+                _say(*explain(failure))
+                error = failure
         if isinstance(error, SyncFailed):
             sync_failed(options.data)
-        elif error is None:
-            stopped_cleanly(options.data)
-            if refusals:
-                raise Refused(refusals[0])
+        elif error is None and refusals:
+            raise Refused(refusals[0])
         return error
 
 

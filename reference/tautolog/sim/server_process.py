@@ -17,6 +17,7 @@ from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.runtime.node import CONTROLLERS, METADATA_FOLDER, Address
 from tautolog.core.runtime.ports import Storage, StorageError, SyncFailed
 from tautolog.net.addresses import read_voters, write_voters
+from tautolog.net.disk.clean_stop import CleanStop
 from tautolog.net.disk.directory import (
     LAST_RUN,
     MARKER,
@@ -25,7 +26,6 @@ from tautolog.net.disk.directory import (
     claim,
     joined,
     kept_data,
-    stopped_cleanly,
 )
 from tautolog.net.disk.disk_probe import DiskProbe
 from tautolog.net.server.discovery import search
@@ -39,6 +39,7 @@ from tautolog.sim.machine import Machine
 from tautolog.sim.object_store import SimBackend, SimStore
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.sim.scheduler import MILLISECOND
+from tautolog.sim.storage_checks import check_clean_stop
 
 RESTART_MS: Final = 1000
 """The delay before the restart of a process that ended because of its disk."""
@@ -150,7 +151,7 @@ class ServerProcess(Process):
                 return found
             voters = write_voters(found.voters)
         try:
-            self._open_directory(voters)
+            clean_stop = self._open_directory(voters)
         except Refused as refusal:
             if not isinstance(refusal.__context__, OSError):
                 raise  # only a fault of the disk may keep a broker from its own data
@@ -169,11 +170,12 @@ class ServerProcess(Process):
         loop.add_signal_handler(signal.SIGTERM, server.stop)
         error = await server.run(self._joined)
         if error is None:
-            stopped_cleanly(ROOT, self.disk.system)
+            clean_stop.record(self.report)
+            check_clean_stop(self.disk.system)
             self._stopped_cleanly = self._complete_in == self.disk.system.boot_id()
         return error
 
-    def _open_directory(self, voters: str) -> None:
+    def _open_directory(self, voters: str) -> CleanStop:
         """The steps of `tautolog.net.run`, in its order."""
         disk = self.disk
         disk.close()  # the new process does not know the unsynced writes of the last one
@@ -181,8 +183,10 @@ class ServerProcess(Process):
         identity, _ = claim(ROOT, system=disk.system, voters=voters)
         self.found_voters = {node_id: (host, port) for node_id, host, port in read_voters(identity.voters)}
         disk.open(self._limits.pick(DESCRIPTORS), self.site.limits)
+        clean_stop = CleanStop(ROOT, disk.system)
         self.kept_data = kept_data(ROOT, disk.system)
         self._check_start()
+        return clean_stop
 
     def _check_start(self) -> None:
         """The records of the start are durable before the first write, and they do not hide a power cut."""

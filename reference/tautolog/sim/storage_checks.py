@@ -7,6 +7,7 @@ A missing `fsync` does harm only if the power fails soon after it, and few runs 
 - After a sync, the bytes and the names of all writes before its start are durable, even if a rename has moved them out of the synced folder.
 - A sync fails if one of its calls of `fsync` fails.
 - A file is renamed only after its bytes are durable. This is also a rule for the core, and for the files of the data directory.
+- If the directory records a clean stop, a power cut would change none of its files, whichever process wrote them.
 
 They keep their own list of the writes, because that of the storage is what they check.
 """
@@ -16,6 +17,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple, NoReturn, Protocol
 
+from tautolog.net.disk.directory import CLEAN, LAST_RUN, is_hidden
+from tautolog.net.disk.storage import final_name
 from tautolog.sim.disk_faults import ROOT, path_of
 from tautolog.sim.file_system import FileSystem
 from tautolog.sim.guarantees import CheckFailed, Guarantee
@@ -157,6 +160,31 @@ class StorageChecks:
     def _renaming(self, node: File | FolderInode) -> None:
         if isinstance(node, File) and node.pending:
             _fail(f"{path_of(node)} is renamed before its bytes are durable")
+
+
+def check_clean_stop(system: FileSystem) -> None:
+    """A process has ended without an error. If it has recorded a clean stop, all bytes and names must be durable."""
+    root, record = system.find(_ROOT), system.find(f"{_ROOT}/{LAST_RUN}")
+    if isinstance(root, FolderInode) and isinstance(record, File) and record.content == CLEAN.encode():
+        _check_durable(root, "")
+
+
+def _check_durable(folder: FolderInode, path: str) -> None:
+    """A replacement counts under its final name, because the next start finishes it."""
+    durable = {(final_name(name), node) for name, node in folder.durable.items()}
+    for name, node in folder.entries.items():
+        if is_hidden(path.rstrip("/"), name):
+            continue
+        if isinstance(node, FolderInode):
+            _check_durable(node, f"{path}{name}/")
+        elif node.pending:
+            _fail(f"the broker records a clean stop, but the bytes of {path}{name} are not durable")
+        if (final_name(name), node) not in durable:
+            _fail(f"the broker records a clean stop, but the name of {path}{name} is not durable")
+    present = set(map(final_name, folder.entries))
+    for name in folder.durable:
+        if final_name(name) not in present:
+            _fail(f"the broker records a clean stop, but the removal of {path}{name} is not durable")
 
 
 def _fail(text: str) -> NoReturn:

@@ -271,8 +271,13 @@ def joined(root: Path, system: System = REAL) -> None:
             _replace(root, LAST_RUN, system.boot_id(), system)
 
 
+def was_stopped_cleanly(root: Path, system: System = REAL) -> bool:
+    """Whether the last incarnation has recorded a clean stop, and no other one has started since."""
+    return _last_run(root, system) == CLEAN
+
+
 def stopped_cleanly(root: Path, system: System = REAL) -> None:
-    """Record that all writes of this incarnation are durable. If that fails, the next start assumes a crash."""
+    """Record that all files are durable (`clean_stop.py`). If that fails, the next start assumes a crash."""
     if _last_run(root, system) != LOST:
         with contextlib.suppress(OSError):
             _replace(root, LAST_RUN, CLEAN, system)

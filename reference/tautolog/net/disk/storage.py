@@ -643,6 +643,11 @@ class FileStorage:
                 self._own_folders.discard(parent(path))
 
 
+def sync_paths(paths: Iterable[str], system: System) -> None:
+    """Sync files and folders by their full paths, without a storage. Raises `SyncFailed`."""
+    _Threads(system, SYNC_THREADS - 1).sync(paths)
+
+
 def final_name(name: str) -> str:
     """The name or path that an unfinished replacement will get. Any other one is returned as it is."""
     match = _REPLACEMENT.fullmatch(name) if "~" in name else None
