@@ -10,7 +10,9 @@ import java.util.Random;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.locks.LockSupport;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -32,8 +34,8 @@ public class WithJava {
 
         Member(Map<String, String> with, Map<String, Object> settings) {
             super(with.get("id"));
-            settings.putAll(Map.of("group.id", with.get("group"), "isolation.level", "read_committed", "auto.offset.reset", "earliest"));
-            settings.putAll(Map.of("enable.auto.commit", false, "max.partition.fetch.bytes", 16384, "fetch.max.wait.ms", 200));
+            settings.putAll(Map.of("group.id", with.get("group"), "isolation.level", with.get("isolation"), "auto.offset.reset", "earliest"));
+            settings.putAll(Map.of("enable.auto.commit", false, "max.partition.fetch.bytes", with.get("bytes"), "fetch.max.wait.ms", 200));
             if (with.containsKey("protocol")) settings.put("group.protocol", with.get("protocol"));
             else settings.put("heartbeat.interval.ms", 300);
             if (with.containsKey("refresh")) settings.put("metadata.max.age.ms", with.get("refresh"));
@@ -47,10 +49,7 @@ public class WithJava {
         public void run() {
             while (open) {
                 try {
-                    for (var record : consumer.poll(Duration.ofMillis(100))) {
-                        var key = HexFormat.of().formatHex(record.key().getBytes());
-                        say("record", getName(), record.partition(), record.offset(), key);
-                    }
+                    deliver(getName(), consumer.poll(Duration.ofMillis(100)));
                 } catch (KafkaException error) {
                     say("problem", getName(), error);
                     LockSupport.parkNanos(100_000_000);
@@ -63,6 +62,20 @@ public class WithJava {
             var task = new FutureTask<>(command, null);
             commands.add(task);
             task.get();
+        }
+    }
+
+    static void share(Map<String, String> with, Map<String, Object> settings) {
+        settings.putAll(Map.of("group.id", with.get("group"), "fetch.max.wait.ms", 200));
+        settings.putAll(Map.of("max.poll.records", with.get("records"), "share.acquire.mode", "record_limit"));
+        var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
+        consumer.subscribe(List.of(with.get("topic")));
+        new Thread(() -> { while (true) deliver(with.get("id"), consumer.poll(Duration.ofMillis(100))); }).start();
+    }
+
+    static void deliver(String id, ConsumerRecords<String, String> records) {
+        for (var record : records) {
+            say("record", id, record.partition(), record.offset(), HexFormat.of().formatHex(record.key().getBytes()));
         }
     }
 
@@ -92,6 +105,7 @@ public class WithJava {
             case "commit" -> producer.commitTransaction();
             case "abort" -> producer.abortTransaction();
             case "consumer" -> members.put(id, new Member(with, settings));
+            case "share-consumer" -> share(with, settings);
             case "store" -> {
                 var offsets = new HashMap<TopicPartition, OffsetAndMetadata>();
                 for (var pair : with.get("offsets").split(",")) {

@@ -6,9 +6,11 @@ A program gets the addresses of the brokers as its last argument. It reads comma
     producer [compression=gzip] [timeout=MS]     with `acks=all`, and idempotent if the library can; a timeout makes it transactional
     send topic= partition= key= size=            one record with a random value; it waits for the acknowledgement
     begin, commit, abort                         a transaction
-    consumer group= topic= [protocol=consumer] [instance=ID] [pattern=REGEX] [refresh=MS]
-                                                 reads committed records, at most 16 KiB of a partition in a fetch, and stores no offset;
+    consumer group= topic= isolation= bytes= [protocol=consumer] [instance=ID] [pattern=REGEX] [refresh=MS]
+                                                 reads at most `bytes` of a partition in a fetch, and stores no offset;
                                                  `refresh` is the interval for metadata, in the libraries that would wait for minutes
+    share-consumer group= topic= records=        only Java and librdkafka: polls for so many records, and accepts them;
+                                                 it takes no commands, and ends with its program
     store topic= offsets=PARTITION:OFFSET,...    commits offsets
     close
 
@@ -118,7 +120,11 @@ class Client:
     def __init__(self, driver, kind, name, topic, **settings):
         self.driver, self.name, self.topic = driver, name, topic
         self.records, self.problems = driver.records[name], driver.problems[name]
-        self.do(kind, **settings | ({"topic": topic} if kind == "consumer" else {}))
+        if kind != "producer":
+            settings["topic"] = topic
+        if kind == "consumer":
+            settings = {"isolation": "read_committed", "bytes": 16384} | settings
+        self.do(kind, **settings)
         self.is_open = True
 
     def attempt(self, command, **arguments):

@@ -14,11 +14,10 @@ import (
 )
 
 const (
-	fetchBytes = 16384
-	fetchWait  = 200 * time.Millisecond
-	heartbeat  = 300 * time.Millisecond
-	pause      = 100 * time.Millisecond
-	attempts   = 600 // the defaults give up within a second, and a new leader can need longer
+	fetchWait = 200 * time.Millisecond
+	heartbeat = 300 * time.Millisecond
+	pause     = 100 * time.Millisecond
+	attempts  = 600 // the defaults give up within a second, and a new leader can need longer
 )
 
 // The arguments of a command.
@@ -34,6 +33,14 @@ func (with given) number(name string) int {
 
 func (with given) duration(name string) time.Duration {
 	return time.Duration(with.number(name)) * time.Millisecond
+}
+
+// The library's own value for the isolation level.
+func isolation[Level any](with given, committed, uncommitted Level) Level {
+	if with["isolation"] == "read_committed" {
+		return committed
+	}
+	return uncommitted
 }
 
 func (with given) value() []byte {

@@ -39,7 +39,8 @@ func franzProducer(brokers []string, with given) (commands, error) {
 func franzConsumer(brokers []string, with given) (commands, error) {
 	options := []kgo.Opt{
 		kgo.ConsumerGroup(with["group"]), kgo.DisableAutoCommit(), kgo.HeartbeatInterval(heartbeat),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxPartitionBytes(fetchBytes), kgo.FetchMaxWait(fetchWait),
+		kgo.FetchIsolationLevel(isolation(with, kgo.ReadCommitted(), kgo.ReadUncommitted())),
+		kgo.FetchMaxPartitionBytes(int32(with.number("bytes"))), kgo.FetchMaxWait(fetchWait),
 	}
 	if with["pattern"] != "" {
 		options = append(options, kgo.ConsumeTopics(with["pattern"]), kgo.ConsumeRegex())

@@ -29,7 +29,8 @@ func kafkaGoProducer(brokers []string, with given) (commands, error) {
 func kafkaGoConsumer(brokers []string, with given) (commands, error) {
 	reader := kafka.NewReader(kafka.ReaderConfig{
 		Brokers: brokers, Dialer: &kafka.Dialer{ClientID: with["id"]}, GroupID: with["group"], Topic: with["topic"],
-		IsolationLevel: kafka.ReadCommitted, MaxBytes: fetchBytes, MaxWait: fetchWait, HeartbeatInterval: heartbeat, JoinGroupBackoff: pause,
+		IsolationLevel: isolation(with, kafka.ReadCommitted, kafka.ReadUncommitted), MaxBytes: with.number("bytes"),
+		MaxWait: fetchWait, HeartbeatInterval: heartbeat, JoinGroupBackoff: pause,
 	})
 	go func() {
 		for {

@@ -30,11 +30,12 @@ const kinds = {
     };
   },
 
-  async consumer({ id, group, topic }) {
+  async consumer({ id, group, topic, isolation, bytes }) {
     const consumer = connect(id).consumer({
       groupId: group,
       heartbeatInterval: 300,
-      maxBytesPerPartition: 16384,
+      maxBytesPerPartition: Number(bytes),
+      readUncommitted: isolation === "read_uncommitted",
       maxWaitTimeInMs: 200,
       retry: { ...retry, retries: 5 }, // it looks for a new coordinator only when it has given up and starts again
     });

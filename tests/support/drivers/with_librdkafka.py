@@ -3,16 +3,23 @@
 import os
 import secrets
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
 
-READING = {"auto.offset.reset": "earliest", "enable.auto.commit": False}
-READING |= {"max.partition.fetch.bytes": 16384, "fetch.wait.max.ms": 200}
+READING = {"auto.offset.reset": "earliest", "enable.auto.commit": False, "fetch.wait.max.ms": 200}
 
 
 def say(*words):
     os.write(1, " ".join(map(str, words)).replace("\n", " ").encode() + b"\n")
+
+
+def deliver(name, record):
+    if record.error():
+        say("problem", name, record.error())
+    else:
+        say("record", name, record.partition(), record.offset(), record.key().hex())
 
 
 class Writer:
@@ -37,7 +44,8 @@ class Writer:
 class Member:
     """Only one thread may use a consumer, so polls and commands take turns."""
 
-    def __init__(self, settings, group, topic, *, protocol=None, instance=None, pattern=None, refresh=300_000):
+    def __init__(self, settings, group, topic, *, protocol=None, instance=None, pattern=None, refresh=300_000, **reads):
+        settings |= {"isolation.level": reads["isolation"], "max.partition.fetch.bytes": reads["bytes"]}
         settings |= READING | {"group.id": group, "group.instance.id": instance}
         settings |= {"group.protocol": protocol} if protocol else {"heartbeat.interval.ms": 300}
         self.name, self.thread = settings["client.id"], ThreadPoolExecutor(1)
@@ -49,12 +57,8 @@ class Member:
         if not self.open:
             return
         self.thread.submit(self.poll)
-        if (record := self.consumer.poll(0.1)) is None:
-            return
-        if record.error():
-            say("problem", self.name, record.error())
-        else:
-            say("record", self.name, record.partition(), record.offset(), record.key().hex())
+        if (record := self.consumer.poll(0.1)) is not None:
+            deliver(self.name, record)
 
     def store(self, topic, offsets):
         wanted = [TopicPartition(topic, *map(int, pair.split(":"))) for pair in offsets.split(",")]
@@ -67,8 +71,19 @@ class Member:
         self.thread.submit(self.consumer.close).result()
 
 
+def share(settings, group, topic, records):
+    def poll():
+        while True:
+            for record in consumer.poll(0.1):
+                deliver(settings["client.id"], record)
+
+    consumer = ShareConsumer(settings | {"group.id": group, "max.poll.records": records, "fetch.wait.max.ms": 200})
+    consumer.subscribe([topic])
+    threading.Thread(target=poll, daemon=True).start()
+
+
 def main(bootstrap):
-    clients, kinds = {}, {"producer": Writer, "consumer": Member}
+    clients, kinds = {}, {"producer": Writer, "consumer": Member, "share-consumer": share}
     for line in sys.stdin:
         command, *words = line.split()
         given = dict(word.split("=") for word in words)

@@ -67,8 +67,9 @@ func (member *saramaMember) ConsumeClaim(_ sarama.ConsumerGroupSession, claim sa
 func saramaConsumer(brokers []string, with given) (commands, error) {
 	config := saramaConfig(with)
 	settings := &config.Consumer
-	settings.IsolationLevel, settings.Offsets.Initial, settings.Offsets.AutoCommit.Enable = sarama.ReadCommitted, sarama.OffsetOldest, false
-	settings.Fetch.Default, settings.MaxWaitTime, settings.Retry.Backoff = fetchBytes, fetchWait, pause
+	settings.IsolationLevel = isolation(with, sarama.ReadCommitted, sarama.ReadUncommitted)
+	settings.Offsets.Initial, settings.Offsets.AutoCommit.Enable = sarama.OffsetOldest, false
+	settings.Fetch.Default, settings.MaxWaitTime, settings.Retry.Backoff = int32(with.number("bytes")), fetchWait, pause
 	settings.Group.Heartbeat.Interval, settings.Group.Session.Timeout, settings.Group.InstanceId = heartbeat, 45*time.Second, with["instance"]
 	settings.Group.Rebalance.Retry.Backoff = pause
 	settings.Group.Rebalance.GroupStrategies = []sarama.BalanceStrategy{sarama.NewBalanceStrategySticky()} // its assignments have user data
