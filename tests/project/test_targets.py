@@ -28,7 +28,7 @@ def selection(target):
     (line,) = (line for line in make(target).splitlines() if "-m pytest" in line)
     *options, flag, expression = shlex.split(line.partition("-m pytest")[2])
     assert flag == "-m"
-    harmless = r"-n\w+|-r\w+|--(maxprocesses|dist|durations|timeout|failures|rerun)"
+    harmless = r"-n\w+|-r\w+|--(maxprocesses|dist|durations|cpu-times|timeout|failures|rerun)"
     assert [one for one in options if not re.match(harmless, one)] == []
     return expression
 

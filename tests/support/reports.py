@@ -1,4 +1,4 @@
-"""Two options of pytest for long runs: one prints each failure at once, and the other lets a skipped test fail."""
+"""Options of pytest for long runs: to print each failure at once, to let a skipped test fail, and to list CPU times."""
 
 import shlex
 
@@ -21,9 +21,16 @@ def add_options(parser):
         "--failures-at-once", action="store_true", help="print each failure, and how to repeat it, at once"
     )
     parser.addoption("--no-skips", action="store_true", help="a skipped test fails, for example without its server")
+    parser.addoption(
+        "--cpu-times", type=int, metavar="N", help="list the CPU time of each folder, and of N files and tests (0: all)"
+    )
 
 
 def configure(config):
+    if config.option.cpu_times is not None:
+        from support.cpu_times import CpuTimes  # it needs psutil, which a user's installation may lack
+
+        config.pluginmanager.register(CpuTimes(config.option.cpu_times))
     if config.option.no_skips:
         config.pluginmanager.register(NoSkips())
     if config.option.failures_at_once and not hasattr(config, "workerinput"):

@@ -1,5 +1,6 @@
 """`make nightly` and the options of long runs, on a small project with the `conftest.py` of this one."""
 
+import re
 import shlex
 import subprocess
 import sys
@@ -79,6 +80,35 @@ def test_skip_fails_in_ci_and_the_small_size_has_seed_0(project):
     at_once = done.stdout.partition("= FAILURES =")[0]
     assert "must not skip a test. Skipped: no server" in at_once
     assert f"{reports.REPEAT}.venv/bin/python -m pytest tests/test_it.py::test_same_at_night\n" in at_once
+
+
+CHILDREN = """
+import subprocess, sys, pytest
+
+BUSY = [sys.executable, "-uc", "import sys, time\\nwhile time.process_time() < 0.4: pass\\nprint(); sys.stdin.read()"]
+
+@pytest.fixture(scope="module")
+def server():
+    with subprocess.Popen(BUSY, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        yield process.stdout.readline()
+
+def test_running(server):
+    pass
+
+def test_ended():
+    subprocess.run(BUSY, input=b"")
+"""
+
+
+@pytest.mark.slow
+def test_cpu_times_count_each_child_once_also_while_it_runs(project):
+    (project / "tests/test_it.py").write_text(CHILDREN)
+    command = [sys.executable, "-m", "pytest", "-n1", "--cpu-times=5", "tests"]
+    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    of_children = {name: float(time) for time, name in re.findall(r"(?m)^ +[\d.]+ +([\d.]+)  (tests.*)", output)}
+    assert 0.3 < of_children["tests/test_it.py::test_running"] < 0.75
+    assert 0.3 < of_children["tests/test_it.py::test_ended"] < 0.75
+    assert of_children["tests"] == of_children["tests/test_it.py"] > 0.7
 
 
 EXAMPLES = """
