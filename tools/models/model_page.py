@@ -30,7 +30,11 @@ guarantee. It also adds a comparison of worker designs, and the mutation test re
   clients.
 
 Proofs and explorations are about the model, not about the running broker. `tautolog conform` compares a recorded
-[trace](../../reference/traces.md), which is a sample of a run, with a model."""
+[trace](../../reference/traces.md), which is a sample of a run, with a model.
+
+The proofs of replication assume that no log is compacted, and that replicas can compare their logs from the first offset on.
+In `replication-healing` and `remote-storage`, an offset expires for ever, so they say nothing about a new record that gets a
+deleted offset after an unclean election. `replication-cleanup` has start offsets, gaps and such records. It is explored, not proved."""
 
 LEMMAS = (
     "A lemma holds before each step of one action. The prover derives it from the guard, the invariants and the earlier lemmas, "

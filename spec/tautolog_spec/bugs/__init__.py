@@ -7,6 +7,7 @@ trace of exactly the stated length. If the model is proved, the stated proof obl
 from __future__ import annotations
 
 from tautolog_spec.bugs import (
+    cleanup,
     delay,
     delivery,
     disks,
@@ -27,6 +28,7 @@ __all__ = ["BUGS", "Bug", "Fix", "find_bug"]
 BUGS: tuple[Bug, ...] = (
     *replication.BUGS,
     *healing.BUGS,
+    *cleanup.BUGS,
     *remote_storage.BUGS,
     *remote_claim.BUGS,
     *quorum.BUGS,

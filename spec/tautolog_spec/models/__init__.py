@@ -16,6 +16,7 @@ MODULES = {
     "replication-elr": "replication_elr",
     "replication-consumer": "replication_consumer",
     "replication-healing": "replication_healing",
+    "replication-cleanup": "replication_cleanup",
     "replication-disks": "replication_disks",
     "remote-storage": "remote_storage",
     "remote-claim": "remote_claim",

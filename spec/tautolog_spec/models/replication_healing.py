@@ -22,6 +22,9 @@ The model assumes what `replication-elr` proves: a record is committed only when
 have it. It also assumes that the metadata is not lost. The broker has one more brake for that case: a follower also
 keeps the records below its own high watermark. How long the controller waits for a replica is left open. A node notices
 its wrong clock only while it talks to the others, as a leader does.
+
+Replicas compare whole logs here, and none is compacted. An offset expires for ever, so the guarantees do not cover a new
+record that gets an expired offset after an unclean election. `replication-cleanup` explores these cases.
 """
 
 from __future__ import annotations
