@@ -221,6 +221,21 @@ def _in_order(entries: list[Entry], start: int, end: int) -> list[Entry]:
     return kept
 
 
+class Starts:
+    """The highest start offset in each leader epoch. A deletion says nothing about the records of a later epoch."""
+
+    def __init__(self) -> None:
+        self._by_epoch: dict[int, int] = {}
+
+    def add(self, epoch: int, start: int) -> None:
+        """Note a start offset."""
+        self._by_epoch[epoch] = max(start, self._by_epoch.get(epoch, 0))
+
+    def since(self, first_epoch: int) -> int:
+        """The highest start in this epoch or a later one."""
+        return max((start for epoch, start in self._by_epoch.items() if epoch >= first_epoch), default=0)
+
+
 class Committed(Entries):
     """All batches that the leaders of a partition have committed, also those that retention and compaction have removed since.
 
@@ -233,8 +248,8 @@ class Committed(Entries):
         self.topic = topic
         self.partition = index
         self.end = 0
-        self.start = 0
-        """The highest start offset that a leader has had."""
+        self.starts = Starts()
+        """The start offsets that the leaders have had."""
         self.leader_epoch = -1
         """The newest epoch in which a leader has worked."""
         self.unclean: list[int] = []

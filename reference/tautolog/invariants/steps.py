@@ -35,6 +35,7 @@ from tautolog.invariants.replicas.disks import Disks
 from tautolog.invariants.replicas.durable import DurableRecords
 from tautolog.invariants.replicas.lost import LostRecords
 from tautolog.invariants.replicas.replication import Replication
+from tautolog.invariants.replicas.starts import LogStarts
 from tautolog.invariants.replicas.terms import LeaderEpochs, PartitionInvariants, Proposals
 from tautolog.invariants.requests.fatal_errors import FatalErrors
 from tautolog.invariants.requests.permissions import Permissions
@@ -46,6 +47,7 @@ RULES: Final = (
     OwnMoves,
     Replication,  # the others use the committed records that it collects
     LostRecords,
+    LogStarts,
     LeaderEpochs,
     Proposals,
     FollowerFetches,
@@ -99,7 +101,7 @@ NEED_ALL_HISTORY: Final = (
     *(Decisions, OwnMoves, Elections, MetadataLog),
     # These rules assume that no committed records get lost, and compare with the records that `Replication` collects.
     *(Replication, RemoteRetention, Uploads, Fetches, ShareFetches, Lookups, ProducedRecords, CoordinatorAnswers),
-    *(Transactions, GroupRecords, FatalErrors),
+    *(Transactions, GroupRecords, FatalErrors, LogStarts),
 )
 """The rules that an older copy of a directory makes untrue. Seeds with the focus `healing` run all others."""
 

@@ -125,7 +125,8 @@ class Retention(Rule):
         committed, start = replica.committed, replica.log.start_offset
         if start <= replica.start:
             return
-        allowed = max(replica.start, self._requested(replica) if replica.leads else committed.start)
+        told = committed.starts.since(replica.leader_epoch)
+        allowed = max(replica.start, self._requested(replica) if replica.leads else told)
         highest = self._highest_starts.get(_key(replica), 0)
         self._highest_starts[_key(replica)] = max(highest, start)
         for election in replica.partition.doubts.elections[-1:]:  # its winner adopts the start of another log
@@ -154,7 +155,7 @@ class Retention(Rule):
         if start > allowed and not replica.between(replica.start, start) and replica.at(start - 1) is not None:
             replica.fail(f"the log starts at {start}, but only {allowed} was requested", Guarantee.RETENTION)
         if replica.leads:
-            committed.start = max(committed.start, start)
+            committed.starts.add(replica.partition.leader_epoch, start)
 
     def _start_of_followers(self, leader: Replica) -> int:
         """Return the offset up to which the deletions of other replicas count for the leader.
@@ -163,7 +164,7 @@ class Retention(Rule):
         earlier leader.
         """
         later = (one.base for one in leader.entries if one.epoch >= leader.partition.remote.removed_below_epoch)
-        deleted = max(self._deleted_copies.get(_key(leader), 0), leader.committed.start)
+        deleted = max(self._deleted_copies.get(_key(leader), 0), leader.committed.starts.since(0))
         return min(deleted, next(later, leader.end))
 
     @staticmethod
@@ -171,7 +172,7 @@ class Retention(Rule):
         """Check that the store has the deleted records. Return the offset below which they need not have expired on this disk."""
         log, remote, committed = replica.log, replica.partition.remote, replica.committed
         # A follower may be told a start that its metadata does not have yet. Until the first segment, it is the leader's own.
-        told = 0 if replica.leads else max(committed.start, _newest_remote_start(replica))
+        told = 0 if replica.leads else max(committed.starts.since(replica.leader_epoch), _newest_remote_start(replica))
         if log.start_offset > max(remote.end_offset, told):
             text = f"the records below offset {log.start_offset} are deleted, but only those below {remote.end_offset}"
             replica.fail(f"{text} are in the store", Guarantee.REMOTE_RECORDS)
@@ -182,8 +183,8 @@ class Retention(Rule):
         return max(allowed, told, remote.end_offset if early else remote.start_offset)
 
     def leading(self, replica: Replica) -> None:
-        """The followers take the start that this replica had reached as a follower."""
-        replica.committed.start = max(replica.committed.start, replica.start)
+        """The followers take the start that this replica had reached as a follower. `LogStarts` checks it."""
+        replica.committed.starts.add(replica.leader_epoch, replica.start)
 
     def _requested(self, replica: Replica) -> int:
         offsets = [

@@ -6,7 +6,8 @@ still be durable somewhere. So the rule needs no fault at the right time. It rea
 A copy is *durable* if it stays when all power fails now, whatever becomes of the changes that are not synced. Records that are set aside
 count, and health must name them. A record may go if
 
-* retention or DeleteRecords has moved the start of its partition beyond it (`log/cleanup.py` checks that they may);
+* retention or DeleteRecords has moved the start of its partition beyond it, in its epoch or a later one
+  (`log/cleanup.py` checks that they may);
 * an operator has deleted its topic, discarded its folder, or allowed an unclean election since;
 * its topic is compacted, and it is aborted or a marker, a client has deleted its key, or a newer value of its key is durable;
 * a fault has destroyed one of its durable copies. The broker may have heard of that copy a moment before.
@@ -28,7 +29,7 @@ import attrs
 from tautolog.core.log.segments.segment import LOG, SWAP
 from tautolog.core.partition.storage.folders import DELETED
 from tautolog.core.runtime.problems import SET_ASIDE
-from tautolog.invariants.logs import Committed, Entry
+from tautolog.invariants.logs import Committed, Entry, Starts
 from tautolog.invariants.observer import Asked, Due, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.discard_set_aside import DiscardSetAsideRequest
 from tautolog.protocol.records.batch import Batch, batches, check
@@ -54,7 +55,7 @@ class _Partition:
     topic_id: bytes
     history: Committed
     entries: dict[Place, Entry] = attrs.field(factory=dict)
-    start: int = 0
+    starts: Starts = attrs.field(factory=Starts)
     compacted: bool = False
     destroyed: set[Place] = attrs.field(factory=set)
     """The batches of which a fault has destroyed a durable copy."""
@@ -62,7 +63,11 @@ class _Partition:
     def is_owed(self, entry: Entry) -> bool:
         """Whether neither retention, an unclean election nor a fault excuses the loss of a batch."""
         given_up = any(entry.epoch < epoch for epoch in self.history.permitted)
-        return entry.end > self.start and not given_up and (entry.base, entry.epoch) not in self.destroyed
+        return (
+            entry.end > self.starts.since(entry.epoch)
+            and not given_up
+            and (entry.base, entry.epoch) not in self.destroyed
+        )
 
     def is_aborted(self, entry: Entry) -> bool:
         """Whether the next marker of its producer aborts a batch."""
@@ -120,7 +125,7 @@ class DurableRecords(Rule):
         log, known = replica.log, self._partitions[replica.log.folder]
         decides = replica.leads or replica.partition.leads or log.config.retention_bytes >= 0
         if decides and not replica.partition.remote.segments:
-            known.start = max(known.start, log.start_offset)
+            known.starts.add(replica.partition.leader_epoch, log.start_offset)
 
     def received(self, node: Node, asked: Asked) -> None:  # noqa: ARG002  # the name of a folder is unique enough
         """An operator gives up records that are set aside."""
@@ -174,7 +179,8 @@ class DurableRecords(Rule):
                 return
             topic = image.by_id.get(known.topic_id)
             if topic is not None and known.history.partition < len(topic.partitions):
-                known.start = max(known.start, topic.partitions[known.history.partition].remote.start_offset)
+                state = topic.partitions[known.history.partition]
+                known.starts.add(state.leader_epoch, state.remote.start_offset)
             replica = other.replicas.get((known.history.topic, known.history.partition))
             known.compacted |= replica is not None and any(config.compacts for config in replica.configs)
         owed = [entry for content in contents for entry in _committed_in(content, known) if known.is_owed(entry)]
@@ -270,7 +276,7 @@ def _lacking(known: _Partition, owed: Sequence[Entry], copies: Sequence[bytes]) 
     """The offsets of the records that the copies lack, and may not. Each has its batch."""
     gone = [entry for entry in owed if not any(entry.data in content for content in copies)]
     if not gone or not known.compacted:
-        return [(max(entry.base, known.start), entry) for entry in gone]
+        return [(max(entry.base, known.starts.since(entry.epoch)), entry) for entry in gone]
     replaced: dict[bytes | None, int] = {}  # for each key, the offset below which no record is needed
 
     def replaces(entry: Entry, *, tombstones: bool) -> None:
@@ -286,7 +292,9 @@ def _lacking(known: _Partition, owed: Sequence[Entry], copies: Sequence[bytes]) 
         (record.offset, entry)
         for entry in gone
         for record in _values(known, entry)
-        if record.key is not None and record.offset >= known.start and record.offset > replaced.get(record.key, -1)
+        if record.key is not None
+        and record.offset >= known.starts.since(entry.epoch)
+        and record.offset > replaced.get(record.key, -1)
     ]
 
 

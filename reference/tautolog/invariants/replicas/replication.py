@@ -138,7 +138,7 @@ class Replication(Rule):
             if not recovered:
                 self._is_replicated(replica)
             self._commit(replica, offset)
-        elif offset > max(committed.end, committed.known_from, committed.start):
+        elif offset > max(committed.end, committed.known_from, committed.starts.since(0)):
             text = (
                 f"replica {replica.node.node_id} has the high watermark {offset}, but its leaders only {committed.end}"
             )

@@ -1,0 +1,58 @@
+"""The start of a log hides only records that were deleted, and an acknowledged deletion stays.
+
+`log/cleanup.py` checks each deletion against the records that its replica had then. But a replica keeps its start while
+it is away, and after an unclean election, new records can get the offsets below it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from tautolog.invariants.logs import Committed, Starts
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.protocol.messages.delete_records import DeleteRecordsRequest, DeleteRecordsResponse
+from tautolog.sim.guarantees import Guarantee
+
+
+class LogStarts(Rule):
+    """Compares the start of each leader and in-sync follower with the deletions of all replicas."""
+
+    requests = (DeleteRecordsRequest,)
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._deleted: defaultdict[Committed, Starts] = defaultdict(Starts)
+        self._acknowledged: defaultdict[Committed, Starts] = defaultdict(Starts)
+
+    def removing(self, replica: Replica) -> None:
+        if replica.log.start_offset > replica.start:
+            self._deleted[replica.committed].add(replica.partition.leader_epoch, replica.log.start_offset)
+
+    def answered(self, node: Node, asked: Asked, answer: DeleteRecordsResponse) -> None:  # noqa: ARG002  # of the hook
+        for topic in answer.topics:
+            for result in topic.partitions:
+                leader = node.replica(topic.name, result.partition_index)
+                if leader is not None and leader.leads and not result.error_code:
+                    self._acknowledged[leader.committed].add(leader.leader_epoch, result.low_watermark)
+
+    def leading(self, replica: Replica) -> None:
+        """Without `--fsync always`, a power cut may undo a deletion, like any other write."""
+        committed = replica.committed
+        if replica.leader_epoch < committed.leader_epoch:
+            return
+        self._hides_no_record(replica)
+        start = self._acknowledged[committed].since(max(committed.unclean, default=0))
+        if replica.first < start and self.observer.always and not replica.has_losses:
+            text = f"the deletion below {start} was acknowledged, but the new leader starts at {replica.first}"
+            replica.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
+
+    def advanced(self, replica: Replica, before: int) -> None:  # noqa: ARG002  # of the hook
+        is_current = replica.leader_epoch >= replica.committed.leader_epoch
+        if is_current and replica.node.node_id in replica.partition.isr and not replica.committed.in_doubt:
+            self._hides_no_record(replica)
+
+    def _hides_no_record(self, replica: Replica) -> None:
+        last = replica.committed.at(min(replica.start, replica.committed.end) - 1)
+        if last is not None and self._deleted[replica.committed].since(last.epoch) < min(last.end, replica.start):
+            text = f"nobody has deleted the batch at offset {last.base} of epoch {last.epoch}"
+            replica.fail(f"{text}, but this in-sync replica starts at {replica.start}", Guarantee.RECORDS_SURVIVE)
