@@ -28,6 +28,7 @@ from tautolog.campaign.swarm.aiming import draw_aimed_faults
 from tautolog.campaign.swarm.faults import draw_bad_disks, draw_damaged_metadata, draw_faults, draw_new_disks
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
+from tautolog.campaign.swarm.operators.absences import draw_absences
 from tautolog.campaign.swarm.operators.choice import Operators
 from tautolog.campaign.swarm.operators.raising import Raising, draw_outdating_faults
 from tautolog.campaign.transactional import (
@@ -142,6 +143,13 @@ class Swarm(Participants):
         if self.operators.has(Raising):
             stream = self.world.choices.stream("faults/outdating")
             faults += draw_outdating_faults(stream, self.mix, brokers, after_ms=after_ms)
+        if self.mix.focus is Focus.ABSENCES and len(brokers) > 1:
+            stream = self.world.choices.stream("faults/absences")
+            per_million = stream.pick(
+                [0, 100_000, 300_000]
+            )  # with all other faults, the absences rarely take their course
+            faults = [fault for fault in faults if stream.happens(per_million)]
+            faults += draw_absences(stream, self.mix, brokers, after_ms=after_ms)
         return sorted(faults, key=lambda one: one.at_ms)
 
     def populate(self) -> None:

@@ -212,6 +212,7 @@ class _Drawing:
         groups = [_STORAGE, _RESTARTS, of_features, of_features] + [_QUORUM, _REPLICATION] * (len(brokers) > 1)
         focused = {
             Focus.REPLICATION: _REPLICATION,
+            Focus.ABSENCES: _REPLICATION,
             Focus.QUORUM: _QUORUM,
             Focus.LOGS: _STORAGE,
             Focus.GROUPS: of_features,

@@ -126,14 +126,18 @@ class Focus(StrEnum):
     """The faults go beyond the guarantees (`tautolog.campaign.healing`). The profile says how many seeds have this focus."""
     BLACKOUT = "blackout"
     """The power fails with `--fsync interval`, also on all brokers (`tautolog.campaign.blackouts`). The profile says how often."""
+    ABSENCES = "absences"
+    """Logs are deleted and compacted while a replica is away, and that replica then wins an unclean election."""
 
 
 _FOCUSES: Final = (
-    *(focus for focus in Focus if focus not in {Focus.HEALING, Focus.BLACKOUT}),
+    *(focus for focus in Focus if focus not in {Focus.HEALING, Focus.BLACKOUT, Focus.ABSENCES}),
     Focus.LOGS,
     Focus.GROUPS,
 )
 """A focus with more code comes more often."""
+_ABSENCES_PER_MILLION: Final = 330_000
+"""How many of the seeds that draw a focus have `absences`. It has its own stream, so the other seeds keep theirs."""
 
 
 class _Odds(NamedTuple):
@@ -171,6 +175,14 @@ _ODDS: Final = {
             Feature.SMALL_LIMITS: 25, Feature.LIVENESS: 25, Feature.SPREADING: 20, Feature.TIERED_STORAGE: 40,
             Feature.EARLY_ABORTS: 50,
         },
+    ),
+    Focus.ABSENCES: _Odds(
+        (3,),
+        {
+            Feature.RETENTION: 100, Feature.COMPACTION: 70, Feature.TRANSACTIONS: 30, Feature.TIERED_STORAGE: 15,
+            Feature.SMALL_LIMITS: 25, Feature.LATE_SYNCS: 20,
+        },
+        rarer=20,
     ),
     Focus.MOVES: _Odds((3,), {Feature.LATE_SYNCS: 35, Feature.SMALL_LIMITS: 25, Feature.RACKS: 15}, rarer=20),
     Focus.QUORUM: _Odds(
@@ -264,13 +276,15 @@ def draw_mix(
     slow_links: bool = False,
 ) -> Mix:
     """Draw a mix, still without its settings. The arguments replace what the seed would draw. Given `features` need no focus."""
+    if focus is None and features is None and choices.stream("mix/absences").happens(_ABSENCES_PER_MILLION):
+        focus = Focus.ABSENCES
     if focus is None:
         focus = Focus.ANY if features is not None else choices.stream("mix/focus").pick(_FOCUSES)
     stream, odds = choices.stream("mix"), _ODDS[focus]
     drawn_brokers, timeout_ms = stream.pick(odds.brokers), stream.pick([600, 400, 1000])
     late = stream.pick([Fsync.NEVER, Fsync.INTERVAL])
     brokers = brokers or drawn_brokers
-    timeout_ms = 600 if focus is Focus.HEALING else timeout_ms
+    timeout_ms = 600 if focus in {Focus.HEALING, Focus.ABSENCES} else timeout_ms
     if features is None:
         slow_links = slow_links or choices.stream("mix/slow-links").happens(_SLOW_LINKS_PER_MILLION)
         # each feature has its own stream, so a new feature does not change the others of a seed
@@ -294,7 +308,8 @@ def draw_mix(
     chosen.discard(Feature.LATE_SYNCS)
     if fsync is not Fsync.ALWAYS:
         chosen.add(Feature.LATE_SYNCS)
-    seconds = seconds or {Focus.MOVES: 3, Focus.HEALING: 6, Focus.BLACKOUT: 6}.get(focus, 2 + timeout_ms // 200)
+    seconds_of = {Focus.MOVES: 3, Focus.HEALING: 6, Focus.BLACKOUT: 6, Focus.ABSENCES: 7}
+    seconds = seconds or seconds_of.get(focus, 2 + timeout_ms // 200)
     if focus in {Focus.HEALING, Focus.BLACKOUT} or chosen & {Feature.LOGINS, Feature.QUOTAS}:
         slow_links = False
     return Mix(frozenset(chosen), brokers, seconds, timeout_ms, fsync, focus, slow_links=slow_links)

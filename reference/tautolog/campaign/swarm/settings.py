@@ -124,6 +124,8 @@ def _cluster(mix: Mix) -> Values:
     timeout = mix.timeout_ms
     # with one in-sync replica, only a sync protects an acknowledged record
     least = [min(2, mix.replicas)] * 3 + ([] if Feature.LATE_SYNCS in mix or Feature.NEW_DISKS in mix else [1])
+    if mix.focus is Focus.ABSENCES and 1 in least:  # only then does its topic wait for an operator to give up records
+        least += [1] * 5
     return {
         "auto.create.topics.enable": ["false"],
         "default.replication.factor": [mix.replicas],

@@ -17,7 +17,7 @@ With the feature `logins`, all clients authenticate with PLAIN or SCRAM, and eac
 They leave some things out:
 
 * They raise a retention and `min.insync.replicas` while a broker is away, but only in runs in which each broker returns.
-* They never switch a feature off, and never ask for an unclean election of a partition that exists.
+* They never switch a feature off. Only `absences` asks for unclean elections, and its topic has no producer ids.
 * Their requests about voters and about unregistering are all refused. Only faults change the voters.
 * Only one topic has both tiered storage and unclean elections, and it has no transactions.
 """

@@ -9,6 +9,7 @@ from typing import Final
 from tautolog.campaign.participants import Participants
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins, security
+from tautolog.campaign.swarm.operators.absences import Absences
 from tautolog.campaign.swarm.operators.bad_members import BadMembers
 from tautolog.campaign.swarm.operators.configs import Configs, Tuning
 from tautolog.campaign.swarm.operators.features import Features
@@ -58,6 +59,7 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (Spreading, Feature.SPREADING, 1_000_000, 50),
     (Tiers, Feature.TIERED_STORAGE, 1_000_000, 100),
     (Raising, Feature.RETENTION, 600_000, 80),
+    (Absences, Feature.RETENTION, 0, 80),
     (security.Acls, Feature.LOGINS, 500_000, 10),
     (security.Users, Feature.LOGINS, 300_000, 8),
     (security.Quotas, Feature.QUOTAS, 700_000, 8),
