@@ -165,7 +165,10 @@ def matches(replica: Variable, source: Variable) -> Formula:
 
 def lead(chosen: Variable) -> tuple[Update, ...]:
     """The controller begins an epoch with this leader."""
-    return leader.assign(..., to=lambda r: r == chosen), ended.insert(..., where=lambda e: used(e))
+    return (
+        leader.assign(..., to=lambda r: r == chosen),
+        ended.insert(..., where=lambda e: used(e)),  # noqa: PLW0108  # the lambda names the variable
+    )
 
 
 def lead_alone(chosen: Variable) -> tuple[Update, ...]:

@@ -37,8 +37,8 @@ class Absences(Operator):
 
     def step(self) -> Script[None]:
         """Write to each leader or delete its records, and give up the records of each partition without a leader."""
-        cluster = self.cluster
-        for broker, body in [(broker, body) for broker in cluster.serving() for body in self._requests(broker)]:
+        planned = [(broker, body) for broker in self.cluster.serving() for body in self._requests(broker)]
+        for broker, body in planned:
             yield from self.ask(broker, body, then=lambda _response: None)
 
     def _requests(self, broker: int) -> Iterator[Message]:
