@@ -11,6 +11,7 @@ from typing import Any
 
 from tautolog.core.broker import Broker
 from tautolog.core.runtime.slices import Job, Slices, Work
+from tautolog.core.runtime.timers import Action
 from tautolog.sim import probes
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.server_process import ServerProcess
@@ -34,7 +35,7 @@ def _charge(slices: Slices, loop: SimLoop, unit_ns: int) -> None:
             loop.occupy(cost * unit_ns)
             yield cost
 
-    def start_charged(start: Callable[..., Job], what: str, work: Work, *others: Any) -> Job:
-        return start(what, charged(work), *others)
+    def start_charged(start: Callable[..., Job], what: str, work: Work, failed: Action | None = None) -> Job:
+        return start(what, charged(work), failed)
 
     probes.SLICES_START.around(slices, start_charged)

@@ -94,7 +94,10 @@ class FollowerFetches(Rule):
             if wanted is not None:
                 if replica in self._truncating:
                     replica.fail("a follower fetches before its truncation is durable", Guarantee.REPLICAS_AGREE)
-                position.offset, position.due_ms = wanted.fetch_offset, None
+                # An empty log may ask for the leader's start with a negative offset.
+                asks_for_start = wanted.fetch_offset < 0 and replica.log.start_offset == replica.log.end_offset
+                position.offset = replica.log.end_offset if asks_for_start else wanted.fetch_offset
+                position.due_ms = None
             elif fetcher.is_paused((partition.topic_id, partition.index)):
                 continue  # KIP-73 allows a throttle, and the end of a run waits for each reassignment
             elif position.due_ms is not None and partition.truncating:
