@@ -64,6 +64,8 @@ class Profile:
     """Whether some seeds have planned pairs of features (`swarm.pairs`)."""
     blackout_ppm: int = 0
     """How many of a million of the other seeds of `swarm` cut the power with `--fsync interval` (`tautolog.campaign.blackouts`)."""
+    absences_ppm: int = 0
+    """How many of a million seeds of `swarm` have the focus `absences`. It is drawn before the other two."""
 
 
 _ALL = NETWORK + PROCESS + CLIENT + DISK + CLOCK
@@ -82,6 +84,7 @@ PROFILES: Final = {
             healing_ppm=350_000,
             all_features=True,
             blackout_ppm=250_000,
+            absences_ppm=220_000,
         ),
         Profile(
             "healing",

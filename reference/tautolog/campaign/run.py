@@ -137,6 +137,8 @@ def _rare_collections() -> Iterator[None]:
 
 def _focus(choices: Choices, profile: Profile, fsync: Fsync | None) -> Focus | None:
     """Draw whether a seed has one of the focuses whose faults may lose records."""
+    if choices.stream("mix/absences").happens(profile.absences_ppm):
+        return Focus.ABSENCES
     if choices.stream("mix/healing").happens(profile.healing_ppm):
         return Focus.HEALING
     if fsync in {None, Fsync.INTERVAL} and choices.stream("mix/blackout").happens(profile.blackout_ppm):

@@ -136,8 +136,6 @@ _FOCUSES: Final = (
     Focus.GROUPS,
 )
 """A focus with more code comes more often."""
-_ABSENCES_PER_MILLION: Final = 330_000
-"""How many of the seeds that draw a focus have `absences`. It has its own stream, so the other seeds keep theirs."""
 
 
 class _Odds(NamedTuple):
@@ -276,8 +274,6 @@ def draw_mix(
     slow_links: bool = False,
 ) -> Mix:
     """Draw a mix, still without its settings. The arguments replace what the seed would draw. Given `features` need no focus."""
-    if focus is None and features is None and choices.stream("mix/absences").happens(_ABSENCES_PER_MILLION):
-        focus = Focus.ABSENCES
     if focus is None:
         focus = Focus.ANY if features is not None else choices.stream("mix/focus").pick(_FOCUSES)
     stream, odds = choices.stream("mix"), _ODDS[focus]
