@@ -15,6 +15,8 @@ FIRST: Final = 1
 """The version of a directory or a broker that names none."""
 TIERED: Final = 3
 """The first version with tiered storage."""
+START_EPOCHS: Final = 6
+"""The first version in which the start of a log is a snapshot."""
 CURRENT: Final = 6
 FEATURE: Final = "tautolog.data.version"
 

@@ -55,7 +55,8 @@ class DoubtfulElection(NamedTuple):
     after_crash: bool = False
     """Whether each such replica may have lost the records that it had not synced."""
     start_offset: int = 0
-    """The start of the trusted log that the winner continues. The winner adopts it, or it would undo a deletion."""
+    start_epoch: int = -1
+    """The start of another replica's log, which the winner must adopt (`elections_by_logs.missed_start`)."""
 
     def lacked(self, last_epoch: int, end_offset: int) -> bool:
         """Whether a log with this end surely has records that this leader lacked. A log without records has the epoch -1."""
@@ -147,7 +148,7 @@ _ELECTION: Final = Layout(
         "seemed_complete": BOOL,
         "after_crash": BOOL,
     },
-    {0: ("start_offset", INT64)},
+    {0: ("start_offset", INT64), 1: ("start_epoch", INT32)},
 )
 _LOST: Final = {"node_id": INT32, "directory_id": UUID, "end_offset": INT64}
 DOUBTS: Final = Layout(

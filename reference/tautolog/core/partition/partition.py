@@ -39,7 +39,7 @@ from tautolog.core.replication.commits import InSync, fence, has_min_isr
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.core.runtime.timers import Action
+from tautolog.core.runtime.timers import Action, Timer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.fetch import FetchPartition
@@ -57,6 +57,8 @@ class ReplicaFollower(Protocol):
     positions: dict[Partition, FetchPartition]
     epoch: int
     """Grows with each fetch."""
+    reports_tiered_start: bool
+    """False for a release that sends no new position when the metadata has moved the start of an idle partition."""
 
     def notify(self, partition: Partition) -> None:
         """The partition has new records or a new high watermark."""
@@ -104,7 +106,11 @@ class Partition:
     sessions: dict[int, ReplicaFollower] = attrs.Factory(dict)
     """The followers that fetch this partition, by node id."""
     requested_start_offset: int = -1
-    """What DeleteRecords has asked of a tiered partition, whose start offset only the controller can raise."""
+    """What DeleteRecords has asked of a start that is held, or tiered. Only the controller can raise a tiered one."""
+    lagging_starts: dict[int, int] = attrs.Factory(dict)
+    """The last reported start of each follower outside the ISR that has yet to adopt the leader's."""
+    start_holds: dict[int, Timer] = attrs.Factory(dict)
+    """The followers for which the start stands still, each with its timeout (`leader/start_holds.py`)."""
     unconfirmed: UnconfirmedWrites = attrs.Factory(UnconfirmedWrites)
 
     # as a follower
@@ -210,9 +216,10 @@ class Partition:
         self.purgatory.try_deletions()
 
     def _adopt_elected_start(self) -> None:
-        """A log that has won by its length may have missed a deletion. A tiered one has its start in the metadata."""
+        """The winner of an election by the logs may have missed a deletion, also if it leads only in a later epoch."""
         for election in self.doubts.elections[-1:]:
-            if election.leader_epoch == self.leader_epoch and self.remote.start_offset < 0:
+            has_same_records = self.log.epochs.epoch_at(election.start_offset - 1) == election.start_epoch
+            if has_same_records and election.start_offset <= self.log.end_offset and self.remote.start_offset < 0:
                 self.start_at(election.start_offset)
 
     def apply_metadata(self, state: image.PartitionImage, runtime: Runtime, *, holds_commits: bool) -> None:
@@ -226,6 +233,9 @@ class Partition:
     def _step_down(self) -> None:
         """Drop all that was valid only in the leader epoch that has ended."""
         self.in_sync, self.requested_start_offset = None, -1
+        self.lagging_starts.clear()
+        while self.start_holds:
+            self.start_holds.popitem()[1].cancel()
         self.unconfirmed.clear()
         for session in list(self.sessions.values()):
             session.forget(self)
@@ -455,7 +465,8 @@ class Partition:
     def delete_records(self, before: int) -> ErrorCode:
         """Raise the log start offset to `before`, or to the high watermark for -1. It never decreases.
 
-        The cleanup policy of the topic must contain `delete`. On a tiered topic, this only sets `requested_start_offset`.
+        The cleanup policy of the topic must contain `delete`. If the start is tiered or held, this only sets
+        `requested_start_offset`.
         """
         log = self.log
         if not log.config.deletes:
@@ -463,11 +474,24 @@ class Partition:
         offset = self.high_watermark if before == HIGH_WATERMARK else before
         if not 0 <= offset <= self.high_watermark:
             return ErrorCode.OFFSET_OUT_OF_RANGE
-        if log.config.remote_storage_enable or self.remote.start_offset >= 0:
+        if self._has_tiered_start or self.start_holds:
             self.requested_start_offset = max(self.requested_start_offset, offset)
         elif offset > log.start_offset:
             return self.start_at(offset)
         return ErrorCode.NONE
+
+    @property
+    def _has_tiered_start(self) -> bool:
+        return self.log.config.remote_storage_enable or self.remote.start_offset >= 0
+
+    def release_start(self, follower: int) -> None:
+        """End the hold of a follower, if it has one. After the last hold, apply the deletions that have waited."""
+        if (timeout := self.start_holds.pop(follower, None)) is not None:
+            timeout.cancel()
+            if not (self.start_holds or self._has_tiered_start):
+                self.start_at(self.requested_start_offset)
+                self.requested_start_offset = -1
+                self.purgatory.try_deletions()
 
     def start_at(self, offset: int) -> ErrorCode:
         """On the leader: delete the local records below an offset, and tell the followers."""
@@ -495,6 +519,9 @@ class Partition:
             electable = self.replicas  # nothing is committed, so those that have left the ISR may still be eligible
         else:
             electable = [*self.isr, *((self.in_sync and self.in_sync.proposal) or ())]
+        if self.remote.start_offset >= 0:
+            silent = [session.node_id for session in self.sessions.values() if not session.reports_tiered_start]
+            electable = [node_id for node_id in electable if node_id not in silent]
         starts = (max(self.start_offset_of(node_id), 0) for node_id in electable if node_id != self.node_id)
         return min([self.log_start_offset, self.log.start_offset, *starts])
 

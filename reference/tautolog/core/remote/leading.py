@@ -232,7 +232,7 @@ class Leading:
             )
 
         def copying(task: Task) -> Work:
-            producers = yield from self._producers_at_end(task)
+            producers = yield from self._producers_at_end(task, name.base_offset)
             if producers is None:
                 self._copy_after_ms = self._runtime.now.monotonic_ms + LONGEST_BACKOFF_MS
                 return
@@ -273,14 +273,15 @@ class Leading:
         if upload.keys:
             self._store.delete(list(upload.keys), lambda _failure: None)
 
-    def _producers_at_end(self, task: Task) -> Steps[ProducerStates | None]:
+    def _producers_at_end(self, task: Task, base_offset: int) -> Steps[ProducerStates | None]:
         """Read the states of the producers at the remote end. Return None if this may be another store.
 
-        They come from the last segment, because the log keeps only its newest snapshots.
+        They come from the last segment, because the log keeps only its newest snapshots. If the records before
+        the upload at `base_offset` are deleted, only the log still knows their producers.
         """
         remote, producers = self.partition.remote, ProducerStates()
         if not remote.segments or self.partition.log.start_offset > remote.end_offset:
-            return producers
+            return (yield from self.partition.log.producers.copying_below(base_offset))
         last = remote.segments[-1]
         key = keys.index_key(self._folder, last)
         content: bytes | NotFound = yield from task.success(

@@ -57,8 +57,6 @@ class Choice(NamedTuple):
     """The replicas that should have all committed records, and whose logs did not contradict that."""
     unclean: bool
     """Whether an operator has allowed the election to give up committed records."""
-    start_offset: int = 0
-    """`DoubtfulElection.start_offset`, or 0 if the winner's log does not start earlier."""
 
 
 # what the metadata expects
@@ -165,7 +163,7 @@ def choose(partition: PartitionImage, rules: Rules, logs: Logs) -> Choice:
     commit = _newest_commit(logs.values(), partition.doubts)
     short = [node for node, log in logs.items() if not _has(log, commit)]
     eligible = [node for node in logs if node in _eligible(partition)]
-    base, leader = _most_complete(logs, eligible or _trusted(partition), short, partition.doubts)
+    leader = _most_complete(logs, eligible or _trusted(partition), short, partition.doubts)
     assert leader not in short or len(short) == len(logs), "the winner has the newest known commit, if any log has it"
     roles = elections.with_leader(partition, rules, leader, lost=short)
     if not eligible:
@@ -173,8 +171,7 @@ def choose(partition: PartitionImage, rules: Rules, logs: Logs) -> Choice:
         # longer have all committed records.
         roles = roles._replace(elr=[])
     whole = [node for node in _trusted(partition) if node in logs and node not in short]
-    start_offset = base.start_offset if base.start_offset > logs[leader].start_offset else 0
-    return Choice(roles, whole, unclean=rules.unclean and not eligible, start_offset=start_offset)
+    return Choice(roles, whole, unclean=rules.unclean and not eligible)
 
 
 def choose_blindly(partition: PartitionImage, rules: Rules) -> Choice | None:
@@ -205,6 +202,7 @@ def remembered(partition: PartitionImage, choice: Choice, reported: Logs) -> Dou
     if any(node not in reported for node in partition.replicas):
         used += SKIPPED_EPOCHS
     last_epoch, end_offset = ends.get(choice.roles.leader, (NO_EPOCH, 0))
+    start_epoch, start_offset = missed_start(partition, choice.roles.leader, reported)
     return DoubtfulElection(
         used + 1,
         last_epoch,
@@ -213,19 +211,34 @@ def remembered(partition: PartitionImage, choice: Choice, reported: Logs) -> Dou
         trusted=sorted(set(_trusted(partition))),
         seemed_complete=bool(choice.whole),
         after_crash=not any(node in partition.elr for node in choice.whole),
-        start_offset=choice.start_offset,
+        start_offset=start_offset,
+        start_epoch=start_epoch,
     )
+
+
+def missed_start(partition: PartitionImage, winner: int, reported: Logs) -> Point:
+    """Return the last record that another replica has deleted and the winner still has, or (-1, 0).
+
+    The winner may have been out of sync during an acknowledged DeleteRecords, or have lost its new start in a power
+    cut. It deletes these records too, but only if an epoch proves that they are the same.
+
+    Model: `replication-cleanup`, `elect_by_logs`.
+    """
+    log = reported.get(winner)
+    if log is None or partition.remote.start_offset >= 0:  # a tiered log starts wherever its local copies do
+        return NO_EPOCH, 0
+    starts = [_point_at(other, other.start_offset) for other in reported.values()]
+    # The last winner may have failed before it could adopt its start.
+    starts += [(election.start_epoch, election.start_offset) for election in partition.doubts.elections[-1:]]
+    inside = [start for start in starts if log.start_offset < start[1] <= log.end_offset and start[0] != NO_EPOCH]
+    return max((start for start in inside if _point_at(log, start[1]) == start), default=(NO_EPOCH, 0))
 
 
 # comparing logs
 
 
-def _most_complete(
-    logs: Logs, trusted: Collection[int], short: Collection[int], doubts: Doubts
-) -> tuple[ReportedLog, int]:
-    """Return the log with which the comparison begins, and the replica with the most complete log.
-
-    `short` lack a record that is known to be committed. Of equal logs, the first wins.
+def _most_complete(logs: Logs, trusted: Collection[int], short: Collection[int], doubts: Doubts) -> int:
+    """Return the replica with the most complete log. `short` lack a record that is known to be committed. Of equal logs, the first wins.
 
     Raft takes the log with the newest last epoch. That would be wrong here: a leader can commit records of an earlier epoch without
     writing one of its own, and a leader between the two may have left other records at their offsets. So the comparison begins with a
@@ -234,9 +247,7 @@ def _most_complete(
     complete = [node for node in logs if node not in short] or list(logs)
     base = logs[max([node for node in complete if node in trusted] or complete, key=lambda node: end_of(logs[node]))]
     longer = [node for node in complete if logs[node] is base or _continues(logs[node], base, doubts)]
-    return base, max(
-        longer, key=lambda node: (logs[node].end_offset > base.end_offset, end_of(logs[node]), node in trusted)
-    )
+    return max(longer, key=lambda node: (logs[node].end_offset > base.end_offset, end_of(logs[node]), node in trusted))
 
 
 def _continues(log: ReportedLog, base: ReportedLog, doubts: Doubts) -> bool:

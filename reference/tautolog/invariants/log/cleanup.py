@@ -24,6 +24,7 @@ from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.slices import Work
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.delete_records import DeleteRecordsRequest, DeleteRecordsResponse
 from tautolog.protocol.records.record import Record
 from tautolog.sim import probes
@@ -96,6 +97,8 @@ class Retention(Rule):
         """For each tiered partition, the highest offset below which some replica has deleted its records."""
         self._highest_starts: dict[tuple[bytes, int], int] = {}
         """For each partition, the highest start that this rule has accepted of some replica."""
+        self._timed_out: dict[tuple[tuple[bytes, int], int], int] = {}
+        """For a partition and a leader epoch, the highest offset of a request that may take effect after its timeout."""
         self._ended: defaultdict[tuple[int, str], list[tuple[int, int]]] = defaultdict(list)
         """For a node and a folder, the offsets at which its segments have ended, each with the time of day."""
 
@@ -195,7 +198,8 @@ class Retention(Rule):
             for part in topic.partitions
             if (topic.name, part.partition_index) == (replica.committed.topic, replica.committed.partition)
         ]
-        return max(offsets, default=0) if any(config.deletes for config in replica.configs[-2:]) else 0
+        allowed = max(offsets, default=0) if any(config.deletes for config in replica.configs[-2:]) else 0
+        return max(allowed, self._timed_out.get((_key(replica), replica.leader_epoch), 0))
 
     def received(self, node: Node, asked: Asked) -> None:
         """The request allows its deletions until it is answered."""
@@ -213,6 +217,10 @@ class Retention(Rule):
             for part in topic.partitions:
                 key = topic.name, part.partition_index
                 leader = node.replicas.get(key)
+                if leader is not None and part.error_code == ErrorCode.REQUEST_TIMED_OUT:
+                    term = _key(leader), leader.leader_epoch
+                    offset = leader.log.high_watermark if wanted[key] == -1 else wanted[key]
+                    self._timed_out[term] = max(offset, self._timed_out.get(term, 0))
                 if leader is None or part.error_code or len(wanted) > 1:  # with several, the ISR may have changed since
                     continue
                 published = leader.partition.remote.start_offset  # each later leader has it in its metadata

@@ -1,9 +1,12 @@
 """A log that has deleted its beginning is still a whole replica: its start has an epoch, and the producers' states."""
 
+from itertools import count
+
 import pytest
 
 from support.clusters.one_partition import OTHER, World, without_start_epochs
 from tautolog.core.log.truncation.full import FullTruncation
+from tautolog.core.partition.leader.start_holds import LONGEST_HOLD_MS
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.control import ControlType, EndMarker
 from tautolog.protocol.records.record import build
@@ -151,7 +154,19 @@ def test_emptied_follower_disputes_a_restored_leader_that_would_undo_the_deletio
     assert [world.replica(node).log_start_offset for node in (1, 2)] == [5, 5]
 
 
-def test_longer_log_that_wins_an_election_adopts_the_deletion_that_it_has_missed():
+def test_restored_replica_with_all_records_does_not_undo_a_deletion():
+    world = two_replicas()
+    world.write(3)
+    older = world.copy(1)
+    assert not world.delete(2)
+    world.stop(2, 1)
+    world.processes[1].replace_disk(older)
+    world.restart(1, 2)
+    assert (world.state.leader, world.values(1)) == (1, [3])
+
+
+@pytest.mark.parametrize("both_fail", [False, True])
+def test_longer_log_that_wins_an_election_adopts_the_deletion_that_it_has_missed(both_fail):
     world = two_replicas()
     world.write(3)
     world.run(600)
@@ -162,8 +177,15 @@ def test_longer_log_that_wins_an_election_adopts_the_deletion_that_it_has_missed
     world.cut.clear()
     assert not world.delete(2)
     world.kill(2)
-    world.restart(1, 2)
-    assert (world.state.leader, world.values(1)) == (1, [3, 4])
+    world.restart(1)
+    world.processes[2].start()
+    assert world.run(10_000, lambda: world.state.leader == 1)
+    if both_fail:
+        assert not world.replica(1).leads
+        world.kill(1, 2)
+        world.restart(1)
+    assert world.run(400_000, lambda: world.replica(1).leads)
+    assert world.values(1) == [3, 4]
 
 
 def test_emptied_follower_at_the_start_of_its_leader_is_compared_too():
@@ -208,6 +230,52 @@ def test_deletion_waits_for_a_follower_that_is_proposed_for_the_isr():
     world.processes[2].paused = world.processes[OTHER].paused = True
     response = world.ask(1, requests.delete_records("t", 1, timeout_ms=200), 2)
     assert response.topics[0].partitions[0].error_code == ErrorCode.REQUEST_TIMED_OUT
+
+
+# frequent deletions
+
+
+def purging(world, *, writes):
+    """Delete one more record each 50 ms. Return the list of the responses."""
+    responses, offsets = [], count(world.replica(1).log_start_offset + 1)
+
+    def purge():
+        if writes:
+            world.produce(1, "t", 0, b"1")
+        world.send(1, requests.delete_records("t", next(offsets), timeout_ms=30_000), 2, responses.append)
+        world.after(50, purge)
+
+    purge()
+    return responses
+
+
+@pytest.mark.parametrize("needs_snapshot", [False, True])
+def test_slow_follower_catches_up_with_a_start_that_keeps_moving(needs_snapshot):
+    world = two_replicas(synced=not needs_snapshot)
+    append(world, 0, count=3 if needs_snapshot else 1000)
+    world.write(1)
+    world.stop(2)
+    world.in_sync(1)
+    responses = purging(world, writes=needs_snapshot)
+    world.run(1000)
+    world.processes[2].sync_ms = lambda: 150
+    world.restart(2)
+    world.in_sync(1, 2)
+    assert not any(response.topics[0].partitions[0].error_code for response in responses)
+
+
+def test_deletions_go_on_if_the_follower_for_which_they_wait_has_failed():
+    world = without_follower(synced=False)
+    append(world, 0, count=3)
+    purging(world, writes=True)
+    world.run(1000)
+    world.processes[2].sync_ms = lambda: 150
+    world.processes[2].start()
+    leader = world.replica(1)
+    assert world.run(10_000, lambda: leader.start_holds)
+    world.kill(2)
+    held_at = leader.log_start_offset
+    assert world.run(LONGEST_HOLD_MS, lambda: leader.log_start_offset > held_at + 100)
 
 
 # the producers of deleted records

@@ -206,6 +206,17 @@ def test_unclean_leader_uses_no_deleted_offset_again():
     assert world.append([(None, b"x")]).base_offset == 7
 
 
+def test_first_remote_segment_has_the_producers_of_the_deleted_records():
+    world, leader, follower = new_world({})
+    world.stop(follower)
+    world.send_as(7, 0)
+    assert world.delete_records(1) == (0, 1)
+    world.write(10)
+    world.only_remote(6).rejoins(follower)
+    world.stop(leader)
+    assert world.send_as(7, 0) == 0
+
+
 @pytest.mark.parametrize("written", [7, 25])
 def test_start_from_before_an_unclean_election_hides_nothing_of_a_topic_that_is_tiered_since(written):
     world, leader, follower = new_world(UNCLEAN | {"remote.storage.enable": "false"})

@@ -358,8 +358,8 @@ class Fetcher:
             self._restart_at(
                 state, data.log_start_offset, data.snapshot_id.epoch, decoding(bytes(data.producer_snapshot))
             )
-        elif out_of_range and is_emptied:  # it has no start epoch, but begins after the end of the leader's log
-            state.start_diverges = True
+        elif out_of_range and is_emptied and data.log_start_offset < 0:
+            state.start_diverges = True  # it has no start epoch, but begins after the end of the leader's log
             self._retry_after(partition, RETRY_MS)
         elif error is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE and asked_for_start and partition.remote.segments:
             self._restart_at(state, partition.remote.start_offset, NO_EPOCH, decoding(b""))  # and then it is `moved`

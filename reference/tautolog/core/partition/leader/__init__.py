@@ -11,4 +11,5 @@ Read in this order:
 5. `leadership`: the leader confirms that it has not been replaced.
 6. `throttling`: followers that catch up wait for their share of the rate.
 7. `start_snapshots`: a follower behind the start of the log gets the producers of the deleted records.
+8. `start_holds`: deletions wait for a follower that they have outrun.
 """

@@ -11,7 +11,9 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.throttles import FOLLOWER_REPLICAS
+from tautolog.core.metadata import data_version
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.leader import start_holds
 from tautolog.core.partition.leader.positions import check_follower
 from tautolog.core.partition.leader.session import FollowerSession, add_partition
 from tautolog.core.partition.leader.start_snapshots import StartSnapshots
@@ -121,10 +123,14 @@ class Followers:
             # The offset of a follower whose log differs does not count, because its records are not those of this log.
             if Protection.KAFKA_13141_DIVERGING_FETCH in self._runtime.without and not refused.error_code:
                 self._acknowledged(session, partition, position.fetch_offset)
+            if refused.snapshot_id.end_offset > 0:
+                start_holds.note_position(self._runtime, partition, session.node_id, position)
             return session.reject(partition, refused)
         session.accept(partition, position)
         self._acknowledged(session, partition, position.fetch_offset)
         self._caught_up(partition, session.node_id)
+        if partition.start_holds or session.node_id not in partition.isr:
+            start_holds.note_position(self._runtime, partition, session.node_id, position)
         touched.append(partition)
         return None
 
@@ -168,6 +174,8 @@ class Followers:
             old.respond(superseded=True)
         now_ms, expected = self._runtime.now.monotonic_ms, {} if old is None else old.expected
         session = FollowerSession(self._runtime, self._reader, self._snapshots, node_id, now_ms, expected)
+        broker = self._metadata.image.brokers.get(node_id)
+        session.reports_tiered_start = broker is not None and data_version.of(broker) >= data_version.START_EPOCHS
         self._sessions[node_id] = session
         return session
 

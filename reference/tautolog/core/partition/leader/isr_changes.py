@@ -94,8 +94,9 @@ class IsrChanges:
         state, known = partition.in_sync, self._metadata.image
         if state is None or not membership.may_join(state, node_id, partition.log.local.high_watermark, known.brokers):
             return
-        if partition.starts_after(partition.start_offset_of(node_id)):
-            return  # as the next leader, it would undo a DeleteRecords that was acknowledged without it
+        # As the next leader, it would undo a DeleteRecords that it has missed, unless the metadata has the start.
+        if partition.remote.start_offset < 0 and partition.starts_after(partition.start_offset_of(node_id)):
+            return
         if not disks.stays_out(known, known.brokers[node_id], state.isr):
             self._propose(partition, [*state.isr, node_id])
 

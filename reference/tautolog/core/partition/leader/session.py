@@ -57,6 +57,7 @@ class FollowerSession:
     """The time of the last `compare_offsets`."""
     expected: dict[Partition, None]
     """The partitions that the follower should replicate, but has not requested yet."""
+    reports_tiered_start: bool = True
     broker_epoch: int = -1
     epoch: int = 0
     """The session epoch that the next fetch must have."""
@@ -83,7 +84,7 @@ class FollowerSession:
         """Drop an invalid position, and return its response. The follower will soon send another position."""
         self.forget(partition)
         self.expected[partition] = None
-        return self._snapshots.complete(partition, refusal)
+        return self._snapshots.complete(partition, self.node_id, refusal)
 
     def forget(self, partition: Partition) -> None:
         """The follower no longer follows this partition, or this broker no longer leads it."""

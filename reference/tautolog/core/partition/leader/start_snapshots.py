@@ -18,14 +18,15 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import failed
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Timer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import PartitionData
 
 KEPT_MS: Final = 10_000
 """How long a snapshot waits for the retry of its follower."""
 
-_Start: TypeAlias = tuple[Partition, int, int]
-"""A partition, its leader epoch and its start offset. A leader only appends, so a snapshot of these stays valid."""
+_Transfer: TypeAlias = tuple[Partition, int, int]
+"""A partition, its leader epoch and a follower. Within that epoch a snapshot stays true, even if the start moves."""
 
 
 class StartSnapshots:
@@ -33,30 +34,31 @@ class StartSnapshots:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._encoded: dict[_Start, bytes | None] = {}
-        """None while the snapshot is being encoded."""
+        self._responses: dict[_Transfer, tuple[PartitionData, Timer] | None] = {}
+        """Each response with its expiry, or None while it is being encoded."""
 
-    def complete(self, partition: Partition, refusal: PartitionData) -> PartitionData:
+    def complete(self, partition: Partition, node_id: int, refusal: PartitionData) -> PartitionData:
         """Return a response of `check_follower`, with the producers if it names a snapshot."""
         if refusal.snapshot_id.end_offset <= 0 or not partition.log.producers.producers:
             return refusal
-        start = partition, partition.leader_epoch, refusal.snapshot_id.end_offset
-        if start not in self._encoded:
-            self._encoded[start] = None
+        transfer = partition, partition.leader_epoch, node_id
+        if transfer not in self._responses:
+            self._responses[transfer] = None
             what = f"the producer snapshot of {partition}"
-            self._runtime.slices.start(what, self._encoding(start), failed=partial(self._forget, start))
-        if (encoded := self._encoded.get(start)) is None:
+            self._runtime.slices.start(what, self._encoding(transfer, refusal), partial(self._forget, transfer))
+        if (ready := self._responses.get(transfer)) is None:
             return failed(partition.index, ErrorCode.OFFSET_NOT_AVAILABLE)
-        refusal.producer_snapshot = encoded
-        return refusal
+        response, expiry = ready
+        expiry.cancel()
+        self._forget(transfer)
+        return response
 
-    def _encoding(self, start: _Start) -> Work:
-        partition, _, offset = start
-        producers = yield from partition.log.producers.copying_below(offset)
+    def _encoding(self, transfer: _Transfer, response: PartitionData) -> Work:
+        producers = yield from transfer[0].log.producers.copying_below(response.snapshot_id.end_offset)
         yield from producers.encoding()
-        encoded = self._encoded[start] = producers.encode()
-        self._runtime.after(KEPT_MS, partial(self._forget, start))
-        yield bytes_cost(len(encoded))
+        response.producer_snapshot = producers.encode()
+        self._responses[transfer] = response, self._runtime.after(KEPT_MS, partial(self._forget, transfer))
+        yield bytes_cost(len(response.producer_snapshot))
 
-    def _forget(self, start: _Start) -> None:
-        del self._encoded[start]
+    def _forget(self, transfer: _Transfer) -> None:
+        del self._responses[transfer]
