@@ -29,6 +29,8 @@ class Breaker(Protocol):
 
     def holds_back(self, job: Any, limit: Callable[[Any], float], run: Callable[[Any], None]) -> bool: ...
 
+    def ended(self, job: Any) -> None: ...
+
 
 @attrs.frozen(kw_only=True)
 class Subscription:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from support.draws import drawn
 from support.sizes import size
 from support.worker_world.scenario import DEAD, SOURCE, Scenario, named
+from tautolog.testing import simulated
+from tautolog.worker import Worker
 from tautolog.worker.monitoring.health import Vitals
 from tautolog.worker.monitoring.metrics import Metrics
 from tautolog.worker.worker import health_of
@@ -138,3 +142,44 @@ def test_each_message_gets_its_turn_as_a_probe(draws):
 @drawn(size(1, 10))
 def test_waiting_messages_expire_on_time(variant, draws):
     Expiry.check(draws, variant)
+
+
+@pytest.mark.parametrize(("concurrency", "most"), size([(5, 2)], [(1, 1), (2, 1), (5, 2), (16, 8)]))
+@simulated(seeds=1, faults=())
+async def test_probes_of_dependencies_that_hang_share_half_of_the_handlers(world, concurrency, most):
+    topics = ["hooks", "payments", "texts"]
+    cluster = await world.kafka(1, dict.fromkeys([*topics, "mails"], 1))
+    worker = Worker("shop", bootstrap=cluster.bootstrap, store="memory:", concurrency=concurrency)
+    state, hanging, probes, done = "refuses", set(), [], []
+
+    async def call(message):
+        if state == "refuses":
+            raise ConnectionError
+        if state == "hangs":
+            hanging.add(message.place)
+            probes.append((message.topic, len(hanging)))
+            try:
+                await asyncio.Event().wait()
+            finally:
+                hanging.remove(message.place)
+        done.append(message.topic)
+
+    @worker.on("mails")
+    async def mail(message):
+        done.append(message.topic)
+
+    for topic in topics:
+        worker.on(topic, wait_on=(ConnectionError, TimeoutError), timeout=9.999, longest_delay=1)(call)
+    await asyncio.gather(*(worker.send(topic, number) for topic in topics for number in range(20)))
+    running = asyncio.create_task(worker.run())
+    await asyncio.sleep(5)
+    state = "hangs"
+    await asyncio.sleep(36)
+    assert {topic for topic, _ in probes} == set(topics)
+    assert max(count for _, count in probes) == most
+    await worker.send("mails", 0)
+    assert await world.until(lambda: done == ["mails"], 1 if concurrency > 1 else 11)
+    state = "works"
+    assert await world.until(lambda: len(done) == 61, 20)
+    worker.stop()
+    await running

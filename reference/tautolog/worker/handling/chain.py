@@ -15,7 +15,7 @@ from tautolog.worker.delay.delays import with_original_offsets
 from tautolog.worker.handling.attempt_threads import note_default_threads
 from tautolog.worker.handling.django_connections import async_step
 from tautolog.worker.handling.lifespan import living
-from tautolog.worker.handling.outages import CircuitBreaker
+from tautolog.worker.handling.outages import CircuitBreaker, Probes
 from tautolog.worker.handling.pool import HandlerPool
 from tautolog.worker.handling.steps import Step
 from tautolog.worker.monitoring.spans import span_step
@@ -34,8 +34,10 @@ async def composed(options: Options, stopping: asyncio.Event) -> AsyncIterator[O
     note_default_threads()
     async with contextlib.AsyncExitStack() as resources:
         state = await resources.enter_async_context(living(options.lifespan, stopping))
+        probes = Probes(options.concurrency)
         subscriptions = {
-            topic: await _compose(one, options, resources, state) for topic, one in options.subscriptions.items()
+            topic: await _compose(one, options, resources, state, probes)
+            for topic, one in options.subscriptions.items()
         }
         yield attrs.evolve(options, subscriptions=subscriptions)
 
@@ -45,6 +47,7 @@ async def _compose(
     options: Options,
     resources: contextlib.AsyncExitStack,
     state: Step | None,
+    probes: Probes,
 ) -> Subscription:
     outer: list[Step | None] = [
         span_step(subscription, options.group),
@@ -60,7 +63,7 @@ async def _compose(
         subscription = attrs.evolve(subscription, handler=pool.handle)
     first: list[Step] = [with_original_offsets] if subscription.delayed else []
     if subscription.policy.wait_on:
-        breaker = CircuitBreaker(subscription.topic, subscription.policy)
+        breaker = CircuitBreaker(subscription.topic, subscription.policy, probes)
         subscription = attrs.evolve(subscription, breaker=breaker)
         first.append(breaker.observe)
     if (subscription.awaits or options.middlewares) and (as_request := async_step()):

@@ -2,6 +2,7 @@
 
 A message that fails with such an error runs again after the usual backoff. After `FAILURES_IN_A_ROW` different messages, the worker
 holds back all jobs of the handler, and lets one run each second as a *probe*. The first success lets all of them run.
+A probe of a dependency that hangs lasts until its timeout, so `Probes` limits how many run at a time.
 
 The worker cannot tell an outage from many messages for one dead URL. Three rules keep those from stopping the others:
 
@@ -40,10 +41,46 @@ WARN_SECONDS = 60.0
 FLOOD_LETTERS, FLOOD_SECONDS = 20, 60.0
 
 
+class Probes:
+    """The probes of all topics of a worker. They take at most half of its tasks, and half of a topic's processes."""
+
+    def __init__(self, concurrency: int) -> None:
+        self._concurrency = concurrency
+        self._has_begun: dict[Job, bool] = {}
+        self._turns: list[str] = []  # the topics that wait for room, or else one that hangs could always come first
+
+    def reserve(self, topic: str, job: Job | None) -> bool:
+        """Return whether this job may be a probe now. A topic that has no job gives up its turn."""
+        self._has_begun = {
+            probe: begun for probe, begun in self._has_begun.items() if begun or not probe.partition.revoked
+        }
+        active = [probe for probe, begun in self._has_begun.items() if begun or _can_start(probe)]
+        own = [probe for probe in active if probe.partition.subscription.topic == topic]
+        if topic not in self._turns:
+            self._turns.append(topic)
+        processes = job.partition.subscription.processes if job else None
+        waits_for_task = not all(self._has_begun[probe] for probe in own)
+        if job is None or waits_for_task or (processes and len(own) >= _half(processes)):
+            self._turns.remove(topic)
+            return False
+        if len(active) + self._turns.index(topic) >= _half(self._concurrency):
+            return False
+        self._turns.remove(topic)
+        self._has_begun[job] = False
+        return True
+
+    def begin(self, job: Job) -> None:
+        if job in self._has_begun:
+            self._has_begun[job] = True
+
+    def end(self, job: Job) -> None:
+        self._has_begun.pop(job, None)
+
+
 class CircuitBreaker:
     """Decides when the jobs of one handler may call their dependency. `is_probing` says whether it holds them back."""
 
-    def __init__(self, topic: str, policy: RetryPolicy) -> None:
+    def __init__(self, topic: str, policy: RetryPolicy, probes: Probes) -> None:
         self.is_probing = False
         self.threshold: float = FAILURES_IN_A_ROW
         self._topic = topic
@@ -51,8 +88,8 @@ class CircuitBreaker:
         self._failed_in_a_row: set[str] = set()
         self._reason = ""
         self._held: OrderedDict[Job, Callable[[Job], None]] = OrderedDict()
-        self._probe: Job | None = None  # until it begins
-        self._prefers_newest = False
+        self._probes = probes
+        self._prefers_newest = True
         self._timer: asyncio.TimerHandle | None = None
         self._next_warning = -math.inf
 
@@ -80,16 +117,15 @@ class CircuitBreaker:
             )
         if len(self._failed_in_a_row) >= self.threshold and not self.is_probing:
             self.is_probing = True
-            text = "%d messages of %s have failed in a row, so the worker tries one per second until one succeeds: %s"
+            text = "%d messages of %s have failed in a row, so the worker tries at most one per second until one succeeds: %s"
             log.warning(text, self.threshold, self._topic, reason)
         return max(LEAST_DELAY, self._policy.backoff(blocked.failures, random.random()))  # noqa: S311  # jitter
 
     def holds_back(self, job: Job, limit: Callable[[Job], float], run: Callable[[Job], None]) -> bool:
         """Whether the job must wait. If so, `run` gets it at its turn, or after `limit(job)` seconds."""
-        if job is self._probe:
-            self._probe = None
         if (blocked := job.partition.jobs.blocked.get(job)) and blocked.is_admitted:
             blocked.is_admitted = False
+            self._probes.begin(job)
             return False
         if not self.is_probing or (seconds := limit(job)) <= 0:
             self._held.pop(job, None)
@@ -100,6 +136,10 @@ class CircuitBreaker:
         job.partition.jobs.run_at(loop.time() + seconds, job, run)
         self._timer = self._timer or loop.call_later(PROBE_SECONDS, self._start_probe)
         return True
+
+    def ended(self, job: Job) -> None:
+        """A job that was not held back occupies its task no longer."""
+        self._probes.end(job)
 
     def _block(self, job: Job) -> Blocked:
         return job.partition.jobs.blocked.setdefault(job, Blocked(time.time(), self._reason))
@@ -112,14 +152,16 @@ class CircuitBreaker:
         for job in [job for job in self._held if job.partition.revoked]:
             del self._held[job]
         self._timer = asyncio.get_running_loop().call_later(PROBE_SECONDS, self._start_probe) if self._held else None
-        if self._probe is not None and _can_start(self._probe):  # it still waits for a free task
-            return
-        self._prefers_newest = not self._prefers_newest
         untried = (job for job in reversed(self._held) if not job.partition.jobs.blocked[job].failures)
         newest = next(filter(_can_start, untried), None) if self._prefers_newest else None
-        self._probe = newest or next(filter(_can_start, self._held), None)
-        if self._probe is not None:
-            self._admit(self._probe)
+        probe = newest or next(filter(_can_start, self._held), None)
+        if self._probes.reserve(self._topic, probe) and probe is not None:
+            self._prefers_newest = not self._prefers_newest
+            self._admit(probe)
+
+
+def _half(count: int) -> int:
+    return max(1, count // 2)
 
 
 def _can_start(job: Job) -> bool:

@@ -124,6 +124,9 @@ class Processor:
             return
         except Revoked:
             return
+        finally:
+            if breaker:
+                breaker.ended(job)
         if breaker and not any(partition.pending.get(message.offset, FIRST_ATTEMPT).is_blocked for message in left):
             partition.jobs.blocked.pop(job, None)
         if left:
