@@ -2,6 +2,7 @@
 
 The import comes first, because a module may prepare its settings before its own `django.setup()`. If Django refuses that import, the
 settings are those of `DJANGO_SETTINGS_MODULE`, or else those that `manage.py` in the working directory names.
+The same applies if a module is not found, because the settings may add its folder to `sys.path`.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def with_django(load: Callable[[], Result]) -> Result:
     try:
         result = _first_import(load)
     except Exception as error:
-        if not _asks_for_setup(error):
+        if not _asks_for_setup(error) and not (isinstance(error, ModuleNotFoundError) and _settings_extend_path()):
             raise
         if not _find_settings():
             raise UsageError(
@@ -92,6 +93,19 @@ def _asks_for_setup(error: Exception) -> bool:
     if isinstance(error, errors.ImproperlyConfigured):
         return not os.environ.get(VARIABLE) and not importlib.import_module("django.conf").settings.configured
     return isinstance(error, errors.AppRegistryNotReady)
+
+
+def _settings_extend_path() -> bool:
+    """Import the settings, if there are any. Return whether another attempt would search other folders."""
+    if _is_ready() or not importlib.util.find_spec("django") or not _find_settings():
+        return False
+    before = list(sys.path)
+    try:
+        importlib.import_module(os.environ[VARIABLE])
+    except Exception as error:  # noqa: BLE001  # it must not hide a typo in the name of the worker's module
+        log.warning("Django's settings cannot be imported: %s: %s", type(error).__name__, error)
+        return False
+    return sys.path != before
 
 
 def _find_settings() -> bool:

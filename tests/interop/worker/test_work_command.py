@@ -158,6 +158,24 @@ def test_module_that_needs_django_halfway_registers_everything_once(tmp_path):
     assert subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True) == "early own late 1\n"
 
 
+def test_django_app_is_found_in_a_folder_that_the_settings_add(tmp_path):
+    files = {name.replace("shop/", "apps/shop/"): text for name, text in DJANGO_PROJECT.items()}
+    files["settings.py"] = "import sys\nsys.path.append('apps')\n" + files.pop("apps/shop/settings.py")
+    files["manage.py"] = files["manage.py"].replace("shop.settings", "settings")
+    (tmp_path / "apps/shop").mkdir(parents=True)
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+
+    def load(target):
+        program = f"from tautolog.cli.workers.work import load; print(*load({target!r}).subscriptions)"
+        return subprocess.run(
+            [sys.executable, "-c", program], cwd=tmp_path, text=True, capture_output=True, check=False
+        )
+
+    assert load("shop.tasks:worker").stdout == "django\n"
+    assert "there is no module shop.typo" in load("shop.typo:worker").stderr
+
+
 def test_store_comes_from_a_variable_and_its_password_is_not_shown(refused, monkeypatch):
     monkeypatch.setenv("TAUTOLOG_STORE", "host=127.0.0.1 port=1 password=hunter2")
     said = refused("app:worker")
