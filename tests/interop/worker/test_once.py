@@ -432,3 +432,21 @@ def test_expired_ids_are_deleted_in_a_database_that_is_not_the_store(schema):
     with mock.patch.object(claims, "CLEAN_EVERY", 1):
         assert errors_of(partial(book, schema.url)) == ""
     assert schema.ask("SELECT hash FROM tautolog_ids WHERE hash IN (1, 2)") == [(2,)]
+
+
+async def commits_in_a_joined_session(task, seen):
+    async with task.once() as is_new:
+        seen.append(is_new)
+        if is_new:
+            with Session(task.connection, join_transaction_mode="create_savepoint") as session:
+                session.execute(sqlalchemy.text("INSERT INTO effects VALUES ('invoice')"))
+                session.commit()
+        if len(seen) == 1:
+            raise KeyError
+    if len(seen) == 2:
+        raise KeyError
+
+
+def test_commit_of_a_session_with_savepoints_counts_only_with_the_block(handle):
+    outcome = handle("connection", commits_in_a_joined_session)
+    assert (outcome.seen, outcome.effects) == ([True, True, False], ["invoice"])
