@@ -96,7 +96,7 @@ class Pauses(PartScenario):
         return fencing
 
     def _fail(self, partition: Assigned, _reason: str = "") -> None:
-        partition.lost = True
+        partition.lose()
         self._failed.append(partition)
 
     def _finish(self, number: int) -> None:

@@ -77,7 +77,7 @@ class Assigned:
         read_to: The end of all offsets that the worker and its store know, and the leader epoch in which they are valid.
         pending: What comes next for the unfinished messages that have run before, by offset.
         revoked: No job may start.
-        lost: Another worker may already own the partition: nothing may be committed. Only `membership.py` and `owned.py` set it.
+        lost: Another worker may already own the partition: nothing may be committed.
         expiring: Its lease was not renewed in time, and its handlers are cancelled.
         sort_out: The hook of `delay/` for fetched messages.
         commit, unsaved, marks, jobs, records: The parts that other modules own (`assigned_parts.py`).
@@ -132,6 +132,11 @@ class Assigned:
         """Let no job start any more."""
         self.revoked = True
         self.jobs.stop()
+
+    def lose(self) -> None:
+        """Let no job start, and commit nothing more. The next owner continues at the committed offset."""
+        self.lost = True
+        self.revoke()
 
     def abandon(self, jobs: Collection[Job]) -> None:
         """Give up these running jobs. Their handlers may continue, but can no longer write, and have not caused a crash."""

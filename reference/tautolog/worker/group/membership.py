@@ -217,8 +217,7 @@ class Membership:
         self._reported = sorted(assigned)
         if self._had_new_ids and not self._fencing.agreed:  # a worker has joined that would not fence these producers
             for one in self._owned.all if self._transactions else ():
-                one.lost = True
-                one.revoke()
+                one.lose()
         self._had_new_ids = self._fencing.agreed
         if self._handovers.busy and not self._handovers.agreed and self._routines:
             for one in self._owned.all:
@@ -365,15 +364,13 @@ class Membership:
                 "%s was taken over by another worker, which continues the work; if this recurs, look for long pauses of this process",
                 partition,
             )
-            partition.lost = True
-            partition.revoke()
+            partition.lose()
             self._runners.cancel([partition])
             asyncio.get_running_loop().call_later(LOST_SECONDS, self._leave_if_assigned, partition)
 
     def _fail(self, partition: Assigned, reason: str) -> None:
         """Join the group again after a failed transaction. Then the partition continues at its committed offset."""
-        partition.lost = True
-        partition.revoke()
+        partition.lose()
         if partition.commit.allowed:  # or else the next owner may have fenced its producer, as it should
             self.leave(CutOff(reason))
         else:
@@ -381,8 +378,7 @@ class Membership:
 
     def _refused(self, partition: Assigned) -> None:
         """Continue at the committed offsets after Kafka has refused a record. This worker is healthy, so it stays in the group."""
-        partition.lost = True
-        partition.revoke()
+        partition.lose()
         self._outdated.set()
 
     def _leave_if_assigned(self, partition: Assigned) -> None:
@@ -440,8 +436,7 @@ class Membership:
                 self._cluster.warn(
                     f"topic {partition.topic} was deleted and created again: the worker reads the new one"
                 )
-                source.partition.revoke()
-                source.partition.lost = True  # its offsets must not be committed to the new topic
+                source.partition.lose()  # its offsets must not be committed to the new topic
                 self._outdated.set()
 
     def _sources(self) -> list[tuple[TopicPartition, Source]]:

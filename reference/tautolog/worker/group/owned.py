@@ -192,7 +192,7 @@ class Owned:
     async def give_up(self, partitions: Collection[Assigned]) -> None:
         """Commit nothing more of these closing partitions."""
         for partition in partitions:
-            partition.lost = True  # a save that still waits must not write its records
+            partition.lose()  # a save that still waits must not write its records
         if self._transactions:
             await self._transactions.close([one.topic_partition for one in partitions])
 
@@ -241,6 +241,6 @@ class Owned:
             self._forget(partition)
 
     def _forget(self, partition: Assigned) -> None:
-        partition.lost = True
+        partition.lose()
         if self.closing.pop(partition, None):
             self._occupied.closing.remove(partition.topic_partition)
