@@ -14,6 +14,7 @@ from typing import Any
 from aiokafka import AIOKafkaConsumer
 
 from tautolog.worker.connections import kafka
+from tautolog.worker.connections.connection import IDLE_MS
 from tautolog.worker.errors import UsageError
 from tautolog.worker.options import Options
 
@@ -28,6 +29,7 @@ AIOKAFKA: Mapping[str, Any] = {
 DEFAULTS: Mapping[str, Any] = {
     **AIOKAFKA,
     "auto_offset_reset": "earliest",
+    "connections_max_idle_ms": IDLE_MS,
     "isolation_level": "read_committed",
     "metadata_max_age_ms": 10_000,  # the worker finds new partitions within this time
     "max_batch_size": 16_384,  # this and the next two are of the producers
@@ -86,7 +88,7 @@ def of(options: Options, name: str) -> dict[str, Any]:
 
 
 def of_producer(options: Options, name: str) -> dict[str, Any]:
-    """The settings of a producer. Its records wait while it renews its metadata, so it does that as rarely as aiokafka."""
+    """The settings of a producer. It renews its metadata as rarely as aiokafka's producer."""
     return {**of(options, name), "metadata_max_age_ms": AIOKAFKA["metadata_max_age_ms"], **kafka.usable(options.kafka)}
 
 

@@ -8,13 +8,14 @@ import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.partitioner import DefaultPartitioner
 
-from support.sizes import seeds
+from support.sizes import seeds, size
 from tautolog.core.controller import from_clock
-from tautolog.protocol.messages.api_keys import INIT_PRODUCER_ID, PRODUCE
+from tautolog.protocol.messages.api_keys import INIT_PRODUCER_ID, METADATA, PRODUCE
 from tautolog.protocol.records import codecs
 from tautolog.testing import assert_holds, simulated
 from tautolog.worker import SendError, Worker
 from tautolog.worker.connections import batches, producer
+from tautolog.worker.connections.connection import BrokerConnection
 
 pytestmark = pytest.mark.slow
 calm = simulated(seeds=1, faults=())
@@ -206,7 +207,7 @@ def writers(cluster, partition):
     return [(header.producer_id, header.producer_epoch, header.base_sequence) for header, _ in log.reader.batches(0)]
 
 
-@pytest.mark.parametrize("old_begins", [False, True])
+@pytest.mark.parametrize("old_begins", size([False], [False, True]))
 @calm
 async def test_producer_that_outlives_its_cluster_loses_no_record(world, old_begins, monkeypatch):
     monkeypatch.setattr(from_clock, "producer_id", lambda _: 0)  # as in Apache Kafka
@@ -249,3 +250,35 @@ async def test_new_cluster_does_not_give_out_the_producer_ids_of_the_one_before_
     for number, web in enumerate([new, old, new, old]):
         await web.send("orders", number)
     assert await numbers(cluster) == [0, 1, 2, 3]
+
+
+@calm
+async def test_topics_share_their_lookups_and_each_names_only_those_that_need_it(world, monkeypatch):
+    cluster, topics = await world.kafka(1, {}), [f"tenant-{number}" for number in range(60)]
+    web = Worker("web", bootstrap=cluster.bootstrap, kafka={"metadata_max_age_ms": 10_000})
+    ask, lookups = BrokerConnection.ask, []
+
+    async def ask_and_count(connection, api, request, seconds):
+        if api.key == METADATA:
+            lookups.append(len(request.topics))
+            await asyncio.sleep(0.05)
+        return await ask(connection, api, request, seconds)
+
+    async def send_to(names, after_seconds):
+        await asyncio.sleep(after_seconds)
+        lookups.clear()
+        began = world.now
+        await asyncio.gather(*(web.send(name, 1) for name in names))
+        return world.now - began
+
+    monkeypatch.setattr(BrokerConnection, "ask", ask_and_count)
+    await send_to(topics, 0)  # the broker creates them
+    assert len(lookups) < 10
+    await send_to(topics, 11)
+    assert lookups == [60]
+    assert await send_to(topics[:2], 6) < 0.05  # a renewal runs beside the records
+    assert lookups == [2]
+    cluster.brokers[0].kill()
+    asyncio.get_running_loop().call_later(5, cluster.brokers[0].restart)
+    await send_to(topics, 0)
+    assert len(lookups) < 30

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import product
 
 import pytest
 
+from support.sizes import every, size
 from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.testing import simulated
@@ -69,8 +71,7 @@ class Shop:
         assert await self._world.until(lambda: self._cluster.is_ready)
 
 
-@pytest.mark.parametrize("has_commit", [True, False])
-@pytest.mark.parametrize("guarantee", ["at-least-once", "inbox"])
+@pytest.mark.parametrize(("guarantee", "has_commit"), every(3, product(["at-least-once", "inbox"], [True, False])))
 @calm
 async def test_worker_notices_that_the_log_has_shrunk_within_an_epoch(world, guarantee, has_commit, caplog):
     shop = Shop(world, await world.kafka(1, {"orders": 1}), guarantee)
@@ -84,7 +85,7 @@ async def test_worker_notices_that_the_log_has_shrunk_within_an_epoch(world, gua
     await shop.process("newer", 8)
 
 
-@pytest.mark.parametrize("brokers", [1, 3])
+@pytest.mark.parametrize("brokers", size([3], [1, 3]))
 @calm
 async def test_each_recovered_restore_of_one_backup_has_new_epochs_and_producer_ids(world, brokers):
     """Each log is longer than the last one when the worker starts, so only the epochs tell them apart."""

@@ -15,7 +15,7 @@ from aiokafka import TopicPartition
 from aiokafka.errors import GroupAuthorizationFailedError
 from aiokafka.structs import OffsetAndMetadata
 
-from tautolog.client.protocol import CREATE_TOPICS, FIND_COORDINATOR, OFFSET_FETCH
+from tautolog.client.protocol import CREATE_TOPICS, FIND_COORDINATOR, OFFSET_FETCH, name_of_code
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -28,7 +28,6 @@ from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, Thr
 CREATE_WITHOUT_REFUSAL = CREATE_TOPICS._replace(highest=5)
 """The versions of CreateTopics that a broker accepts above its quota, and throttles afterwards. It refuses later
 versions (KIP-599)."""
-NO_COORDINATOR = ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 
 
 class Admin:
@@ -64,7 +63,9 @@ class Admin:
             if not one.error_code
         }
         if answer.error_code or any(partition not in found for partition in partitions):
-            raise AnswerError(f"the coordinator of the group {group} returned an error instead of its offsets")
+            codes = [answer.error_code, *(part.error_code for topic in answer.topics for part in topic.partitions)]
+            what = next(map(name_of_code, filter(None, codes)), "an incomplete response")
+            raise AnswerError(f"the coordinator of the group {group} returned {what} instead of its offsets")
         return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
 
     async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str]) -> None:

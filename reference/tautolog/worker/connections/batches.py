@@ -85,6 +85,7 @@ class PartitionQueue:
 
     Attributes:
         is_busy: A request has its batch, or it waits for new metadata.
+        failures: The number of failed requests since the last acknowledgement.
         unknown_errors: How often Kafka has answered the current batch with UNKNOWN_SERVER_ERROR.
 
     """
@@ -92,7 +93,7 @@ class PartitionQueue:
     def __init__(self, topic: str, number: int, batch_bytes: int) -> None:
         self.topic, self.number = topic, number
         self.is_busy = False
-        self.unknown_errors = 0
+        self.failures = self.unknown_errors = 0
         self._room = batch_bytes - batch.HEADER_SIZE
         self._waiting: deque[QueuedRecord] = deque()
         self._waiting_bytes = 0
@@ -156,7 +157,7 @@ class PartitionQueue:
         return self._encoded
 
     def acknowledge(self, base_offset: int) -> None:
-        sent = self._end_batch()
+        sent, self.failures = self._end_batch(), 0
         self._sequence = (self._sequence + len(sent)) % SEQUENCES
         self._most_records = max(self._most_records, 2 * len(sent))
         for offset, entry in enumerate(sent, base_offset):

@@ -11,7 +11,7 @@ import base64
 import contextlib
 import itertools
 import logging
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Coroutine, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from aiokafka import TopicPartition
@@ -26,6 +26,7 @@ from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequest
 from tautolog.worker.connections.connection import Address, BrokerConnection
 from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, RefusedError, describe, topic_error
+from tautolog.worker.connections.retries import backoff_seconds
 
 log = logging.getLogger("tautolog.worker")
 
@@ -60,8 +61,15 @@ class Topic(NamedTuple):
     leaders: dict[int, Leader]
 
 
+class _Lookup(NamedTuple):
+    """A Metadata request that has not been sent yet, so that it can take more topics."""
+
+    names: dict[str, None]
+    task: asyncio.Task[None]
+
+
 class KnownCluster:
-    """The connections of a worker, and the answers about the topics `names`.
+    """The connections of a worker, and the answers about the topics `names` and those of `look_up`.
 
     Attributes:
         id: The id of the cluster.
@@ -87,7 +95,10 @@ class KnownCluster:
         self.stale = asyncio.Event()
         self.brokers: dict[int, Address] = {}
         self._names = dict.fromkeys(names)
-        self._hedged: dict[asyncio.Task[Any], None] = {}
+        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._lookups: dict[tuple[bool, bool], _Lookup] = {}  # by `may_create` and `is_retry`
+        self._looking_up = asyncio.Lock()
+        self._next_retry = 0.0
         parts = (address.strip().rpartition(":") for address in bootstrap.split(","))
         self._bootstrap = [Address(host.strip("[]"), int(port)) for host, _, port in parts]
         self.answering: list[Address] = []
@@ -97,18 +108,13 @@ class KnownCluster:
         self._warned: dict[str, float] = {}
 
     def close(self) -> None:
-        for task in self._hedged:
+        for task in self._tasks:
             task.cancel()
         for connection in self._connections.values():
             connection.close()
 
-    def follow(self, name: str) -> None:
-        """Add a topic to `names`."""
-        self._names[name] = None
-
-    def unfollow(self, name: str) -> None:
-        """Forget a topic that does not exist."""
-        del self._names[name]
+    def forget_missing(self, name: str) -> None:
+        """Forget a topic of `look_up` that does not exist."""
         self.missing.discard(name)
 
     def leader(self, partition: TopicPartition) -> Leader:
@@ -136,13 +142,7 @@ class KnownCluster:
 
         async def ask(address: Address) -> tuple[int, Any]:
             # A cancelled request closes its connection, so a broker with a slow login would always be too late.
-            task = asyncio.create_task(self._ask(address, api, request))
-            self._hedged[task] = None
-            task.add_done_callback(self._forget)
-            await asyncio.wait([task])
-            if task.cancelled():
-                raise NoAnswerError(f"the connection to {address} was closed")
-            version, answer = task.result()
+            version, answer = await _result(self._begin(self._ask(address, api, request)))
             if api is METADATA:
                 _check_brokers(answer)
             return version, answer
@@ -159,28 +159,44 @@ class KnownCluster:
         if node not in self.brokers:
             await self.refresh_from_any()
         if node is not None:
-            self._learn(*await self.ask(node, METADATA, _metadata_request(self._names)))
+            self._learn(self._names, *await self.ask(node, METADATA, _metadata_request(self._names)))
 
     async def refresh_from_any(self) -> Address:
         """Ask about the topics, and return the address that has responded first."""
-        address, response = await self.ask_any(self.answering, METADATA, _metadata_request(self._names))
-        self._learn(*response)
-        self.answering = [address]
-        return address
+        return await self._describe(self._names)
+
+    async def look_up(self, name: str, *, may_create: bool = False, is_retry: bool = False) -> None:
+        """Ask about one topic. Calls that wait at the same time share a request, which names only their topics.
+
+        A retry goes to another broker. However many topics fail, there is one such request in `retry_backoff_ms`.
+        """
+        kind, now = (may_create, is_retry), asyncio.get_running_loop().time
+
+        async def send() -> None:
+            await asyncio.sleep(self._next_retry - now() if is_retry else 0)
+            async with self._looking_up:
+                if is_retry:
+                    self._next_retry = now() + backoff_seconds(self.settings)
+                    self.ask_another_broker_next()
+                names = self._lookups.pop(kind).names
+                if may_create:  # its errors are about the creation, and do not say whether a topic exists
+                    await self.ask_any(self.answering, METADATA, _metadata_request(names, may_create=True))
+                await self._describe(names)
+
+        if kind not in self._lookups or self._lookups[kind].task.done():  # `close` cancels it
+            self._lookups[kind] = _Lookup({}, self._begin(send()))
+        self._lookups[kind].names[name] = None
+        await _result(self._lookups[kind].task)
 
     async def is_created_for_producers(self, name: str) -> bool:
         """Let a broker that creates topics for producers do so. Return whether this missing topic then exists."""
         now = asyncio.get_running_loop().time
         until = now() + CREATE_SECONDS
-        while True:
-            await self.ask_any(self.answering, METADATA, _metadata_request([name], may_create=True))
-            await self.refresh()
-            if name not in self.missing:
-                return True
-            self.ask_another_broker_next()
-            if now() >= until:
-                return False
+        await self.look_up(name, may_create=True)
+        while name in self.missing and now() < until:
             await asyncio.sleep(CREATE_SECONDS / 15)
+            await self.look_up(name, may_create=True, is_retry=True)
+        return name not in self.missing
 
     async def fenced_and_silent(self, brokers: Mapping[int, Address]) -> int | None:
         """Return one of these brokers that has left the cluster and is silent. A client notices any other departure by itself."""
@@ -228,8 +244,21 @@ class KnownCluster:
             self._warned[text] = now
             log.warning("%s", text)
 
+    async def _describe(self, names: Collection[str]) -> Address:
+        address, response = await self.ask_any(self.answering, METADATA, _metadata_request(names))
+        self._learn(names, *response)
+        self.answering = [address]
+        return address
+
+    def _begin(self, request: Coroutine[Any, Any, Item]) -> asyncio.Task[Item]:
+        """Start a request that outlasts a cancelled caller."""
+        task = asyncio.create_task(request)
+        self._tasks[task] = None
+        task.add_done_callback(self._forget)
+        return task
+
     def _forget(self, task: asyncio.Task[Any]) -> None:
-        del self._hedged[task]
+        del self._tasks[task]
         if not task.cancelled():
             task.exception()  # or else asyncio logs the error of a request that another broker has served
 
@@ -282,13 +311,13 @@ class KnownCluster:
                     found[TopicPartition(topic.name, partition.partition_index)] = partition.offset
         return {topic_partition: found[topic_partition] for topic_partition in partitions if topic_partition in found}
 
-    def _learn(self, version: int, answer: Any) -> None:
+    def _learn(self, names: Iterable[str], version: int, answer: Any) -> None:
         _check_brokers(answer)
         self.id, self.controller = answer.cluster_id or "", answer.controller_id
         self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
         described = {topic.name: topic for topic in answer.topics}
-        self.errors = {}
-        for name in self._names:
+        for name in names:
+            self.errors.pop(name, None)
             code = described[name].error_code if name in described else ErrorCode.UNKNOWN_SERVER_ERROR
             if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 self.topics.pop(name, None)
@@ -316,9 +345,11 @@ class KnownCluster:
         self.missing.discard(name)
 
 
-def backoff_seconds(settings: Mapping[str, Any]) -> float:
-    """The delay before a failed request is repeated."""
-    return max(float(settings["retry_backoff_ms"]), 10.0) / 1000
+async def _result(task: asyncio.Task[Item]) -> Item:
+    await asyncio.wait([task])
+    if task.cancelled():
+        raise NoAnswerError("the connection to the broker was closed")
+    return task.result()
 
 
 def _metadata_request(names: Iterable[str], *, may_create: bool = False) -> MetadataRequest:

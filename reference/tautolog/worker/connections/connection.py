@@ -2,11 +2,18 @@
 
 It carries one request at a time, and opens itself when it is needed. A request that fails or is cancelled closes it, so an answer
 never reaches another request. Each failure is a `KafkaError` whose text names the broker and the reason.
+
+A request gets a new connection if the old one may no longer work: after an unexpected error code (`retries.py`), when
+it has been idle, and before its login expires (KIP-368). That costs a handshake more than a second login on the same
+connection, but also works if the new token names another principal, which a broker refuses there.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
+import socket
 import ssl
 from collections.abc import Mapping
 from typing import Any, NamedTuple
@@ -14,12 +21,21 @@ from typing import Any, NamedTuple
 from tautolog.client.protocol import Api, Session, name_of_code
 from tautolog.protocol.errors import ProtocolError
 from tautolog.protocol.frames import SIZE_BYTES
+from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages._base import Message
 from tautolog.worker.connections.logins import log_in
 from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, RefusedError
+from tautolog.worker.connections.retries import has_unexpected_error
 
 BUFFER_BYTES = 2**20
 LONGEST_THROTTLE_SECONDS = 300.0
+IDLE_MS = 30_000
+"""The default of `connections_max_idle_ms`. NATs and load balancers forget an idle connection without telling its ends,
+some after a minute. The next request would wait for its whole timeout, which is longer than a session of the group."""
+USED_LIFETIME = 0.85
+"""A login is used for this share of its lifetime, so that the last request arrives in time."""
+SASL_AUTHENTICATE = Api(api_keys.SASL_AUTHENTICATE, 0, 1)
+"""Version 1 tells the lifetime."""
 
 
 class Address(NamedTuple):
@@ -46,6 +62,7 @@ class BrokerConnection:
         self._session = Session(settings["client_id"])
         self._lock = asyncio.Lock()
         self._used = 0.0
+        self._logged_in_until = math.inf
         self._throttled_until = 0.0
 
     async def ask(self, api: Api, request: Message, seconds: float) -> tuple[int, Any]:
@@ -69,7 +86,10 @@ class BrokerConnection:
             if not self._is_usable():
                 await self._open()
             if (version := self._session.version(api)) is not None:
-                return version, await self._exchange(api.key, version, request)
+                response = await self._exchange(api.key, version, request)
+                if has_unexpected_error(response):
+                    self.close()
+                return version, response
         except BaseException:
             self.close()
             raise
@@ -86,8 +106,8 @@ class BrokerConnection:
     def _is_usable(self) -> bool:
         if self._streams is None or self._streams[0].at_eof() or self._streams[1].is_closing():
             return False
-        idle_ms = self._settings["connections_max_idle_ms"]
-        return idle_ms is None or asyncio.get_running_loop().time() - self._used < idle_ms / 1000
+        now, idle_ms = asyncio.get_running_loop().time(), self._settings["connections_max_idle_ms"]
+        return now < self._logged_in_until and (idle_ms is None or now - self._used < idle_ms / 1000)
 
     async def _open(self) -> None:
         self.close()
@@ -95,6 +115,7 @@ class BrokerConnection:
         protocol = self._settings["security_protocol"]
         tls = self._settings["ssl_context"] if protocol.endswith("SSL") else None
         self._streams = await asyncio.open_connection(*self._address, ssl=tls, limit=BUFFER_BYTES)
+        _keep_alive(self._streams[1].get_extra_info("socket"))
         answer = await self._exchange(*Session.first_request())
         if answer.error_code:
             raise AnswerError(
@@ -102,7 +123,16 @@ class BrokerConnection:
             )
         self._session.learn(answer)
         if protocol.startswith("SASL"):
-            await log_in(self._settings, self._address.host, f"the broker at {self._address}", self._exchange)
+            await log_in(self._settings, self._address.host, f"the broker at {self._address}", self._login_step)
+
+    async def _login_step(self, key: int, version: int, request: Message) -> Any:
+        if key != SASL_AUTHENTICATE.key:
+            return await self._exchange(key, version, request)
+        began = asyncio.get_running_loop().time()
+        response = await self._exchange(key, self._session.version(SASL_AUTHENTICATE) or version, request)
+        lifetime_ms = response.session_lifetime_ms
+        self._logged_in_until = began + USED_LIFETIME * lifetime_ms / 1000 if lifetime_ms > 0 else math.inf
+        return response
 
     async def _exchange(self, key: int, version: int, request: Message) -> Any:
         assert self._streams is not None
@@ -140,3 +170,17 @@ class BrokerConnection:
         elif self._session.answers == 1 and not protocol.startswith("SASL"):
             hint = "; it may require SASL"
         return NoAnswerError(f"{broker} has closed the connection{hint}")
+
+
+def never_long_idle(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """The settings for heartbeats and commits, whose connections no setting keeps for longer than `IDLE_MS`."""
+    return {**settings, "connections_max_idle_ms": min(settings.get("connections_max_idle_ms") or IDLE_MS, IDLE_MS)}
+
+
+def _keep_alive(connected: socket.socket | None) -> None:
+    """A connection also looks idle while a JoinGroup waits for the other members, which may take minutes."""
+    idle_option = getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", None)  # Linux, or macOS
+    if connected is not None and idle_option is not None:
+        with contextlib.suppress(OSError):  # the first request reports a connection that is closed already
+            connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            connected.setsockopt(socket.IPPROTO_TCP, idle_option, IDLE_MS // 1000)

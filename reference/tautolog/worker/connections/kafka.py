@@ -13,7 +13,7 @@ from aiokafka.abc import AbstractTokenProvider
 from aiokafka.errors import KafkaConnectionError, KafkaError, NodeNotReadyError
 
 from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.connections.connection import Address
+from tautolog.worker.connections.connection import Address, never_long_idle
 from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import NULL
@@ -94,7 +94,7 @@ def check_security(bootstrap: str, settings: Mapping[str, Any]) -> None:
 
 def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str) -> AIOKafkaProducer:
     """Create a transactional producer. It waits for all in-sync replicas."""
-    settings = _accepted(AIOKafkaProducer, more)
+    settings = _accepted(AIOKafkaProducer, never_long_idle(more))
     settings |= {"acks": "all", "enable_idempotence": True, "max_request_size": MAX_REQUEST_BYTES}
     settings["value_serializer"] = lambda value: None if value is NULL else value
     with refused_settings():

@@ -5,7 +5,7 @@ it already (`batches.py`). aiokafka's producer cannot be told to do that, and a 
 
 | Kafka | `write` |
 |---|---|
-| does not respond, has no leader, or has an error that passes | waits without a limit, and warns |
+| does not respond, has no leader, or has any other error | waits without a limit, and warns |
 | has no such topic, and does not create it | raises `MissingTopicError` |
 | denies the permission | raises one of `DENIED` |
 | refuses a record when it is alone in its batch | raises `RecordRefusedError` |
@@ -42,7 +42,7 @@ from tautolog.worker.connections.batches import (
     partition_of_key,
     size_in_batch,
 )
-from tautolog.worker.connections.cluster import GRACE_SECONDS, WARN_SECONDS, KnownCluster, backoff_seconds
+from tautolog.worker.connections.cluster import GRACE_SECONDS, WARN_SECONDS, KnownCluster
 from tautolog.worker.connections.refusals import (
     DENIED,
     OF_RECORD,
@@ -52,6 +52,7 @@ from tautolog.worker.connections.refusals import (
     error_of,
     topic_error,
 )
+from tautolog.worker.connections.retries import backoff_seconds
 from tautolog.worker.message import Record
 
 log = logging.getLogger("tautolog.worker")
@@ -71,7 +72,6 @@ UNKNOWN_TRIES = 6
 """UNKNOWN_SERVER_ERROR usually passes. If it does not, a record may be its cause."""
 SLOW_SECONDS = 3.0
 """Records that have waited this long cause a warning."""
-LONGEST_DELAY = 2.0
 REQUEST_BYTES = 16 << 20
 """The limit for a request with several batches. Above `socket.request.max.bytes` (100 MiB), a broker just closes the connection."""
 NO_ANSWER = "no answer"
@@ -93,8 +93,8 @@ class Producer:
         self._codec = Codec[settings["compression_type"] or "uncompressed"]
         self._loop = asyncio.get_running_loop()
         self._id: ProducerId | None = None  # for the partitions that have none
-        self._asking_for_id = asyncio.Lock()
-        self._fresh_until: dict[str, float] = {}  # for the metadata of each topic
+        self._asking_for_id: asyncio.Task[KafkaError | None] | None = None
+        self._looked_up: dict[str, float] = {}  # the time of each topic's metadata
         self._lookups: dict[str, asyncio.Task[KafkaError | None]] = {}
         self._queues: dict[tuple[str, int], PartitionQueue] = {}
         self._unfinished: dict[PartitionQueue, None] = {}
@@ -193,13 +193,19 @@ class Producer:
         return task
 
     def _begin_lookups(self, highest: Mapping[str, int]) -> list[asyncio.Task[KafkaError | None]]:
-        """Ask about the topics whose metadata are old, or lack the highest partition that the caller needs."""
-        now, known = self._loop.time(), self._cluster.topics
-        return [
-            self._lookup(topic)
-            for topic, number in highest.items()
-            if now >= self._fresh_until.get(topic, 0.0) or topic not in known or number not in known[topic].leaders
-        ]
+        """Ask about the topics whose metadata are old, or lack the highest partition that the caller needs.
+
+        Return the lookups that the caller must wait for. A topic in steady use has none, because it is renewed early.
+        """
+        now, known, max_age = self._loop.time(), self._cluster.topics, self._settings["metadata_max_age_ms"] / 1000
+        needed = []
+        for topic, number in highest.items():
+            age = now - self._looked_up.get(topic, -math.inf)
+            if age >= max_age or topic not in known or number not in known[topic].leaders:
+                needed.append(self._lookup(topic))
+            elif age >= max_age / 2:
+                self._lookup(topic)
+        return needed
 
     def _lookup(self, topic: str, *, after_failure: bool = False) -> asyncio.Task[KafkaError | None]:
         if topic not in self._lookups or self._lookups[topic].done():
@@ -213,17 +219,14 @@ class Producer:
 
     async def _look_up(self, topic: str, *, after_failure: bool) -> KafkaError | None:
         """Wait until the producer has its id and new metadata of the topic. Return the error if it never will."""
-        cluster, delay = self._cluster, backoff_seconds(self._settings)
-        cluster.follow(topic)
-        if after_failure:
-            cluster.ask_another_broker_next()
+        cluster, failures = self._cluster, 0
         while True:
             try:
-                await cluster.refresh()
+                await cluster.look_up(topic, is_retry=after_failure or failures > 0)
                 if topic in cluster.missing:
                     self.problem = describe(MissingTopicError(topic))
                     if not await cluster.is_created_for_producers(topic):
-                        cluster.unfollow(topic)
+                        cluster.forget_missing(topic)
                         return MissingTopicError(topic)
                     self.problem = NO_ANSWER
                 if (code := cluster.errors.get(topic)) == ErrorCode.INVALID_TOPIC_EXCEPTION:
@@ -235,22 +238,29 @@ class Producer:
                 return error
             except KafkaError as error:
                 self.problem = describe(error)
-                cluster.ask_another_broker_next()
-                await asyncio.sleep(delay)
-                delay = min(2 * delay, LONGEST_DELAY)
+                failures += 1
+                await asyncio.sleep(backoff_seconds(self._settings, failures))
             else:
-                self._fresh_until[topic] = self._loop.time() + self._settings["metadata_max_age_ms"] / 1000
+                self._looked_up[topic] = self._loop.time()
                 return None
 
     async def _get_id(self) -> None:
-        async with self._asking_for_id:
-            if self._id is not None:
-                return
-            request = InitProducerIdRequest(None, 2**31 - 1)
+        """All topics share one request, and its failure."""
+        if self._id is None:
+            if self._asking_for_id is None or self._asking_for_id.done():
+                self._asking_for_id = self._begin(self._ask_for_id())
+            await self._learn([self._asking_for_id])
+
+    async def _ask_for_id(self) -> KafkaError | None:
+        request = InitProducerIdRequest(None, 2**31 - 1)
+        try:
             _, (_, response) = await self._cluster.ask_any(self._cluster.answering, INIT_PRODUCER_ID, request)
-            if response.error_code:
-                raise error_of(response.error_code)
-            self._id = ProducerId(response.producer_id, response.producer_epoch)
+        except KafkaError as error:
+            return error
+        if response.error_code:
+            return error_of(response.error_code)
+        self._id = ProducerId(response.producer_id, response.producer_epoch)
+        return None
 
     def _enqueue(self, entries: Iterable[QueuedRecord]) -> None:
         topics, available = self._cluster.topics, dict[str, list[int]]()
@@ -371,8 +381,9 @@ class Producer:
 
     async def _recover(self, queue: PartitionQueue) -> None:
         """Let a queue continue after a failure, with new metadata."""
+        queue.failures += 1
         try:
-            await asyncio.sleep(backoff_seconds(self._settings))
+            await asyncio.sleep(backoff_seconds(self._settings, queue.failures))
             error = await asyncio.shield(self._lookup(queue.topic, after_failure=True))
         finally:
             queue.is_busy = False

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import itertools
 import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
@@ -25,6 +26,7 @@ from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import ASK_SECONDS, KnownCluster
 from tautolog.worker.connections.creation import Wanted, provide
 from tautolog.worker.connections.refusals import AnswerError, topic_error
+from tautolog.worker.connections.retries import backoff_seconds
 from tautolog.worker.delay.schedule import LEVELS
 from tautolog.worker.errors import UsageError
 
@@ -43,7 +45,8 @@ SEGMENT_BYTES = 50 * 2**20
 TRIM_SECONDS = 30.0
 """The time between two deletions of finished records."""
 LONGEST_NAME = 249
-LOOKS, LOOK_SECONDS = 100, 0.1
+LOOK_SECONDS = 10.0
+"""The brokers know a new topic within this time."""
 
 
 class Names(NamedTuple):
@@ -108,15 +111,17 @@ async def prepare(names: Names, cluster: KnownCluster, admin: Admin) -> int:
     await cluster.refresh()
     _check_permissions(names, cluster)
     await provide(admin, await missing(names, cluster))
-    for _ in range(LOOKS):
+    now = asyncio.get_running_loop().time
+    until = now() + LOOK_SECONDS
+    for failures in itertools.count(1):
         found = {name: await configs_of(cluster, name) for name in (names.wait, names.due) if name in cluster.topics}
         if names.wait in found and names.due in found and None not in found.values():
             break
-        await asyncio.sleep(LOOK_SECONDS)
+        if now() >= until:
+            raise AnswerError(f"the brokers do not know the topics {names.wait} and {names.due} yet")
+        await asyncio.sleep(backoff_seconds(cluster.settings, failures))
         cluster.ask_another_broker_next()
         await cluster.refresh()
-    else:
-        raise AnswerError(f"the brokers do not know the topics {names.wait} and {names.due} yet")
     if (count := len(cluster.topics[names.wait].leaders)) < LEVELS.stop:
         raise UsageError(
             f"the wait topic {names.wait} needs {LEVELS.stop} partitions, and has {count}: "

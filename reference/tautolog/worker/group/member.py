@@ -32,11 +32,12 @@ from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tautolog.worker.connections.admin import NO_COORDINATOR, find_coordinator
-from tautolog.worker.connections.cluster import GRACE_SECONDS, KnownCluster, backoff_seconds, by_topic
-from tautolog.worker.connections.connection import UnsupportedError
+from tautolog.worker.connections.admin import find_coordinator
+from tautolog.worker.connections.cluster import GRACE_SECONDS, KnownCluster, by_topic
+from tautolog.worker.connections.connection import UnsupportedError, never_long_idle
 from tautolog.worker.connections.kafka import LEAVE_SECONDS
 from tautolog.worker.connections.refusals import DENIED, NoAnswerError, describe, error_of, topic_error
+from tautolog.worker.connections.retries import MUST_JOIN, NO_COORDINATOR, OF_CONNECTION, backoff_seconds
 from tautolog.worker.errors import WorkerError, first_of
 from tautolog.worker.group.assignors import AssignorCluster, MemberAssignment, MemberSubscription
 
@@ -49,10 +50,11 @@ HEARTBEAT = Api(api_keys.HEARTBEAT, 1, 4)
 OFFSET_COMMIT = Api(api_keys.OFFSET_COMMIT, 2, 8)
 LEAVE_GROUP = Api(api_keys.LEAVE_GROUP, 0, 2)
 DESCRIBE_GROUPS = Api(api_keys.DESCRIBE_GROUPS, 0, 5)
-MUST_JOIN = ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID
-PASSING = (*NO_COORDINATOR, ErrorCode.REQUEST_TIMED_OUT)
+PASSING = (*NO_COORDINATOR, *OF_CONNECTION, ErrorCode.REQUEST_TIMED_OUT)
 OTHER_TOPICS_SECONDS = 300.0
 """How often the leader looks for new partitions in the topics that only other members read."""
+UNASSIGNED_TOPICS_SECONDS = 10.0
+"""The same while the leader has assigned no partition of such a topic, as after an error in its metadata."""
 
 
 class Listener(Protocol):
@@ -99,7 +101,7 @@ class Member:
         self._instance_id = settings["group_instance_id"]
         self._identity = MemberIdentity() if self._instance_id is None else identity
         self._assignors = {assignor.name: assignor for assignor in settings["partition_assignment_strategy"]}
-        self._cluster = KnownCluster(bootstrap, settings, ())
+        self._cluster = KnownCluster(bootstrap, never_long_idle(settings), ())
         self._coordinator: int | None = None
         self._generation: _Generation | None = None
         self._subscription: list[str] = []
@@ -107,6 +109,8 @@ class Member:
         self._may_inherit = self._instance_id is not None  # the assignment of a predecessor, without a rebalance
         self._must_join, self._must_look = asyncio.Event(), asyncio.Event()
         self._committing: asyncio.Task[Any] | None = None
+        self._failed_commits = 0
+        self._next_commit = 0.0
 
     async def run(self, listener: Listener) -> None:
         """Stay in the group until this is cancelled. Raises `KafkaError` if the group refuses, and `WorkerError` if it is fenced."""
@@ -141,11 +145,15 @@ class Member:
             ):  # or else it could arrive later, and rewind the offsets
                 await asyncio.wait([self._committing])
                 continue
+            if (delay := self._next_commit - asyncio.get_running_loop().time()) > 0:
+                await asyncio.sleep(delay)
+                self._next_commit = 0.0
+                continue
             request = OffsetCommitRequest(
                 self._group, generation.number, generation.member_id, self._instance_id, topics=topics
             )
             task = self._committing = asyncio.create_task(self._try_commit(request))
-            task.add_done_callback(lambda done: done.cancelled() or done.exception())  # the caller may have given up
+            task.add_done_callback(self._count_commit)
             await asyncio.wait([task])
             code = ErrorCode.REQUEST_TIMED_OUT if task.cancelled() else task.result()
             if not code:
@@ -154,7 +162,6 @@ class Member:
                 self._lose(generation, code)
                 break
             is_in_doubt = True
-            await self._back_off()
         raise (KafkaError if is_in_doubt else CommitFailedError)("the group has had a rebalance")
 
     async def leave(self) -> None:
@@ -175,8 +182,10 @@ class Member:
         while True:
             await listener.before_join()
             self._generation = None
+            failures = 0
             while (generation := await self._try_join()) is None:
-                await self._back_off()
+                failures += 1
+                await self._back_off(failures)
             self._generation = generation
             listener.assigned(generation.partitions)
             await self._must_join.wait()
@@ -242,7 +251,7 @@ class Member:
         ]
         timeouts = int(self._settings["session_timeout_ms"]), self._rebalance_timeout_ms
         api = JOIN_GROUP if self._instance_id is None else JOIN_WITH_INSTANCE_ID
-        while True:
+        for _ in range(2):  # the first response may only bring the member id (KIP-394)
             member_id = self._identity.member_id
             request = JoinGroupRequest(self._group, *timeouts, member_id, self._instance_id, "consumer", protocols)
             response = await self._ask(api, request, self._rebalance_timeout_ms / 1000)
@@ -250,6 +259,7 @@ class Member:
                 self._identity.member_id = response.member_id
             if response.error_code != ErrorCode.MEMBER_ID_REQUIRED:
                 return response
+        raise error_of(response.error_code, self._group)
 
     async def _assign(self, assignor: Any, joined: Any) -> list[SyncGroupRequestAssignment]:
         members = {member.member_id: MemberSubscription.decode(member.metadata) for member in joined.members}
@@ -268,23 +278,34 @@ class Member:
 
     async def _send_heartbeats(self) -> None:
         interval = self._settings["heartbeat_interval_ms"] / 1000
+        # A connection may be dead without a sign, so half of the remaining session is kept for a new one. That attempt
+        # gets the whole timeout, because the coordinator may only be slow.
+        first_seconds = max((self._settings["session_timeout_ms"] / 1000 - interval) / 2, GRACE_SECONDS)
         while True:
             await asyncio.sleep(interval)
+            failures = 0
             while generation := self._generation:
                 request = HeartbeatRequest(self._group, generation.number, generation.member_id, self._instance_id)
-                with contextlib.suppress(NoAnswerError):
-                    code = (await self._ask(HEARTBEAT, request)).error_code
+                with contextlib.suppress(NoAnswerError, TimeoutError):
+                    async with asyncio.timeout(None if failures else first_seconds):
+                        code = (await self._ask(HEARTBEAT, request)).error_code
                     if code in MUST_JOIN:
                         self._lose(generation, code)
                     if code in MUST_JOIN or generation is not self._generation or self._is_accepted(code):
                         break
-                await self._back_off()
+                failures += 1
+                await self._back_off(failures)
 
     async def _follow_topics(self) -> None:
+        now = asyncio.get_running_loop().time
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(OTHER_TOPICS_SECONDS):
-                    await self._must_look.wait()
+            until = now() + OTHER_TOPICS_SECONDS
+            while not self._must_look.is_set():
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(UNASSIGNED_TOPICS_SECONDS):
+                        await self._must_look.wait()
+                if now() >= until or 0 in self._assigned_sizes.values():
+                    break
             self._must_look.clear()
             if generation := self._generation:
                 with contextlib.suppress(NoAnswerError):
@@ -317,6 +338,14 @@ class Member:
                 if code in MUST_JOIN or code == ErrorCode.FENCED_INSTANCE_ID or not self._is_accepted(code):
                     return code
         return ErrorCode.NONE
+
+    def _count_commit(self, attempt: asyncio.Task[int]) -> None:
+        """The backoff outlasts a call of `commit`, because the next save repeats a commit that was refused."""
+        if attempt.cancelled() or attempt.exception() or attempt.result():
+            self._failed_commits += 1
+            self._next_commit = attempt.get_loop().time() + backoff_seconds(self._settings, self._failed_commits)
+        else:
+            self._failed_commits = 0
 
     def _lose(self, generation: _Generation, code: int) -> None:
         """Begin to join again. An error about an earlier generation means nothing."""
@@ -359,8 +388,8 @@ class Member:
             raise NoAnswerError(describe(error)) from error
         return response
 
-    async def _back_off(self) -> None:
-        await asyncio.sleep(backoff_seconds(self._settings))
+    async def _back_off(self, failures: int) -> None:
+        await asyncio.sleep(backoff_seconds(self._settings, failures))
 
     @property
     def _rebalance_timeout_ms(self) -> int:

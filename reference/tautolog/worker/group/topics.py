@@ -16,6 +16,7 @@ from aiokafka.errors import KafkaError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import describe, topic_error
+from tautolog.worker.connections.retries import backoff_seconds
 from tautolog.worker.errors import UsageError, WorkerError
 from tautolog.worker.group.member import Member
 from tautolog.worker.message import TOPIC_NAME_RULE
@@ -40,11 +41,13 @@ class Topics:
         """Keep the metadata current, and call `refreshed` after each answer. Raises `WorkerError` if a topic is refused."""
         cluster, now = self._cluster, asyncio.get_running_loop().time
         asked = told = now()
+        failures = 0
         while True:
-            await asyncio.sleep(max(LEAST_SECONDS, cluster.settings["retry_backoff_ms"] / 1000))
+            await asyncio.sleep(max(LEAST_SECONDS, backoff_seconds(cluster.settings, failures)))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_SECONDS):
                     await cluster.stale.wait()
+            failures = failures + 1 if cluster.stale.is_set() else 0
             if self.unreachable or cluster.stale.is_set() or cluster.missing or cluster.errors or not self._agree():
                 cluster.ask_another_broker_next()
             elif now() - asked < cluster.settings["metadata_max_age_ms"] / 1000:

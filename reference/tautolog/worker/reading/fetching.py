@@ -27,6 +27,7 @@ from tautolog.protocol.messages.fetch import PartitionData
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.epochs import OffsetAndEpoch, ends_of_epochs
 from tautolog.worker.connections.refusals import describe, topic_error
+from tautolog.worker.connections.retries import MOVED, backoff_seconds
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.reading.backlog import Backlog, DamagedError
@@ -37,18 +38,6 @@ log = logging.getLogger("tautolog.worker")
 DAMAGED_SECONDS = 2.0
 REPLICA_SECONDS = 300.0
 """After this time the leader is asked again which replica is nearest (KIP-392)."""
-MOVED = {
-    ErrorCode.FENCED_LEADER_EPOCH,
-    ErrorCode.INCONSISTENT_TOPIC_ID,
-    ErrorCode.LEADER_NOT_AVAILABLE,
-    ErrorCode.NOT_LEADER_OR_FOLLOWER,
-    ErrorCode.OFFSET_NOT_AVAILABLE,
-    ErrorCode.REPLICA_NOT_AVAILABLE,
-    ErrorCode.UNKNOWN_LEADER_EPOCH,
-    ErrorCode.UNKNOWN_TOPIC_ID,
-    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-}
-"""The errors that end when the worker gets new metadata. They are part of each election."""
 
 
 class Readable(Protocol):
@@ -75,6 +64,7 @@ class Source(Generic[Place]):
         end: The high watermark, or None before the first answer.
         stable: The offset at which an open transaction holds this reader back, or None.
         answers: The number of answers without an error.
+        failures: The number of failed fetches since the last such answer.
         not_before: The time of the event loop until which it is not fetched.
         replica: The follower that serves it, and until when.
         fetching: A request for it is under way.
@@ -90,7 +80,7 @@ class Source(Generic[Place]):
         self.backlog = backlog
         self.end: int | None = None
         self.stable: int | None = None
-        self.answers = 0
+        self.answers = self.failures = 0
         self.not_before = 0.0
         self.replica = (-1, 0.0)
         self.fetching = False
@@ -182,6 +172,7 @@ class Fetcher(Generic[Place]):
 
     def _accept(self, source: Source[Place], data: PartitionData, *, first: bool) -> None:
         source.answers += 1
+        source.failures = 0
         source.end = data.high_watermark
         is_held_back = self._committed and 0 <= data.last_stable_offset < data.high_watermark
         source.stable = data.last_stable_offset if is_held_back else None
@@ -213,7 +204,8 @@ class Fetcher(Generic[Place]):
 
     def _delay(self, sources: Sequence[Source[Place]]) -> None:
         for source in sources:
-            source.not_before = _now() + self._settings["retry_backoff_ms"] / 1000
+            source.failures += 1
+            source.not_before = _now() + backoff_seconds(self._settings, source.failures)
             source.replica = -1, 0.0
 
     async def _check_positions(self, node: int, epochs: dict[Source[Place], int]) -> None:

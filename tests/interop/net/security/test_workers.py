@@ -3,6 +3,8 @@
 import asyncio
 import re
 import shlex
+import socket
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,9 +16,12 @@ from support.wire.secured import Secured
 from support.workers import QUICK, running, until
 from tautolog.cli.main import tautolog
 from tautolog.client import configs as client_config
+from tautolog.client.protocol import METADATA
 from tautolog.worker import Reject, SendError, Worker, WorkerError
 from tautolog.worker import running as worker_running
 from tautolog.worker.connections import connection as worker_connection
+from tautolog.worker.connections.cluster import ONLY_BROKERS
+from tautolog.worker.settings import DEFAULTS
 
 GUIDE = Path(__file__).parents[4] / "docs/how-to/permissions-and-quotas.md"
 
@@ -37,6 +42,23 @@ def test_worker_logs_in(secured, mechanism):
     worker.on("logins")(lambda _: None)
     asyncio.run(worker.run(lambda line: (lines.append(line), worker.stop())))
     assert "is ready" in lines[0]
+
+
+def test_login_is_renewed_before_it_expires(secured):
+    """The broker closes the connection at the first request after three seconds."""
+    security, _ = client_config.split(secured.client_config("BRIEF"))
+    address = worker_connection.Address("127.0.0.1", secured.ports["BRIEF"])
+
+    async def ask_twice():
+        with closing(
+            worker_connection.BrokerConnection(address, DEFAULTS | client_config.for_aiokafka(security))
+        ) as connection:
+            await connection.ask(METADATA, ONLY_BROKERS, 60)
+            assert connection._streams[1].get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+            await asyncio.sleep(3.1)
+            return await connection.ask(METADATA, ONLY_BROKERS, 60)
+
+    assert asyncio.run(ask_twice())[1].brokers
 
 
 @pytest.mark.parametrize(

@@ -45,6 +45,8 @@ ANSWERED_ONCE |= {"describe_groups", "consumer_group_describe", "share_group_des
 ANSWERED_ONCE |= {"describe_transactions", "describe_producers", "describe_log_dirs"}
 """These APIs give the same answer however often a name comes. Only the groups of `WITH_GROUPS` get an answer for each entry."""
 
+pytestmark = pytest.mark.usefixtures("producer_ids_from_zero")
+
 
 @pytest.fixture(scope="module")
 def brokers():
