@@ -402,6 +402,18 @@ OTHERS: dict[str, list[Other]] = {
             "can still [remove it](../how-to/test-a-broker.md#findings)",
             Why.LOSS,
         ),
+        Other(
+            "A reassignment replaces a running one, and goes back to the original replicas",
+            "ends at once",
+            "[never ends](../how-to/test-a-broker.md#findings) until it is cancelled",
+            Why.HANG,
+        ),
+        Other(
+            "A reassignment names only brokers that are fenced or shutting down",
+            "INVALID_REPLICA_ASSIGNMENT, as for a new topic",
+            "accepts it, and the move waits until they return",
+            Why.HANG,
+        ),
         Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never responds", Why.HANG),
         Other(
             "A new thread count in a dynamic config",
