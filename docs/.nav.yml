@@ -4,6 +4,7 @@ nav:
   - Test a broker:
       - how-to/test-a-broker.md
       - how-to/check-your-kafka.md
+      - reference/stateful-test.md
       - reference/checkers.md
       - reference/anomalies.md
       - reference/histories.md

@@ -4,11 +4,15 @@ A search ends at its first finding, so the long limits cost time only when a tes
 """
 
 # ruff: noqa: T201  # `ARGS=-s` shows the findings, for the guide
+import json
 import re
+import subprocess
+from pathlib import Path
 
 import attrs
 import pytest
 
+from support.command import command
 from support.servers import apache_kafka
 from tautolog.testing import ExternalKafka, KafkaMachine
 
@@ -22,6 +26,26 @@ LONGEST_SEARCH_S = 1400
 @pytest.fixture(autouse=True)
 def _own_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize(("version", "brokers", "not_tested"), [("4.4.0", 3, 0), ("3.9.1", 1, 3)])
+def test_fixed_tests_demand_only_what_apache_kafka_does(version, brokers, not_tested, tmp_path):
+    with apache_kafka.running(version, tmp_path, brokers) as kafka:
+        code, text = command("test-broker", kafka.bootstrap, "--minutes", 0, "--json")
+    others = [test for test in json.loads(text)["tests"] if test["verdict"] != "holds"]
+    assert (code, len(others)) == (0, not_tested), others
+
+
+def test_replaced_reassignments_end_as_the_bug_report_says(tmp_path):
+    folder, printed = Path(__file__).parents[2] / "examples" / "found_bugs" / "replaced_reassignment", ""
+    with apache_kafka.running("4.4.0", tmp_path, brokers=3) as kafka:
+        java = ["java", "-cp", f"{apache_kafka.cache_of('4.4.0')}/*", "ReplacedReassignment.java", kafka.bootstrap]
+        with subprocess.Popen(java, cwd=folder, stdout=subprocess.PIPE, text=True) as program:
+            for line in program.stdout:
+                printed += line
+                if action := {"Stop broker 2.\n": kafka.stop, "Start broker 2.\n": kafka.start}.get(line):
+                    action(2)
+    assert f"```text\n{printed}```" in (folder / "README.md").read_text(encoding="utf-8"), printed
 
 
 def test_late_end_of_a_transaction_is_found_with_an_address_alone(tmp_path):

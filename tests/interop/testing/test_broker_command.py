@@ -63,7 +63,7 @@ def test_bug_in_transactions_hides_no_other_row_and_only_our_names_are_touched(b
     other.on_request = note_change
     other.on_frame = lambda key, frame: frame[:4] + bytes(4) + frame[8:] if key == keys.END_TXN else frame
     Path("known.txt").write_text("lost-record\n", encoding="utf-8")
-    options = ["--prefix", "mine-", "--known", "known.txt", "--out", "out", "--seed", 0, "--json"]
+    options = ["--prefix", "mine-", "--known", "known.txt", "--out", "out", "--seed", 0, "--json", "--no-tests"]
     code, text = command("test-broker", other.bootstrap, *options)
     report = json.loads(text)
     rows = {row["name"]: row for row in report["guarantees"]}
@@ -126,9 +126,10 @@ def test_static_members_leave_for_good_so_that_their_groups_can_be_deleted_at_on
 
 def test_shell_line_that_fails_is_quoted_and_is_no_verdict(other):
     steps = saved(*SET_UP, ("fault", {"fault": "stop", "broker": 1}))
-    lines = ["--stop", "echo no container {id}; exit 3", "--start", "true"]
+    lines = ["--stop", "TOKEN=s3cr3t; echo $TOKEN has no container {id}; exit 3", "--start", "true"]
     code, text = command("test-broker", other.bootstrap, "--replay", steps, "--json", *lines)
-    assert (code, json.loads(text)["error"].endswith("exit code 3: no container 1")) == (2, True)
+    assert (code, json.loads(text)["error"].endswith("exit code 3: *** has no container 1")) == (2, True)
+    assert "s3cr3t" not in text
 
 
 def test_requests_that_the_workload_has_held_are_saved_as_steps(other):

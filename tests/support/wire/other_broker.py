@@ -47,6 +47,8 @@ class OtherBroker(socketserver.ThreadingTCPServer):
         assert version <= self.highest.get(key, version), f"API {key} is not offered in version {version}"
         self.on_request(key, request)
         upstream.sendall(b"".join(codec.encode_request(key, version, correlation_id, client_id, request)))
+        if key == api_keys.PRODUCE and not request.acks:
+            return b""
         response = codec.decode_response(key, version, _frame(upstream))[1]
         for entry in (response, *getattr(response, "brokers", ()), *getattr(response, "coordinators", ())):
             if getattr(entry, "port", None) == self.upstream:

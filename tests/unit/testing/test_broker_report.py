@@ -5,6 +5,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
+import attrs
 import pytest
 
 from support.command import command
@@ -43,7 +44,7 @@ def test_guarantee_holds_only_with_work_and_otherwise_has_a_reason():
     assert rows["lost-record"] == ("holds", "records: 4")
     assert rows["moved-record"] == ("violated", "new, in 1 of 2 examples: twice")
     assert rows["torn-transaction"] == ("not tested", "transactions: no ACL")
-    assert rows["skipped-record"] == ("not tested", "it broke only after moved-record, perhaps as a consequence")
+    assert rows["skipped-record"] == ("violated", "it broke only after moved-record, perhaps as a consequence")
     assert rows["broker-failed"] == ("not tested", "simulator: only there can the test look into a broker")
     assert rows["two-owners"] == ("not tested", "no example has exercised it")
 
@@ -81,7 +82,7 @@ def test_known_consequence_is_excused_only_after_its_cause():
     totals = Totals(known.parse("moved-record\nskipped-record after moved-record"), is_real=True)
     failed = example(failure="moved-record: 1 twice", also_broken=["skipped-record: 1 again"])
     rows = rows_of(totals, example({("skipped-record", "records"): 1}), failed)
-    assert rows["skipped-record"] == ("holds", "records: 1; it broke only after moved-record, perhaps as a consequence")
+    assert rows["skipped-record"] == ("violated", "it broke only after moved-record, perhaps as a consequence")
     assert (totals.has_new_failure, totals.known_but_not_shown()) == (False, [])
     totals.add(example(failure="skipped-record: 1 again"))
     assert totals.has_new_failure
@@ -101,6 +102,31 @@ def test_later_examples_find_each_bug_and_leave_out_only_the_guilty_features(bug
     assert {guilty for guilty, _ in found} == {None, *bugs}
     assert found[1][0] is None
     assert found[50:].count((None, FEATURES - bugs.keys())) > 40
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_new"),
+    [
+        ("lost-record of background-input-1 was at offset  # bug 7", False),
+        ("lost-record of background-input-1 was acknowledged", True),
+        ("lost-commit\nlost-record after lost-commit", False),
+        ("lost-record after lost-commit", True),
+    ],
+)
+def test_line_about_the_search_matches_the_same_bug_in_a_fixed_test(lines, is_new):
+    totals = Totals(known.parse(lines), is_real=True)
+    totals.add(attrs.evolve(example(failure="lost-record: record 1 of orders-0 was at offset 0"), test="seek"))
+    assert totals.has_new_failure == is_new
+
+
+@pytest.mark.parametrize(
+    "line", ["sshpass -p s3cr3t ssh kafka-{id} stop", "curl -u admin:s3cr3t host/{id}", "echo s3cr3t | sudo -S stop"]
+)
+def test_command_that_repeats_a_failure_has_no_secret(line, tmp_path):
+    target = ExternalKafka("127.0.0.1:1", stop=shell.ShellLine(line), start=shell.ShellLine("true"))
+    files, repeat = Run(target, tmp_path, "", as_json=False)._save("lost", Failure("", "", {"txt": b"", "json": b""}))
+    assert line.replace("s3cr3t", "***") in repeat
+    assert "s3cr3t" not in files["report"].read_text(encoding="utf-8") + repr(target)
 
 
 def test_rare_bug_hides_no_feature_for_ever():
@@ -157,6 +183,13 @@ def test_shell_line_that_hangs_is_named_and_the_second_signal_ends_it(tmp_path, 
         ("127.0.0.1:1 --max-version Fetch", "write API=N"),
         ("127.0.0.1:1 --prefix a/b", "--prefix 'a/b'"),
         ("127.0.0.1:1 --command-config absent", "--command-config"),
+        ("127.0.0.1:1 --test absent", "there is no fixed test 'absent'"),
+        ("127.0.0.1:1 --test seek --no-tests", "give only one of"),
+        ("127.0.0.1:1 --test seek --stop true --start true", "--stop is for the search"),
+        ("127.0.0.1:1 --no-tests --minutes 0", "a search needs some time"),
+        ("127.0.0.1:1 --replay steps.json --test seek", "--test has no effect with --replay"),
+        ("--test seek", "--test needs the address"),
+        ("--list-tests --minutes 1", "--minutes has no effect"),
         ("--tries 2", "--tries needs --replay"),
         ("--replay steps.json --known known.txt", "--known has no effect"),
         ("--replay steps.json", "comes from real brokers"),

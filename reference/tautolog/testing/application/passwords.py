@@ -28,6 +28,8 @@ _PLACES: Final = [
         r"""authorization["']?: ?["']?\w+ (?P<bare>[^\s'"]+)""",
         r'jaas[._]config=[^;\n]*?\buser_[\w-]+="(?P<double>[^"]+)"',
         rf"\b(?:mysql|mariadb)\b[^\n|;]*? (?-i:-p){_VALUE}",
+        rf"\b(?:sshpass|(?:docker|podman|oc|az) login\b[^\n|;&]*?) +(?-i:-p) *{_VALUE}",
+        rf"\becho +{_VALUE} *\| *(?:sudo +(?-i:-S)|[^\n|;&]*--password-stdin)",
         rf"\b(?:redis|valkey)-cli\b[^\n|;]*? -a +{_VALUE}",
     )
 ]

@@ -11,6 +11,7 @@ Read the modules in this order:
 * `inspection`: reads everything after a failover, and ends a run.
 * `targets`: where the brokers are. Only `simulator` and `real` know how bytes and time move.
 * `failures`: the message and the files of a failure. `shrinking` removes the steps that it does not need.
+* `fixed`: the short, named tests that `tautolog test-broker` runs before its search.
 * `report`: what `tautolog test-broker` adds, so that a run goes on after a finding.
 
 Only `machine`, its `strategies`, `search` and `report` import Hypothesis, so `tautolog replay` works without it.

@@ -492,7 +492,7 @@ class Cluster:
         application if the brokers lack its APIs.
         In `churn_percent` of the rounds, an application gets a fault of `disturb`.
         In `late_percent` of its turns, a request of an application is held for some seconds, as by `hold`.
-        `features` adds static members, operators and more; [the guide](../how-to/test-a-broker.md#features) lists their names.
+        `features` adds static members, operators and more; [the reference](stateful-test.md#features) lists their names.
         The call leaves out those in `lacks`.
         """
         session, configs = self._session, topic_config({} if config is None else config)
@@ -778,13 +778,16 @@ class Cluster:
                     f"this Kafka refuses a part of the test, which is left out:{refused}"
                 )
             if left:
-                problem = f"these topics and groups of the test {'are kept' if keep else 'were not deleted'}: {', '.join(left)}"
-                if sys.exception() is None and not keep:
-                    warnings.warn(problem, stacklevel=3)
-                else:
-                    under_hypothesis.warn_without_failing(problem)
+                self._warn_of_left(left, keep=keep)
         finally:
             self._session.transport.close()
+
+    def _warn_of_left(self, left: Sequence[str], *, keep: bool) -> None:
+        problem = f"these topics and groups of the test {'are kept' if keep else 'were not deleted'}: {', '.join(left)}"
+        if sys.exception() is None and not keep:
+            warnings.warn(problem, stacklevel=4)
+        else:
+            under_hypothesis.warn_without_failing(problem)
 
     # arguments
 

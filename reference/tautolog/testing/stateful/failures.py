@@ -6,6 +6,7 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
+from copy import copy
 from hashlib import sha256
 from math import inf
 from typing import Any, Final
@@ -45,6 +46,8 @@ NAME: Final = "stateful"
 RULES: Final = "at-least-once,forbid=torn-transaction+poll-skip+nonmonotonic-poll"
 """The rules by which the checkers check a run. They include the linearizability of each partition."""
 _LISTED_RECORDS: Final = 5
+_NEVER_READ: Final = ("unseen", "unprocessed")
+"""These anomalies show a loss only if the consumers have read to the end."""
 _DROP_UNSYNCED_WRITES: Final = ("power-off", "fail-sync")
 
 
@@ -104,6 +107,7 @@ class Findings:
         self.own_failure = own_failure
         self._fail_on_known_flaws = fail_on_known_flaws
         self._blame = session.model.blame()
+        self._has_read_all = last_read is not None and last_read.ok and not session.unfinished
         self.whole_history = history.lines()
         left_out = session.model.records.shortened_topics() | self._blame.topics
         self.checked_history = history.lines(left_out) if left_out else self.whole_history
@@ -117,6 +121,13 @@ class Findings:
         self.story = self._story(steps, last_read)
         self.plan = self._plan(steps, simulated)
 
+    def about(self, violation: Violation) -> Findings:
+        """The same run with another `cause`."""
+        other = copy(self)
+        other.cause, other.sighting = self._anomaly(violation), violation.sighting
+        other.plan = attrs.evolve(self.plan, settings={**self.plan.settings, "finding": violation.name})
+        return other
+
     def _cause(self) -> tuple[Anomaly | None, Sighting | None]:
         """The model comes before the checkers, because it has its findings in the order of time."""
         of_checkers = self.of_checkers.cause
@@ -124,7 +135,7 @@ class Findings:
             return _broker_failure(of_checkers, self._failures[0])
         if self._blame.of_brokers:
             return self._anomaly(self._blame.of_brokers[0]), self._blame.of_brokers[0].sighting
-        if of_checkers is not None and of_checkers.name in {"unseen", "unprocessed"} and self.session.unfinished:
+        if of_checkers is not None and of_checkers.name in _NEVER_READ and self.session.unfinished:
             return next(iter(self.of_checkers.examples.get("unconverged", ())), of_checkers), None  # it says why
         if of_checkers is not None:
             is_about_a_record = any(of_checkers.text.startswith(f"{number} ") for number in of_checkers.records)
@@ -200,7 +211,8 @@ class Findings:
         broken = [(violation.name, f"{violation.name}: {violation}") for violation in self._blame.of_brokers]
         of_model = {kind for kind, _ in broken}
         for name in self.of_checkers.forbidden:
-            if (kind := guarantee_name(name)) not in of_model:
+            is_proved = self._has_read_all or name not in _NEVER_READ
+            if (kind := guarantee_name(name)) not in of_model and is_proved:
                 broken += [(kind, f"{name}: {anomaly.text}") for anomaly in self.of_checkers.examples[name]]
         return broken
 
@@ -350,13 +362,19 @@ def _name(findings: Findings) -> str:
 
 def message(findings: Findings) -> list[str]:
     """The lines that tell a failure."""
-    cause, transport = findings.cause, findings.session.transport
+    cause = findings.cause
     found = ["Kafka has broken no guarantee"]
     if cause is not None:
         found = [f"broken guarantee: {guarantee_of_anomaly(cause)}", f"{cause.name}: {cause.text}"]
+    return [*found, *course(findings)]
+
+
+def course(findings: Findings) -> list[str]:
+    """The lines that tell what has happened in a run."""
+    transport = findings.session.transport
     errors = [f"errors in all responses: {seen}"] if (seen := str(findings.session.refusals.errors)) else []
     identifiers = transport.identifiers.lines() if isinstance(transport, SocketTransport) else []
-    return [*found, *_unaccepted_losses(findings), "steps:", *findings.story, *errors, *identifiers]
+    return [*_unaccepted_losses(findings), "steps:", *findings.story, *errors, *identifiers]
 
 
 def _unaccepted_losses(findings: Findings) -> list[str]:

@@ -3,6 +3,7 @@
 The `workload` of such a plan has the number of `brokers`, the `steps`, and perhaps the `failure` that the test itself has raised, and `fail_on_known_flaws`.
 The `settings` are `fsync`, `configs`, `check_invariants`, `small_limits` and the version of Tautolog. With `real`, the steps come from real brokers, and `finding` is the kind of their failure.
 The `workload` may then have an `excerpt`: fewer steps that are more likely to fail there again (`real/excerpt.py`).
+With the setting `test`, they come from that fixed test, whose single requests are not steps.
 """
 
 from __future__ import annotations
@@ -20,7 +21,17 @@ from tautolog.testing.stateful.real.transport import faults_of
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog_checkers import Outcome
 
-_SETTINGS: Final = ("fsync", "configs", "check_invariants", "small_limits", "tautolog", "checksums", "real", "finding")
+_SETTINGS: Final = (
+    "fsync",
+    "configs",
+    "check_invariants",
+    "small_limits",
+    "tautolog",
+    "checksums",
+    "real",
+    "finding",
+    "test",
+)
 _WORKLOAD: Final = ("brokers", "steps", "excerpt", "failure", "fail_on_known_flaws")
 
 

@@ -29,14 +29,23 @@ from tautolog.testing.stateful.refusals import Refusals
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
 from tautolog.testing.stateful.topic_policy import REPLICAS, TopicPolicy
 from tautolog.testing.stateful.transport import Transport
-from tautolog.testing.stateful.unusable import RefusedError, UnusableKafkaError
+from tautolog.testing.stateful.unusable import (
+    DeadBrokerError,
+    MalformedResponseError,
+    MissingApiError,
+    RefusedError,
+    SlowBrokerError,
+    UnusableKafkaError,
+)
 
 RECOVERY_MS: Final = 90_000
 """How long each wait may last when there are no faults."""
 REPLICATION_MS: Final = 5000
 """How long a read waits for a record to reach the followers, which `acks=1` acknowledges before."""
 LAST_ATTEMPT_MS: Final = 4000
-"""How long the run tries to delete its topics and groups on a Kafka that is unusable."""
+"""How long the run tries to delete its topics and groups on a Kafka that is dead or slow."""
+CLEANING_MS: Final = 12_000
+"""The same after a wrong response or a refusal. It outlasts the session of a member that cannot leave its group."""
 READER, LAST_PRODUCER = "reader", "last-producer"
 _AFTER_A_FAILURE_MS: Final = 3000
 """Replaces `RECOVERY_MS` when one such wait has failed, because the verdict is known then."""
@@ -56,7 +65,8 @@ class Session:
         self._policy = TopicPolicy(self.refusals, is_real=transport.is_real)
         self.producers: dict[str, RecordedProducer] = {}
         self.consumers: dict[str, RecordedConsumer] = {}
-        self.share_groups: list[str] = []
+        self.other_groups: list[str] = []
+        """The groups to delete, beside those of the `consumers`."""
         self.partitions: dict[str, int] = {}
         """The most partitions that each topic was asked to have."""
         self.created: dict[str, int] = {}
@@ -69,12 +79,13 @@ class Session:
         self._reader: RecordedConsumer | None = None
         self._read: list[NumberedRecord] = []
         self._nemesis: Nemesis | None = None
-        self._may_exist: dict[str, None] = {}
+        self.may_exist: dict[str, None] = {}
         """The topics whose creation was not refused."""
         self._late_deletions: set[str] = set()
         """The topics whose deletion by name has had no result. It may still delete a later topic of that name."""
         self.unusable: UnusableKafkaError | None = None
         """Why this Kafka cannot be tested any further. Each later wait raises it again."""
+        self._cleans_until_ms: float | None = None
         faults: dict[int, list[str]] = {}
         self.admin = ClusterAdmin(self.around, self.wait, faults)  # it waits before there is a nemesis
         self.clock = BackgroundClock(self.around)
@@ -132,7 +143,11 @@ class Session:
                 until_ms = min(end_ms, nemesis.next_end_ms if nemesis else inf)
                 self.transport.run(int(until_ms) - self.now_ms(), lambda: bool(due or refusals.fatal) or done())
             except UnusableKafkaError as error:
-                self.unusable = error
+                if self._cleans_until_ms is not None and isinstance(error, MalformedResponseError | MissingApiError):
+                    # The other APIs may work, and one wrong response must not leave all topics behind.
+                    self._cleans_until_ms = min(self._cleans_until_ms, self.now_ms() + CLEANING_MS)
+                else:
+                    self.unusable = error
         self.unusable = unusable
         raise unusable
 
@@ -242,11 +257,13 @@ class Session:
             ask = partial(self.admin.create_topic, name, partitions, int(chosen.pop(REPLICAS, -1)), chosen)
             return self._configure(name, chosen, ask)
 
+        existed = name in self.may_exist
+        self.may_exist[name] = None  # a malformed response would end this call
         result, left_out = self._policy.create(settings, optional, attempt, lambda: self.admin.last_error)
         (topic_id, reported), result.value = result.value or (None, {}), None
         self.model.records.configure(name, self._policy.defaults(left_out, reported))
-        if result.status != "refused" or result.error == ErrorCode.TOPIC_ALREADY_EXISTS.name:
-            self._may_exist[name] = None
+        if result.status == "refused" and result.error != ErrorCode.TOPIC_ALREADY_EXISTS.name and not existed:
+            del self.may_exist[name]
 
         def is_known(broker: int) -> bool:
             if DOWN & {*self.nemesis.active.get(broker, ())}:
@@ -457,9 +474,12 @@ class Session:
     def clean(self, *, keep: bool) -> list[str]:
         """End the faults, and delete the topics and groups of this run, unless they are to `keep`. Return the real names of those that are left."""
         left: list[tuple[str, Callable[[str], bool], str]]
-        left = [(name, self._topic_is_gone, "delete topics") for name in self._may_exist]
-        left += [(group, self.admin.delete_group, "delete groups") for group in (*self.groups(), *self.share_groups)]
-        is_usable, self.unusable = self.unusable is None, None
+        left = [(name, self._topic_is_gone, "delete topics") for name in self.may_exist]
+        left += [(group, self.admin.delete_group, "delete groups") for group in (*self.groups(), *self.other_groups)]
+        limit_ms = RECOVERY_MS if (is_usable := self.unusable is None) else CLEANING_MS
+        if isinstance(self.unusable, DeadBrokerError | SlowBrokerError):
+            limit_ms = LAST_ATTEMPT_MS
+        self.unusable, self._cleans_until_ms = None, inf
         self.refusals.go_on()
         self.unfinished = []  # the deletions get their full time
         for producer in self.producers.values():
@@ -474,22 +494,24 @@ class Session:
                 self.admin.timeout_ms = LAST_ATTEMPT_MS
             elif self.model.records.healthy_since == inf:
                 self.heal()
-            end_ms = self.now_ms() + (RECOVERY_MS if is_usable else LAST_ATTEMPT_MS)
-
+            self._cleans_until_ms, throttled_ms = self.now_ms() + limit_ms, self.refusals.throttled_ms
             untried = [entry for entry in left if entry[2] not in self.admin.lacks and not keep]
+
+            def has_time() -> bool:
+                return self.now_ms() < (self._cleans_until_ms or 0) + self.refusals.throttled_ms - throttled_ms
 
             def all_gone() -> bool:
                 for entry in list(untried):
                     (name, delete, _), refusals = entry, self.admin.refusals
-                    if self.now_ms() < end_ms and delete(name):
+                    if has_time() and delete(name):
                         left.remove(entry)
                     if entry not in left or self.admin.refusals > refusals:
                         untried.remove(entry)
-                return not untried
+                return not untried or not has_time()
 
-            self.repeat(all_gone, end_ms - self.now_ms())
+            self.repeat(all_gone)
         return [self.transport.prefix + name for name, _, _ in left]
 
     def _topic_is_gone(self, name: str) -> bool:
         topics = self.admin.topics(self.admin.any_broker, [name])
-        return topics == {} or (topics is not None and self.admin.delete_topic(name, topics[name].topic_id).ok)
+        return topics == {} or self.admin.delete_topic(name, topics[name].topic_id if topics else ZERO_UUID).ok

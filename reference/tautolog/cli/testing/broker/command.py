@@ -14,17 +14,19 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
-from tautolog.cli import option_types
-from tautolog.cli.errors import Usage
+from tautolog.cli import option_types, printing
+from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.evidence.runs import FALLBACK
 from tautolog.cli.evidence.simulate import dask_address
 
 if TYPE_CHECKING:
+    from tautolog.testing.stateful.fixed.definition import FixedTest
     from tautolog.testing.stateful.report.known import KnownFailure
     from tautolog.testing.stateful.report.trial import Target
 
 _SHELL_LINES: Final = ("stop", "start", "pause", "resume")
-_OF_CONNECTION: Final = ("command_config", "prefix", "time_scale", "max_versions", *_SHELL_LINES)
+_OF_CONNECTION: Final = ("command_config", "prefix", "time_scale", "max_versions")
+_OF_TESTS: Final = ("tests", "skipped_tests", "no_tests")
 _MAX_VERSION: Final = re.compile(r"(\w+)=([0-9]{1,4}|none)", re.ASCII)
 _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
 
@@ -37,8 +39,21 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
     type=option_types.Amount("minutes", 0, 100_000),
     default=5,
     show_default=True,
-    help="How long to search, or to shrink with --replay. The last example still checks its result and cleans up.",
+    help="How long to search after the fixed tests, or to shrink with --replay. With 0, only the fixed tests run. "
+    "The last example still checks its result and cleans up.",
 )
+@click.option("--list-tests", is_flag=True, help="Print the fixed tests and what each expects, and run nothing.")
+@click.option(
+    "--test",
+    "tests",
+    metavar="NAME",
+    multiple=True,
+    help="Run only this fixed test, and no search unless --minutes is given. Repeatable.",
+)
+@click.option(
+    "--skip-test", "skipped_tests", metavar="NAME", multiple=True, help="Leave this fixed test out. Repeatable."
+)
+@click.option("--no-tests", is_flag=True, help="Leave all fixed tests out, and only search.")
 @click.option(
     "--out",
     metavar="DIR",
@@ -97,10 +112,11 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool, **options: Any) -> int:
-    """Test any Kafka broker with a state machine, and print a verdict for each guarantee.
+    """Test any Kafka broker, and print a verdict for each guarantee.
 
-    Producers, consumer groups and transactions work while requests are delayed and connections fail. Shell lines add faults of the
-    brokers. Use a disposable cluster. Without an address, the test runs Tautolog's own brokers in the simulator.
+    Short fixed tests come first, and take about a minute. Then a state machine searches: producers, consumer groups and
+    transactions work while requests are delayed and connections fail. Shell lines add faults of the brokers. Use a
+    disposable cluster. Without an address, only the search runs, on Tautolog's own brokers in the simulator.
 
     The test goes on after a finding, and later examples leave out the feature that has failed. Ctrl-C or SIGTERM ends it early; it
     then restarts the stopped brokers, and deletes its topics and groups.
@@ -110,30 +126,71 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
     """
     from tautolog.cli.testing.broker import running
 
+    if options["list_tests"]:
+        return _list_tests(as_json=as_json)
     _refuse_misplaced_options(is_real=address is not None, is_replay=options["replay"] is not None)
     dask = dask_address(options["executor"], is_alone=options["jobs"] == 1, others="--jobs")
     target = _target(address, options)
     run = running.Run(target, out, _command(address), as_json=as_json)
     if options["replay"] is not None:
         return run.repeat(options["replay"], options["tries"] or (5 if address else 1), 60 * minutes)
-    if not minutes:
+    tests = [] if address is None else _chosen_tests(options)
+    if options["tests"] and not _is_given("minutes"):
+        minutes = 0
+    if not minutes and not tests:
         raise Usage("--minutes 0: a search needs some time; give a number above 0")
+    if not minutes:
+        _refuse(dict.fromkeys(("seed", *_SHELL_LINES), "is for the search, which needs --minutes above 0"))
     seed = secrets.randbelow(2**32) if options["seed"] is None else options["seed"]
-    return run.search(60 * minutes, seed, _known(options["known"]), options["jobs"], dask)
+    return run.search(tests, 60 * minutes, seed, _known(options["known"]), jobs=options["jobs"], dask=dask)
+
+
+def _list_tests(*, as_json: bool) -> int:
+    from tautolog.testing.stateful.fixed import TESTS
+
+    others = click.get_current_context().params.keys() - {"list_tests", "as_json", "address"}
+    _refuse(dict.fromkeys(others, "has no effect with --list-tests"))
+    if as_json:
+        printing.show_json({"tests": [{"name": name, "expected": test.expected} for name, test in TESTS.items()]})
+    else:
+        printing.show(("test", "expected"), [(name, test.expected) for name, test in TESTS.items()])
+    return DONE
+
+
+def _chosen_tests(options: dict[str, Any]) -> list[FixedTest]:
+    from tautolog.testing.stateful.fixed import TESTS
+
+    if sum(map(_is_given, _OF_TESTS)) > 1:
+        raise Usage("give only one of --test, --skip-test and --no-tests")
+    for name in (*options["tests"], *options["skipped_tests"]):
+        if name not in TESTS:
+            raise Usage(f"there is no fixed test {name!r}; --list-tests prints their names")
+    chosen = set() if options["no_tests"] else {*(options["tests"] or TESTS)} - {*options["skipped_tests"]}
+    return [test for name, test in TESTS.items() if name in chosen]
+
+
+def _is_given(name: str) -> bool:
+    return click.get_current_context().get_parameter_source(name) is not ParameterSource.DEFAULT
+
+
+def _refuse(reasons: dict[str, str]) -> None:
+    for option in click.get_current_context().command.params:
+        if option.name in reasons and _is_given(option.name):
+            raise Usage(f"{option.opts[0]} {reasons[option.name]}")
 
 
 def _refuse_misplaced_options(*, is_real: bool, is_replay: bool) -> None:
-    context = click.get_current_context()
-    misplaced = dict.fromkeys(("known", "seed", "jobs", "executor", "without"), "has no effect with --replay")
+    misplaced = dict.fromkeys(
+        ("known", "seed", "jobs", "executor", "without", *_OF_TESTS), "has no effect with --replay"
+    )
     if not is_replay:
         misplaced = {"tries": "needs --replay"}
     if is_real:
         misplaced |= dict.fromkeys(("jobs", "executor", "without"), "is for the simulator: leave out the address")
     else:
-        misplaced |= dict.fromkeys((*_OF_CONNECTION, "keep_topics"), "needs the address of a broker")
-    for option in context.command.params:
-        if option.name in misplaced and context.get_parameter_source(option.name) is not ParameterSource.DEFAULT:
-            raise Usage(f"{option.opts[0]} {misplaced[option.name]}")
+        of_real_brokers = (*_OF_CONNECTION, *_SHELL_LINES, *_OF_TESTS, "keep_topics")
+        misplaced |= dict.fromkeys(of_real_brokers, "needs the address of a broker")
+    _refuse(misplaced)
 
 
 def _target(address: str | None, options: dict[str, Any]) -> Target:
@@ -163,7 +220,7 @@ def _command(address: str | None) -> str:
     """The beginning of a line that tests the same Kafka."""
     context, words = click.get_current_context(), [] if address is None else [address]
     for option in context.command.params:
-        if option.name in _OF_CONNECTION and context.get_parameter_source(option.name) is not ParameterSource.DEFAULT:
+        if option.name in _OF_CONNECTION and _is_given(option.name):
             given = context.params[option.name]
             for value in given if option.multiple else [given]:
                 words += [option.opts[0], str(value)]

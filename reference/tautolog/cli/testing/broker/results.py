@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -45,6 +46,8 @@ class Ending:
 
     is_interrupted: bool = False
     problem: str | None = None
+    last_steps: list[Path] = attrs.field(factory=list)
+    """The reports with the steps that have led to the problem."""
 
     def exit_code(self, *, is_violated: bool, holds: bool) -> int:
         """A violation counts, however the run has ended."""
@@ -67,8 +70,9 @@ class Results:
 
     @property
     def exit_code(self) -> int:
-        """A run in which nothing holds has tested nothing."""
+        """A run in which nothing holds has tested nothing, unless a fixed test has met a known failure."""
         holds = any(row.verdict == "holds" for row in self.totals.rows())
+        holds |= any(test.verdict == "violated" for test in self.totals.tests)
         return self.ending.exit_code(is_violated=self.totals.has_new_failure, holds=holds)
 
     def print(self) -> None:
@@ -77,6 +81,9 @@ class Results:
         printing.show(
             ("guarantee", "verdict", "detail"), [(row.name, row.verdict, in_options(row.detail)) for row in rows]
         )
+        for name, verdict, detail in totals.tests:
+            if verdict != "holds":
+                printing.line(f"test {name}: {verdict}" + ("" if verdict == "violated" else f" ({in_options(detail)})"))
         for feature, reason in totals.never_used().items():
             printing.line(f"not used: {feature} ({reason})")
         for known in totals.known_but_not_shown():
@@ -85,7 +92,9 @@ class Results:
             files, repeat = self.saved[finding.name]
             printing.line(f"{_title(finding)}: {in_options(finding.failure.finding)}")
             printing.line(f"  report: {files['report']}")
-            printing.line(f"  repeat and shrink: {repeat}")
+            printing.line(f"  {'repeat' if finding.tests else 'repeat and shrink'}: {repeat}")
+        if of_tests := Counter(test.verdict for test in totals.tests):
+            printing.line(f"fixed tests: {', '.join(f'{verdict}: {count}' for verdict, count in of_tests.items())}")
         verdicts = [row.verdict for row in rows]
         summary = ", ".join(f"{verdict}: {verdicts.count(verdict)}" for verdict in ("holds", "violated", "not tested"))
         work = ", ".join(f"{name}: {count}" for name, count in totals.counts.items())
@@ -101,6 +110,7 @@ class Results:
         return {
             "verdict": {DONE: "holds", VIOLATED: "violated"}.get(self.exit_code, "unknown"),
             "guarantees": rows,
+            "tests": [{**test._asdict(), "detail": in_options(test.detail)} for test in totals.tests],
             "failures": [self._failure(finding) for finding in totals.findings],
             "known_but_not_shown": list(map(str, totals.known_but_not_shown())),
             "not_used": totals.never_used(),
@@ -109,6 +119,7 @@ class Results:
             "seconds": round(self.seconds, 3),
             "interrupted": self.ending.is_interrupted,
             "error": self.ending.problem,
+            "last_steps": list(map(str, self.ending.last_steps)),
         } | (
             {"verdict": "known"} if self.exit_code == DONE and any(row["verdict"] == "violated" for row in rows) else {}
         )
@@ -120,6 +131,7 @@ class Results:
             "finding": in_options(finding.failure.finding),
             "known": finding.known is not None,
             "examples": finding.examples,
+            "tests": finding.tests,
             "repeat": repeat,
             **{kind: str(path) for kind, path in files.items()},
         }

@@ -1,4 +1,4 @@
-"""The search and the replay of `tautolog test-broker`, with their progress, their signals and their files."""
+"""The fixed tests, the search and the replay of `tautolog test-broker`, with their progress, their signals and their files."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -25,9 +25,11 @@ from tautolog.cli.testing.broker.results import FILES, Ending, Results, in_optio
 from tautolog.sim import plan as plans
 from tautolog.testing.stateful import replay
 from tautolog.testing.stateful.failures import Findings
+from tautolog.testing.stateful.fixed.definition import FixedTest
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.real.shell import NODE_ID, ShellLine
-from tautolog.testing.stateful.report.examples import Failure, PlannedExample, failure_of, run_example
+from tautolog.testing.stateful.report.examples import Example, Failure, PlannedExample, failure_of, run_example
+from tautolog.testing.stateful.report.fixed_tests import run_tests
 from tautolog.testing.stateful.report.known import KnownFailure
 from tautolog.testing.stateful.report.repeating import Repeating
 from tautolog.testing.stateful.report.rows import Totals
@@ -48,6 +50,8 @@ class Run:
         self._ending = Ending()
         self._began = self._shown = time.monotonic()
         self._state = "connecting"
+        self._saved: dict[str, tuple[dict[str, Path], str]] = {}
+        self._last: Example | None = None
         self._show: Callable[[str], None] = lambda _: None
 
     # what both kinds of runs share
@@ -114,51 +118,97 @@ class Run:
             if trial.brokers[1:] and NODE_ID not in shell.line:
                 raise Usage(f"--{name} needs {NODE_ID} for the node id, because there are {len(trial.brokers)} brokers")
 
-    def _save(self, name: str, failure: Failure) -> tuple[dict[str, Path], str]:
+    def _save(self, name: str, failure: Failure, test: str | None = None) -> tuple[dict[str, Path], str]:
         """Return the path of each kind of file, and the line that repeats the failure."""
-        paths = {kind: self._out / f"{name}.{suffix}" for suffix, kind in FILES.items()}
-        contents = {**failure.files, "txt": in_options(failure.files["txt"].decode()).encode()}
-        for suffix, kind in FILES.items():
-            runs.write(paths[kind], contents[suffix])
-        return paths, f"{self._command} --replay {shlex.quote(str(paths['steps']))}"
+        paths = {FILES[suffix]: self._out / f"{name}.{suffix}" for suffix in FILES if suffix in failure.files}
+        words = ["--test", test] if test else [*self._shell_options(), "--replay", str(paths["steps"])]
+        repeat = f"{self._command} {shlex.join(words)}"
+        report = in_options(f"{failure.head}\nrepeat: {repeat}\n\n{failure.files['txt'].decode()}")
+        for suffix, content in {**failure.files, "txt": report.encode()}.items():
+            runs.write(paths[FILES[suffix]], content)
+        return paths, repeat
 
-    # the search
+    def _shell_options(self) -> list[str]:
+        lines = self._shell_lines().items()
+        return [word for name, shell in lines for word in (f"--{name}", shell.without_secrets(shell.line))]
 
-    def search(self, seconds: float, seed: int, known: Sequence[KnownFailure], jobs: int, dask: str | None) -> int:
-        """Run examples for this time, print the rows, and return the exit code."""
-        is_real, chance = isinstance(self._target, ExternalKafka), Random(seed)  # noqa: S311  # not for secrets
-        totals, suspects = Totals(known, is_real=is_real), Suspects(Random(seed))  # noqa: S311  # same
-        saved = {}
+    # the fixed tests and the search
+
+    def search(
+        self,
+        tests: Sequence[FixedTest],
+        seconds: float,
+        seed: int,
+        known: Sequence[KnownFailure],
+        *,
+        jobs: int,
+        dask: str | None,
+    ) -> int:
+        """Run the fixed tests, and then examples for this time. Print the rows, and return the exit code."""
+        totals = Totals(known, is_real=isinstance(self._target, ExternalKafka))
+        with self._supervised():
+            self._introduce()
+            if self._run_tests(tests, totals) and seconds:
+                try:
+                    self._run_examples(seconds, seed, totals, jobs, dask)
+                except ClusterError as error:
+                    raise Usage(f"--executor dask://{dask}: {error}") from error
+        results = Results(totals, self._saved, self._ending, seed, time.monotonic() - self._began)
+        if self._as_json:
+            printing.show_json(results.as_json())
+        elif totals.counts["examples"] or totals.tests or totals.findings:
+            results.print()
+        return results.exit_code
+
+    def _run_tests(self, tests: Sequence[FixedTest], totals: Totals) -> bool:
+        """Return whether the brokers are still alive."""
+        is_alive, self._state = True, count(len(tests), "fixed test")
+        if isinstance(self._target, ExternalKafka):
+            with closing(run_tests(tests, self._target, self._on_turn)) as examples:
+                for example in examples:
+                    self._add(example, totals)
+                    is_alive &= not example.is_fatal
+                    self._state = f"{len(totals.tests)} of {count(len(tests), 'fixed test')}; {_progress(totals)}"
+        self._on_turn()
+        return is_alive
+
+    def _run_examples(self, seconds: float, seed: int, totals: Totals, jobs: int, dask: str | None) -> None:
+        chance, suspects = Random(seed), Suspects(Random(seed))  # noqa: S311  # not for secrets
 
         def tasks() -> Iterator[PlannedExample]:
             while True:
                 yield PlannedExample(self._target, chance.getrandbits(64), suspects.left_out())
 
-        with self._supervised():
-            self._introduce()
-            end = time.time() + seconds  # the workers may be on other machines
-            self._state = "example 1"
-            try:
-                with executor.workers(jobs, dask) as run_all:
-                    run = partial(run_example, end=end, on_turn=self._on_turn if is_real else None)
-                    for example in run_all(run, tasks()):
-                        kind = example.failure and example.failure.kind
-                        suspects.add(example.used, None if kind == FLAW_NAME else kind)
-                        for finding in totals.add(example):
-                            saved[finding.name] = self._save(finding.name, finding.failure)
-                            printing.above_status(f"found {in_options(finding.failure.finding)}")
-                        if time.time() >= end:
-                            break
-                        self._state = _progress(totals)
-                        self._on_turn()
-            except ClusterError as error:
-                raise Usage(f"--executor dask://{dask}: {error}") from error
-        results = Results(totals, saved, self._ending, seed, time.monotonic() - self._began)
-        if self._as_json:
-            printing.show_json(results.as_json())
-        elif totals.counts["examples"]:
-            results.print()
-        return results.exit_code
+        end = time.time() + seconds  # the workers may be on other machines
+        self._state = "example 1"
+        with executor.workers(jobs, dask) as run_all:
+            on_turn = self._on_turn if isinstance(self._target, ExternalKafka) else None
+            for example in run_all(partial(run_example, end=end, on_turn=on_turn), tasks()):
+                kind = example.failure and example.failure.kind
+                suspects.add(example.used, None if kind == FLAW_NAME else kind)
+                self._add(example, totals)
+                if example.problem or time.time() >= end:
+                    break
+                self._state = _progress(totals)
+                self._on_turn()
+
+    def _add(self, example: Example, totals: Totals) -> None:
+        for finding in totals.add(example):
+            self._saved[finding.name] = self._save(finding.name, finding.failure, example.test)
+            printing.above_status(f"found {in_options(finding.failure.finding)}")
+        if example.last_steps:
+            self._last = example
+        if not example.problem:
+            return
+        problem = in_options(f"the test {example.test}: {example.problem}" if example.test else example.problem)
+        if self._ending.problem is None or example.test is None or example.is_fatal:
+            self._ending.problem = problem
+        # If an example could not even begin, the one before it may have killed the broker.
+        if (last := self._last) is not None:
+            self._last, name = None, f"last-steps-{last.test}" if last.test else "last-steps"
+            files, _ = self._save(name, Failure("", problem, last.last_steps, f"no verdict: {problem}"), last.test)
+            self._ending.last_steps.append(files["report"])
+            printing.above_status(f"no verdict; the last steps are in {files['report']}")
 
     # the replay
 
@@ -173,6 +223,8 @@ class Run:
         try:
             target = replay.target_for(plan, self._target if isinstance(self._target, ExternalKafka) else None)
             with self._supervised():
+                if test := plan.settings.get("test"):
+                    raise UnusableKafkaError(f"{path} lacks the single requests of its test; --test {test} repeats it")
                 self._introduce()
                 repeating = Repeating(target, plan, self._on_turn)
                 wanted = plan.settings.get("finding")
@@ -190,7 +242,7 @@ class Run:
             files, line = self._save(f"{path.stem}-{'shrunk' if is_shorter else 'again'}", failure)
             report |= {"finding": failure.finding, "repeat": line, **{kind: str(file) for kind, file in files.items()}}
             if not self._as_json:
-                printing.lines(in_options(failure.files["txt"].decode().rstrip()))
+                printing.lines(in_options(f"{failure.head}\n\n{failure.files['txt'].decode().rstrip()}"))
                 printing.lines(f"report: {files['report']}\nrepeat: {line}")
         has_failed = bool(best) or any(report[stage]["other_failures"] for stage in _STAGES if report[stage])
         self._print_tries(report, has_failed=has_failed)

@@ -222,6 +222,10 @@ class RecordsModel:
                     self._violated("reordered-record", sent, f"and record {number} have swapped their order")
             acknowledged.insert(index, (sent.moment, offset, sent.number))
 
+    def acknowledged_again(self, sent: SentRecord, offset: int) -> None:
+        """An idempotent producer has repeated a send that had succeeded."""
+        self._seen_at(sent, offset)
+
     def _seen_at(self, sent: SentRecord, offset: int) -> None:
         partition = self._partition(sent.place)
         other = partition.log.setdefault(offset, sent)

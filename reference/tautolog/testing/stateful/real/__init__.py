@@ -7,5 +7,6 @@
 | `responses.py` | decodes a response, and refuses a malformed one |
 | `health.py` | tells a slow or dead broker from one that breaks a guarantee |
 | `processes.py`, `shell.py` | the faults of the brokers' processes |
+| `transcript.py` | the request and the response that show a failure |
 | `identifiers.py`, `excerpt.py` | what a maintainer needs to find a failure in the broker's log, and to repeat it |
 """

@@ -18,6 +18,7 @@ from tautolog.core.runtime.node import Request
 from tautolog.net.security.client import ClientSecurity
 from tautolog.protocol.codec import encode_request
 from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.sim.clients.link import SETUP_TIMEOUT_MS, Destination
 from tautolog.testing.stateful.real import responses
 
@@ -34,6 +35,19 @@ class Exchange:
     sent_ms: int = 0
     response: Any = None
     is_held: bool = False
+    problem: str = ""
+    """Why it has no response. With a response, it is a deviation that consumers ignore."""
+    wrong_bytes: bytes = b""
+
+    def note_problem(self, problem: str, wrong_bytes: bytes = b"") -> None:
+        """The first one is kept."""
+        if not self.problem:
+            self.problem, self.wrong_bytes = problem, wrong_bytes
+
+
+def wants_response(body: object) -> bool:
+    """Only a Produce with acks=0 does not."""
+    return not (isinstance(body, ProduceRequest) and body.acks == 0)
 
 
 class BrokerConnection:
@@ -50,6 +64,8 @@ class BrokerConnection:
         self.unsent: deque[Exchange] = deque()
         self.in_flight: deque[Exchange] = deque()
         self.undelivered: deque[Exchange] = deque()
+        self._unanswered: dict[int, Exchange] = {}
+        """The requests that must get no response, by their correlation ids."""
         self.outgoing, self.incoming = bytearray(), bytearray()
         self.is_closed = False
         self.is_disturbed = False
@@ -83,7 +99,10 @@ class BrokerConnection:
         while self.unsent and not self.unsent[0].is_held:
             exchange = self.unsent.popleft()
             exchange.sent_ms, request = now_ms, exchange.request
-            self.in_flight.append(exchange)
+            if wants_response(request.body):
+                self.in_flight.append(exchange)
+            else:
+                self._unanswered[request.token] = exchange
             self.outgoing += b"".join(
                 encode_request(request.key, request.version, request.token, request.client_id, request.body)
             )
@@ -102,13 +121,17 @@ class BrokerConnection:
             raise ConnectionResetError("it closes the connection")
         self.incoming += data
         while len(self.incoming) >= 4:
+            if len(self.incoming) >= 8 and (unwanted := self._unanswered.get(int.from_bytes(self.incoming[4:8]))):
+                self.in_flight.appendleft(unwanted)
+                raise ProtocolError("a request with acks=0 must get no response")
             if not self.in_flight:
                 raise ProtocolError("no request is in flight")
             if (end := 4 + int.from_bytes(self.incoming[:4])) > LARGEST_RESPONSE_BYTES:
                 raise ProtocolError(f"it begins with {bytes(self.incoming[:8])!r}, and not with its size")
             if len(self.incoming) < end:
                 return
-            self.in_flight[0].response = responses.decode(self.in_flight[0].request, bytes(self.incoming[4:end]))
+            exchange = self.in_flight[0]
+            exchange.response = responses.decode(exchange.request, bytes(self.incoming[4:end]), exchange.note_problem)
             del self.incoming[:end]
             yield self.in_flight.popleft()
 

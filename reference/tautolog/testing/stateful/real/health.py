@@ -14,7 +14,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.sim.clients.link import SPOKEN, WAIT_FOR_MEMBERS, Destination
 from tautolog.testing.stateful.features import api_name
-from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange
+from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange, wants_response
 from tautolog.testing.stateful.real.responses import entries
 from tautolog.testing.stateful.unusable import (
     DeadBrokerError,
@@ -88,12 +88,14 @@ class Health:
     def report(self, diagnosis: UnusableKafkaError) -> None:
         self.diagnosis = self.diagnosis or diagnosis
 
-    def malformed(self, address: Destination, request: Request | None, problem: object) -> None:
+    def malformation(self, address: Destination, request: Request | None, problem: object) -> str:
+        """The finding about a response that does not follow the protocol."""
         asked = "" if request is None else f" to {_api(request)}"
+        return f"{self.name(address)} has sent a malformed response{asked}: {problem}"
+
+    def malformed(self, address: Destination, request: Request | None, problem: object) -> None:
         hint = _avoidance(request) if self.node_ids else "; if it needs TLS, give ExternalKafka a client_config"
-        self.report(
-            MalformedResponseError(f"{self.name(address)} has sent a malformed response{asked}: {problem}{hint}")
-        )
+        self.report(MalformedResponseError(self.malformation(address, request, problem) + hint))
 
     def responded(self, connection: BrokerConnection, exchange: Exchange, now_ms: int, *, late: bool) -> None:
         """Note a response. It is `late` if its client has given up."""
@@ -158,7 +160,7 @@ def _api(request: Request) -> str:
 
 
 def _avoidance(request: Request | None) -> str:
-    if request is None or request.version <= SPOKEN[request.key][0]:
+    if request is None or request.version <= SPOKEN[request.key][0] or not wants_response(request.body):
         return ""
     return (
         f". ExternalKafka(..., max_versions={{'{api_name(request.key)}': {request.version - 1}}}) avoids this version"

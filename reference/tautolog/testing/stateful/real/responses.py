@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Any, Final, TypeAlias
 
 from tautolog.core.runtime.node import Request
 from tautolog.protocol.codec import decode_response
@@ -11,9 +12,14 @@ from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.api_versions import ApiVersionsResponse
+from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.record import batch_records, build
 from tautolog.sim.clients.fetching import unpack
 
+OnDeviation: TypeAlias = Callable[[str, bytes], None]
+"""Gets each mistake that consumers ignore, and its bytes. The decoded response does not have that mistake."""
+_MARKER_VALUE_SIZE: Final = 6
 _LENGTH_AT, _LENGTH_END = 8, 12
 """Where a batch has the number of its remaining bytes."""
 _RESULTS: Final[dict[int, list[tuple[str, str]]]] = {
@@ -65,7 +71,30 @@ def _check_as_java_does(request: Request, response: Any) -> None:
             raise ProtocolError(f"it has {found} partitions, and the request, which is a full fetch, has {expected}")
 
 
-def decode(request: Request, frame: bytes) -> Any:
+def _require_valid(records: Buffer) -> None:
+    deque(unpack("", 0, records, []), maxlen=0)
+
+
+def _with_valid_markers(records: Buffer, on_deviation: OnDeviation) -> bytes:
+    """Consumers read only the key of a transaction marker, and librdkafka does not verify its checksum by default."""
+    mended = bytearray()
+    for batch in batches(records):
+        data: Buffer = bytes(records[batch.position : batch.position + batch.size])
+        try:
+            _require_valid(data)
+        except RecordsError as error:
+            if not batch.is_control or batch.record_count != 1:
+                raise
+            wrong, names = bytes(data), ("base_offset", "leader_epoch", "producer_id", "producer_epoch")
+            marker = [record._replace(value=bytes(_MARKER_VALUE_SIZE)) for record in batch_records(records, batch)]
+            data = build(marker, transactional=True, control=True, **{name: getattr(batch, name) for name in names})
+            _require_valid(data)
+            on_deviation(str(error), wrong)
+        mended += data
+    return bytes(mended)
+
+
+def decode(request: Request, frame: bytes, on_deviation: OnDeviation) -> Any:
     """Return the response to a request. Raises `ProtocolError`."""
     if (correlation_id := int.from_bytes(frame[:4])) != request.token:
         raise ProtocolError(f"its correlation id is {correlation_id}, and that of the request is {request.token}")
@@ -81,9 +110,8 @@ def decode(request: Request, frame: bytes) -> Any:
             raise ProtocolError(f"it has {found} entries in {results}, and the request has {expected}")
     _check_as_java_does(request, response)
     for partition in entries(response, "responses.partitions") if request.key == keys.FETCH else ():
-        partition.records = _whole_batches(partition.records or b"")
         try:
-            deque(unpack("", 0, partition.records, []), maxlen=0)
+            partition.records = _with_valid_markers(_whole_batches(partition.records or b""), on_deviation)
         except RecordsError as error:
             raise ProtocolError(str(error)) from None
     return response

@@ -12,6 +12,7 @@ from typing import Final
 
 import attrs
 
+from tautolog.testing.application.passwords import Passwords
 from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 NODE_ID: Final = "{id}"
@@ -25,8 +26,12 @@ _QUOTED_CHARACTERS: Final = 500
 class ShellLine:
     """A function for `ExternalKafka`. It runs `line` with the node id in place of `{id}`, and raises `UnusableKafkaError` if that fails."""
 
-    line: str
+    line: str = attrs.field(repr=False)
     _running_lines: set[int] = attrs.field(factory=set, init=False, eq=False, repr=False)
+
+    def without_secrets(self, text: str) -> str:
+        """A text with stars in place of the passwords of the line and of its environment."""
+        return Passwords([self.line], os.environ).hide(text)
 
     def kill(self) -> None:
         """End the calls that are running, with their child processes."""
@@ -37,6 +42,7 @@ class ShellLine:
     def __call__(self, node_id: int) -> None:
         """Run the line for one broker."""
         line = self.line.replace(NODE_ID, str(node_id))
+        shown = self.without_secrets(line)
         # A broker in the background would keep a pipe open. In a session of its own, it also survives Ctrl-C.
         with (
             tempfile.TemporaryFile() as output,
@@ -50,15 +56,17 @@ class ShellLine:
                     shell.wait(PATIENCE_SECONDS)
                 if shell.returncode is None:
                     advice = "a broker must run in the background, and a second Ctrl-C ends the line"
-                    warnings.warn(f"`{line}` is still running; {advice}", stacklevel=1)
+                    warnings.warn(f"`{shown}` is still running; {advice}", stacklevel=1)
                 code = shell.wait(TIMEOUT_SECONDS - PATIENCE_SECONDS)
             except subprocess.TimeoutExpired:
                 os.killpg(shell.pid, signal.SIGKILL)
                 problem = f"has not ended within {TIMEOUT_SECONDS} s; a broker must run in the background"
-                raise UnusableKafkaError(f"`{line}` {problem}") from None
+                raise UnusableKafkaError(f"`{shown}` {problem}") from None
             finally:
                 self._running_lines.remove(shell.pid)
             if code:
                 output.seek(0)
-                said = " ".join(output.read().decode(errors="replace").split())[-_QUOTED_CHARACTERS:]
-                raise UnusableKafkaError(f"`{line}` has ended with exit code {code}" + f": {said}" * bool(said))
+                said = " ".join(self.without_secrets(output.read().decode(errors="replace")).split())[
+                    -_QUOTED_CHARACTERS:
+                ]
+                raise UnusableKafkaError(f"`{shown}` has ended with exit code {code}" + f": {said}" * bool(said))

@@ -29,13 +29,15 @@ from tautolog.protocol.scram import LoginError
 from tautolog.sim.clients.link import ClientEffect, ClientNode, Destination, Lost
 from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful.features import API_KEYS, api_name
+from tautolog.testing.stateful.model.violations import Sighting, Violation
 from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange
 from tautolog.testing.stateful.real.health import Health
 from tautolog.testing.stateful.real.identifiers import Identifiers
 from tautolog.testing.stateful.real.processes import Action, processes_of
+from tautolog.testing.stateful.real.transcript import Entry, Transcript
 from tautolog.testing.stateful.targets import DEFAULT_PREFIX, MOST_BROKERS, ExternalKafka, addresses, security_of
 from tautolog.testing.stateful.transport import OBSERVERS, Part
-from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaError
+from tautolog.testing.stateful.unusable import MalformedResponseError, MissingApiError, UnusableKafkaError
 
 OF_CONNECTIONS: Final = ("cut-off", "lose-responses")
 LINGER_MS: Final = 10_000
@@ -119,6 +121,9 @@ class SocketTransport:
         self.identifiers = Identifiers(self.bootstrap, self.prefix, self.time_scale)
         self.on_turn: Callable[[], None] = lambda: None
         """It is called between the steps of the clients, and never while a broker stops or starts. So it may raise."""
+        self.transcript: Transcript | None = None
+        self.deviations: list[Violation] | None = None
+        """If this is a list, it gets the mistakes that consumers ignore, and the run goes on behind them."""
         self._security = None if isinstance(target, Kafka) else security_of(target.client_config)
         max_versions = {} if isinstance(target, Kafka) else target.max_versions
         self._max_versions = {API_KEYS[name]: -1 if most is None else most for name, most in max_versions.items()}
@@ -253,6 +258,8 @@ class SocketTransport:
         is_abandoned = self._connections[connection] is None
         try:
             for exchange in connection.receive():
+                if exchange.problem:
+                    self._deviates(connection, exchange)
                 self.health.responded(connection, exchange, self._now_ms(), late=is_abandoned)
                 self.identifiers.responded(connection.client, exchange, self._now_ms())
                 if is_abandoned:
@@ -267,7 +274,27 @@ class SocketTransport:
         except ProtocolError as error:
             request = connection.in_flight[0].request if connection.in_flight else None
             self.health.malformed(connection.address, request, error)
-            connection.close()
+            self._close_after(connection, str(error))
+
+    def _deviates(self, connection: BrokerConnection, exchange: Exchange) -> None:
+        finding = self.health.malformation(connection.address, exchange.request, exchange.problem)
+        self._transcribe(connection, attrs.evolve(exchange))
+        exchange.problem, exchange.wrong_bytes = "", b""  # the client gets the mended response
+        if self.deviations is None:
+            self.health.report(MalformedResponseError(finding))
+        else:
+            self.deviations.append(Violation("wrong-response", finding, sighting=Sighting(self.now_ns() / 1e6)))
+
+    def _transcribe(self, connection: BrokerConnection, exchange: Exchange) -> None:
+        if self.transcript is not None:
+            broker = self.health.name(connection.address)
+            self.transcript.entries.append(Entry(self.now_ns() / 1e6, connection.client, broker, exchange))
+
+    def _close_after(self, connection: BrokerConnection, problem: str) -> None:
+        if connection.in_flight:
+            connection.in_flight[0].note_problem(problem, bytes(connection.incoming))
+            self._transcribe(connection, connection.in_flight[0])
+        connection.close()
 
     def _fail(self, connection: BrokerConnection, error: Exception) -> None:
         if isinstance(error, ssl.SSLError):
@@ -275,7 +302,7 @@ class SocketTransport:
         if isinstance(error, LoginError | SettingsError) and not self.health.node_ids:
             self.health.report(UnusableKafkaError(f"cannot log in to {self.health.name(connection.address)}: {error}"))
         self.health.failed(connection, error, self._now_ms())
-        connection.close()
+        self._close_after(connection, f"none ({self.health.last_failure})")
 
     def _has_news(self, connection: BrokerConnection) -> bool:
         """Whether the client can get a response now, or hear of the end of the connection."""
@@ -286,6 +313,7 @@ class SocketTransport:
     def _deliver(self, connection: BrokerConnection) -> None:
         while self._has_news(connection) and (client := self._connections[connection]) is not None:
             if connection.undelivered:
+                self._transcribe(connection, connection.undelivered[0])
                 client.act(self._respond, client.node, connection.address, connection.undelivered.popleft())
             else:
                 self.abandon(client.connections.pop(connection.address))
@@ -295,7 +323,8 @@ class SocketTransport:
         try:
             node.receive(now, address, Reply(exchange.request.token, exchange.response))
         except (LookupError, ValueError, RecordsError) as error:
-            self.health.malformed(address, exchange.request, f"the client cannot use it ({error!r})")
+            exchange.note_problem(f"the client cannot use it ({error!r})")
+            self.health.malformed(address, exchange.request, exchange.problem)
 
     def why_unreachable(self) -> str:
         return self.health.last_failure

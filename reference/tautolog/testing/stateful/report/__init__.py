@@ -4,6 +4,7 @@
 |---|---|
 | `trial.py` | a `Cluster` that keeps its findings, and that can be stopped |
 | `examples.py` | runs one example, and sums it up in a value that another process can send |
+| `fixed_tests.py` | does the same for the tests of `stateful.fixed`, several at once |
 | `suspects.py` | chooses the features that later examples leave out, so that one bug does not hide the others |
 | `known.py` | the file of known failures |
 | `rows.py` | adds the examples up to one row for each guarantee |

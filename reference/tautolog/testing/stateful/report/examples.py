@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 import warnings
 from collections import Counter
@@ -13,16 +14,23 @@ from typing import Any, Final, cast
 import attrs
 from hypothesis.stateful import invariant
 
+from tautolog.sim.plan import Plan
 from tautolog.testing.stateful import failures, search
 from tautolog.testing.stateful.cluster import LEFT_OUT, Cluster, Replay
 from tautolog.testing.stateful.features import with_dependents
+from tautolog.testing.stateful.fixed.definition import FixedTest
+from tautolog.testing.stateful.fixed.probe import NAME as PROBE
 from tautolog.testing.stateful.machine import KafkaMachine
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.producers import RecordedTransactions
+from tautolog.testing.stateful.real.transcript import Transcript
+from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.report.trial import Target, TrialCluster
 from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.targets import SimulatedKafka
-from tautolog.testing.stateful.unusable import UnusableKafkaError
+from tautolog.testing.stateful.unusable import DeadBrokerError, UnusableKafkaError
+from tautolog_checkers.guarantees import guarantee_of
+from tautolog_checkers.verdict import Anomaly
 
 STEPS: Final = 40
 _RULES: Final = {
@@ -36,11 +44,12 @@ _RULES: Final = {
 
 @attrs.frozen
 class Failure:
-    """A finding, and the `files` that show it, by their suffixes."""
+    """A finding, and the `files` that show it, by their suffixes. The report begins with the `head`."""
 
     kind: str
     finding: str
     files: Mapping[str, bytes]
+    head: str = ""
 
 
 @attrs.frozen
@@ -48,6 +57,7 @@ class Example:
     """What an example has tested and found. `work` is by guarantee and unit, and `skipped` has the reason for each missing feature.
 
     `also_broken` has the kind and the text of each further finding. They may be consequences of its failure, or other bugs.
+    `deviations` are the mistakes behind which it has gone on. The result of a fixed test has its name in `test`.
     """
 
     counts: Mapping[str, int]
@@ -56,6 +66,16 @@ class Example:
     skipped: Mapping[str, str]
     failure: Failure | None = None
     also_broken: Sequence[tuple[str, str]] = ()
+    deviations: Sequence[Failure] = ()
+    test: str | None = None
+    not_tested: str = ""
+    """What the brokers lack or refuse, so that the fixed test has not run."""
+    problem: str = ""
+    """Why it has no verdict."""
+    is_fatal: bool = False
+    """Whether that problem is a dead broker."""
+    last_steps: Mapping[str, bytes] = attrs.field(factory=dict)
+    """On real brokers, the files with its steps, in case that they have killed a broker."""
 
 
 @attrs.frozen
@@ -96,7 +116,7 @@ def _without(rules: frozenset[str]) -> type[Any]:
 
 
 def run_example(task: PlannedExample, end: float = inf, on_turn: Callable[[], None] | None = None) -> Example:
-    """Run rules until the first finding, or until `time.time()` is `end`, and check the run. Raises `UnusableKafkaError`."""
+    """Run rules until the first finding, or until `time.time()` is `end`, and check the run."""
     machine = _without(frozenset(rule for feature in task.left_out for rule in _RULES.get(feature, ())))
     ended: list[Any] = []
     with warnings.catch_warnings():
@@ -107,18 +127,37 @@ def run_example(task: PlannedExample, end: float = inf, on_turn: Callable[[], No
     if findings is None or not (findings.is_violated or error is None or isinstance(error, _Ended)):
         assert error is not None
         if isinstance(error, AssertionError) and findings is not None:  # the set-up has failed, but the end has not
-            raise UnusableKafkaError(str(error)) from None
+            error = UnusableKafkaError(str(error))
+        if isinstance(error, UnusableKafkaError):
+            return without_verdict(trial, error)
         raise error
-    return _summed_up(task, ended[-1]._target_of_example(), trial, findings)  # noqa: SLF001  # same
+    return summed_up(task, ended[-1]._target_of_example(), trial, findings)  # noqa: SLF001  # same
 
 
-def _summed_up(task: PlannedExample, target: Target, trial: TrialCluster, findings: failures.Findings) -> Example:
+def without_verdict(trial: TrialCluster | None, error: UnusableKafkaError, test: FixedTest | None = None) -> Example:
+    """The result of a run that could not go on, or without a `trial` could not begin."""
+    example = Example({}, Counter(), frozenset(), {}, problem=str(error), is_fatal=isinstance(error, DeadBrokerError))
+    if trial is None:
+        return example
+    findings = trial.steps_so_far()
+    return attrs.evolve(example, deviations=_deviations(trial, findings, test), last_steps=_last_steps(findings, test))
+
+
+def summed_up(
+    task: PlannedExample,
+    target: Target,
+    trial: TrialCluster,
+    findings: failures.Findings,
+    test: FixedTest | None = None,
+) -> Example:
+    """The result of a run that has ended."""
     session, kind = findings.session, findings.kind
     work = session.model.violations.work.copy()
     work["history-anomaly", "operations"] = findings.of_checkers.operations
-    work["wrong-response", "examples"] = 1
+    unit = "examples" if test is None else "fixed tests"
+    work["wrong-response", unit] = 1
     work["broker-failed", "examples"] = isinstance(task.target, SimulatedKafka)
-    work["unconverged", "examples"] = kind in {None, FLAW_NAME}
+    work["unconverged", unit] = kind in {None, FLAW_NAME} and not trial.ends_early
     found = findings.broken_guarantees
     broken = dict(found)
     # The cause is the first finding of the model, or else the checkers' own wording for their findings of its kind.
@@ -132,12 +171,56 @@ def _summed_up(task: PlannedExample, target: Target, trial: TrialCluster, findin
         Counter({key: count for key, count in (+work).items() if key[0] not in broken}),
         _used(trial, findings),
         skipped,
-        None if kind is None else failure_of(findings, target),
+        None if kind is None else failure_of(findings, target, test),
         later,
+        _deviations(trial, findings, test),
+        last_steps=_last_steps(findings, test),
     )
 
 
-def failure_of(findings: failures.Findings, target: Target) -> Failure:
+def _deviations(trial: TrialCluster, findings: failures.Findings, test: FixedTest | None) -> list[Failure]:
+    first = {wording(violation.text): violation for violation in reversed(trial.deviations)}
+    return [failure_of(findings.about(violation), None, test) for violation in first.values()]
+
+
+def wording(finding: str) -> str:
+    """What the findings of one bug have in common."""
+    return re.sub(r"\d+", "", finding.partition("; ")[0])  # the rest says who has seen it
+
+
+def _transcript(findings: failures.Findings) -> Transcript | None:
+    transport = findings.session.transport
+    return transport.transcript if isinstance(transport, SocketTransport) else None
+
+
+def _course(findings: failures.Findings, plan: Plan, test: FixedTest | None) -> dict[str, bytes]:
+    lines = failures.course(findings)
+    if test is not None and (transcript := _transcript(findings)) is not None:
+        plan = attrs.evolve(plan, settings={**plan.settings, "test": test.name})
+        lines = [f"requests of the test {test.name}:", *transcript.of_client(PROBE), *lines]
+    return {"json": plan.text().encode(), "txt": "\n".join([*lines, ""]).encode()}
+
+
+def _last_steps(findings: failures.Findings, test: FixedTest | None) -> dict[str, bytes]:
+    if not findings.session.transport.is_real:
+        return {}
+    settings = {name: value for name, value in findings.plan.settings.items() if name != "finding"}
+    workload = {name: value for name, value in findings.plan.workload.items() if name not in {"failure", "excerpt"}}
+    return _course(findings, attrs.evolve(findings.plan, settings=settings, workload=workload), test)
+
+
+def _evidence(findings: failures.Findings, cause: Anomaly) -> list[str]:
+    if (transcript := _transcript(findings)) is None:
+        return []
+    records = findings.session.model.records
+    partitions = [partition for topic in records.topics.values() for partition in topic.partitions.values()]
+    named = (partition.sent.get(number) for partition in partitions for number in cause.records)
+    if (sent := next(filter(None, named), None)) is None:
+        return transcript.evidence(cause.text, findings.sighting, None, None)
+    return transcript.evidence(cause.text, findings.sighting, sent.place, sent.offset)
+
+
+def failure_of(findings: failures.Findings, target: Target | None, test: FixedTest | None = None) -> Failure:
     """The cause of a run, with its files."""
     assert findings.cause is not None
     assert findings.kind is not None
@@ -145,8 +228,11 @@ def failure_of(findings: failures.Findings, target: Target) -> Failure:
         files = failures.files(findings, lambda watch: Replay(target, findings.plan, watch).run())
     else:
         files = failures.files(findings, None)
-    files["txt"] = "\n".join([*failures.message(findings), ""]).encode()
-    return Failure(findings.kind, f"{findings.cause.name}: {findings.cause.text}", files)
+    finding = f"{findings.cause.name}: {findings.cause.text}"
+    guarantee = guarantee_of(findings.cause)
+    expected = [f"expected: {guarantee}"] if test is None else [f"test: {test.name}", f"expected: {test.expected}"]
+    head = [*expected, f"found: {finding}", *_evidence(findings, findings.cause)]
+    return Failure(findings.kind, finding, files | _course(findings, findings.plan, test), "\n".join(head))
 
 
 def _used(trial: TrialCluster, findings: failures.Findings) -> frozenset[str]:

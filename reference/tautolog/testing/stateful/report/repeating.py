@@ -82,7 +82,11 @@ class Repeating:
 
         on_turn()
         trial = TrialCluster(
-            target, self._plan.seed, on_turn, known_flaw=bool(self._plan.workload.get("fail_on_known_flaws"))
+            target,
+            self._plan.seed,
+            on_turn,
+            known_flaw=bool(self._plan.workload.get("fail_on_known_flaws")),
+            strict=self._plan.settings.get("finding") in {"wrong-response", None},
         )
         try:
             with trial:

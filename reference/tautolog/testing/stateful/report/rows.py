@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
@@ -11,7 +10,7 @@ import attrs
 
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES, NEEDED_FEATURES
-from tautolog.testing.stateful.report.examples import Example, Failure
+from tautolog.testing.stateful.report.examples import Example, Failure, wording
 from tautolog.testing.stateful.report.known import KnownFailure
 
 ROWS: Final = [name for name in GUARANTEES if "accepted losses" not in NEEDED_FEATURES.get(name, ())]
@@ -22,12 +21,21 @@ MOST_WORDINGS: Final = 3
 
 @attrs.define
 class Finding:
-    """The first failure of a kind, and in how many `examples` such a failure has shown. Its files have the `name`."""
+    """The first failure of a kind, and in how many `examples` or in which fixed `tests` it has shown. Its files have the `name`."""
 
     name: str
     failure: Failure
     known: KnownFailure | None
-    examples: int = 1
+    examples: int = 0
+    tests: list[str] = attrs.field(factory=list)
+
+
+class FixedResult(NamedTuple):
+    """The verdict of a fixed test. `detail` has the finding or the reason."""
+
+    name: str
+    verdict: Literal["holds", "violated", "not tested", "unknown"]
+    detail: str
 
 
 class Row(NamedTuple):
@@ -45,6 +53,7 @@ class Totals:
     def __init__(self, known: Sequence[KnownFailure], *, is_real: bool) -> None:
         self.counts: Counter[str] = Counter(examples=0)
         self.findings: list[Finding] = []
+        self.tests: list[FixedResult] = []
         self.skipped = {"simulator": "only there can the test look into a broker"} if is_real else {}
         """The last reason why an example has not used a feature."""
         self._known = known
@@ -56,38 +65,61 @@ class Totals:
 
     def add(self, example: Example) -> list[Finding]:
         """Return its findings, except those that are like earlier ones."""
-        self.counts.update(example.counts, examples=1)
+        self.counts.update(example.counts, examples=int(example.test is None and not example.problem))
         self.skipped |= example.skipped
         self._work += example.work
         self._used |= example.used - example.skipped.keys()
-        if (failure := example.failure) is None:
-            return []
-        self._broken_after |= {kind: failure.kind for kind, _ in example.also_broken}
-        if failure.kind == FLAW_NAME:
-            self._broken_by_flaw.add(failure.finding.partition(":")[0])
-        before = len(self.findings)
-        self._note(failure, known := self._excuse(failure.kind, failure.finding))
-        if known is not None:  # nothing tells its consequences from a new bug, so each needs a line of its own
-            later = [(kind, f"{text}; {_after(failure.kind)}") for kind, text in example.also_broken]
-            for kind, text in [entry for entry in later if self._excuse(*entry) is None][:1]:
-                report = f"{text}\nit follows this known failure:\n".encode() + failure.files["txt"]
-                self._note(Failure(kind, text, {**failure.files, "txt": report}), None)
+        before, test = len(self.findings), example.test
+        if test is not None:
+            self.tests.append(_result(test, example))
+        if (failure := example.failure) is not None:
+            self._broken_after |= {kind: failure.kind for kind, _ in example.also_broken}
+            if failure.kind == FLAW_NAME:
+                self._broken_by_flaw.add(failure.finding.partition(":")[0])
+            self._note(failure, known := self._excuse(failure.kind, failure.finding, test), test)
+            if known is not None:
+                self._note_consequence(example, failure)
+        for deviation in example.deviations:
+            self._note(deviation, self._excuse(deviation.kind, deviation.finding, test), test)
         return self.findings[before:]
 
-    def _excuse(self, kind: str, finding: str) -> KnownFailure | None:
-        entries = [entry for entry in (*self._known, KnownFailure(FLAW_NAME)) if entry.matches(kind, finding)]
+    def _note_consequence(self, example: Example, known: Failure) -> None:
+        """Nothing tells the consequences of a known failure from a new bug, so each needs a line of its own.
+
+        That does not apply to a fixed test, which is about one thing, and ends at the first wrong response.
+        """
+        later = [(kind, f"{text}; {_after(known.kind)}") for kind, text in example.also_broken]
+        new = [entry for entry in later if self._excuse(*entry, example.test) is None]
+        for kind, text in new[:1] if example.test is None else ():
+            report = f"{text}\nit follows this known failure:\n{known.head}\n".encode() + known.files["txt"]
+            head = f"expected: {GUARANTEES[kind]}\nfound: {text}"
+            self._note(Failure(kind, text, {**known.files, "txt": report}, head), None, example.test)
+
+    def _excuse(self, kind: str, finding: str, test: str | None) -> KnownFailure | None:
+        kinds = {entry.kind for entry in self._known}
+        entries = [
+            entry
+            for entry in (*self._known, KnownFailure(FLAW_NAME))
+            if entry.matches(kind, finding) or (test is not None and entry.matches_in_test(kind, finding, kinds))
+        ]
         self._shown.update(entries)
         return next(iter(entries), None)
 
-    def _note(self, failure: Failure, known: KnownFailure | None) -> None:
-        earlier = self._of(failure.kind)
+    def _note(self, failure: Failure, known: KnownFailure | None, test: str | None) -> None:
+        """The search keeps its own findings, because only their steps can be replayed and shrunk."""
+        earlier = [finding for finding in self._of(failure.kind) if bool(finding.tests) == bool(test)]
         alike = [finding for finding in earlier if finding.known == known]
-        if known is None and len(alike) < MOST_WORDINGS:
-            alike = [finding for finding in alike if _wording(finding.failure) == _wording(failure)]
-        if alike:
+        if known is None and (test or len(alike) < MOST_WORDINGS):
+            alike = [finding for finding in alike if wording(finding.failure.finding) == wording(failure.finding)]
+        if not alike:
+            name = failure.kind if test is None else f"test-{test}"
+            number = len(earlier) if test is None else sum(finding.tests[:1] == [test] for finding in self.findings)
+            alike = [Finding(f"{name}-{number + 1}" if number else name, failure, known)]
+            self.findings += alike
+        if test is None:
             alike[0].examples += 1
-            return
-        self.findings.append(Finding(f"{failure.kind}-{len(earlier) + 1}" if earlier else failure.kind, failure, known))
+        else:
+            alike[0].tests.append(test)
 
     def _of(self, kind: str) -> list[Finding]:
         return [finding for finding in self.findings if finding.failure.kind == kind]
@@ -113,16 +145,18 @@ class Totals:
         work = {unit: int(count) for (guarantee, unit), count in self._work.items() if guarantee == name}
         if findings := self._of(name):
             shown = min(findings, key=lambda finding: finding.known is not None)
-            examples = f"{sum(finding.examples for finding in findings)} of {self.counts['examples']} examples"
+            places = [f"the test {test}" for test in shown.tests[:1]]
+            if failed := sum(finding.examples for finding in findings):
+                places.append(f"{min(failed, self.counts['examples'])} of {self.counts['examples']} examples")
+            examples = " and in ".join(places)
             text = shown.failure.finding.removeprefix(f"{name}: ")
             return Row(name, "violated", f"{'new' if shown.known is None else 'known'}, in {examples}: {text}", work)
-        after = self._broken_after.get(name)
+        if after := self._broken_after.get(name):
+            return Row(name, "violated", f"it broke only {_after(after)}", work)
         if work:
             detail = ", ".join(f"{unit}: {count}" for unit, count in work.items())
             detail += f"; apart from {FLAW_NAME}" * (name in self._broken_by_flaw)
-            return Row(name, "holds", f"{detail}; it broke only {_after(after)}" if after else detail, work)
-        if after:
-            return Row(name, "not tested", f"it broke only {_after(after)}", work)
+            return Row(name, "holds", detail, work)
         for feature in NEEDED_FEATURES.get(name, ()):
             if feature in self.skipped:
                 return Row(name, "not tested", f"{feature}: {self.skipped[feature]}", work)
@@ -133,5 +167,10 @@ def _after(kind: str) -> str:
     return f"after {kind}, perhaps as a consequence"
 
 
-def _wording(failure: Failure) -> str:
-    return re.sub(r"\d+", "", failure.finding.partition("; ")[0])  # the rest says who has seen it
+def _result(test: str, example: Example) -> FixedResult:
+    """No broker can prevent the known flaw, but a test that it has ended has not done its work."""
+    for failure in filter(None, (example.failure, *example.deviations)):
+        return FixedResult(test, "not tested" if failure.kind == FLAW_NAME else "violated", failure.finding)
+    if example.problem:
+        return FixedResult(test, "unknown", example.problem)
+    return FixedResult(test, "not tested" if example.not_tested else "holds", example.not_tested)

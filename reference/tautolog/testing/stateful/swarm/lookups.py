@@ -28,12 +28,12 @@ from tautolog.sim.clients.link import Failure
 from tautolog.sim.clients.scripts import Script
 from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.history import key_of
-from tautolog.testing.stateful.model.records import SentRecord
+from tautolog.testing.stateful.model.records import RecordsModel, SentRecord
 from tautolog.testing.stateful.model.violations import Violation
 from tautolog.testing.stateful.producers import RecordedProducer
 from tautolog.testing.stateful.swarm.feature import ScriptedFeature
 
-_MAX_TIMESTAMP: Final = -3
+MAX_TIMESTAMP: Final = -3
 _ISOLATION: Final = ("read_uncommitted", "read_committed")
 
 
@@ -81,7 +81,7 @@ class OffsetsByTime(_OfOffsets):
         )
         if self._one_in(4):
             has_max = self._session.admin.offer.versions[keys.LIST_OFFSETS][1] >= 7
-            timestamp = self._chance.pick((EARLIEST, _MAX_TIMESTAMP if has_max else 0))
+            timestamp = self._chance.pick((EARLIEST, MAX_TIMESTAMP if has_max else 0))
         if (found := (yield from self._list(place, state, timestamp, isolation))) is None:
             return
         if timestamp == EARLIEST:
@@ -89,33 +89,8 @@ class OffsetsByTime(_OfOffsets):
             return
         self.uses += 1
         self._model.violations.tested("wrong-lookup", "lookups")
-        if problem := self._problem(place, timestamp, found, known):
-            wanted = "the highest timestamp" if timestamp == _MAX_TIMESTAMP else f"the time {timestamp}"
-            text = f"{asked} got offset {found.offset} of {key_of(place)} with the timestamp {found.timestamp} for {wanted}"
-            self._violated("wrong-lookup", f"{text}, {problem}", place)
-
-    def _problem(
-        self, place: TopicPartition, timestamp: int, found: ListOffsetsPartitionResponse, known: list[SentRecord]
-    ) -> str:
-        records = self._model.records
-        there = records.log(place).get(found.offset)
-        if there is not None and _time_of(there) != found.timestamp:
-            return f"but record {there.number} is there with the timestamp {_time_of(there)}"
-        if found.offset >= 0 and found.timestamp < timestamp:
-            return "which is earlier"
-        if timestamp == _MAX_TIMESTAMP:  # there is no offset if that record is not committed yet
-            better = [sent for sent in known if found.offset >= 0 and _time_of(sent) > found.timestamp]
-        else:
-            better = [
-                sent for sent in known if _time_of(sent) >= timestamp and not 0 <= found.offset <= (sent.offset or 0)
-            ]
-        kept = [sent for sent in better if sent.is_durable and not records.may_be_removed(sent)]
-        # Apache Kafka searches only the first segment that has had such a timestamp, even if it lies before the log's start.
-        # After DeleteRecords, that may be a marker or a record that no client has seen.
-        may_miss = records.has_deletions(place) or any(map(records.may_have_expired, better))
-        if not kept or (found.offset < 0 and may_miss):
-            return ""
-        return f"but record {kept[0].number} is at offset {kept[0].offset} with the timestamp {_time_of(kept[0])}"
+        if finding := wrong_lookup(records, place, timestamp, found, known):
+            self._violated("wrong-lookup", f"{asked} {finding}", place)
 
     def pending(self) -> Violation | None:
         for sent, text in self._passed.items():
@@ -124,6 +99,45 @@ class OffsetsByTime(_OfOffsets):
                 suspicions = sent.transaction.if_visible() + sent.transaction.if_missing()
                 self._violated("wrong-offset", problem, sent.place, suspicions)
         return None
+
+
+def wrong_lookup(
+    records: RecordsModel,
+    place: TopicPartition,
+    timestamp: int,
+    found: ListOffsetsPartitionResponse,
+    known: list[SentRecord],
+) -> str:
+    """What is wrong with the result of a search by time among the `known` records, or an empty text."""
+    wanted = "the highest timestamp" if timestamp == MAX_TIMESTAMP else f"the time {timestamp}"
+    text = f"got offset {found.offset} of {key_of(place)} with the timestamp {found.timestamp} for {wanted}"
+    problem = _problem(records, place, timestamp, found, known)
+    return problem and f"{text}, {problem}"
+
+
+def _problem(
+    records: RecordsModel,
+    place: TopicPartition,
+    timestamp: int,
+    found: ListOffsetsPartitionResponse,
+    known: list[SentRecord],
+) -> str:
+    there = records.log(place).get(found.offset)
+    if there is not None and _time_of(there) != found.timestamp:
+        return f"but record {there.number} is there with the timestamp {_time_of(there)}"
+    if found.offset >= 0 and found.timestamp < timestamp:
+        return "which is earlier"
+    if timestamp == MAX_TIMESTAMP:  # there is no offset if that record is not committed yet
+        better = [sent for sent in known if found.offset >= 0 and _time_of(sent) > found.timestamp]
+    else:
+        better = [sent for sent in known if _time_of(sent) >= timestamp and not 0 <= found.offset <= (sent.offset or 0)]
+    kept = [sent for sent in better if sent.is_durable and not records.may_be_removed(sent)]
+    # Apache Kafka searches only the first segment that has had such a timestamp, even if it lies before the log's start.
+    # After DeleteRecords, that may be a marker or a record that no client has seen.
+    may_miss = records.has_deletions(place) or any(map(records.may_have_expired, better))
+    if not kept or (found.offset < 0 and may_miss):
+        return ""
+    return f"but record {kept[0].number} is at offset {kept[0].offset} with the timestamp {_time_of(kept[0])}"
 
 
 def _time_of(sent: SentRecord) -> int:

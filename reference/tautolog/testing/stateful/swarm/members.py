@@ -127,6 +127,15 @@ def is_among(fetched: Any, commits: dict[int, dict[str, int]], *, may_be_capped:
     return commits[fetched.committed_offset].get(fetched.metadata) in {fetched.committed_leader_epoch, -1}
 
 
+def changed_commit(client: str, group: str, topic: str, fetched: Any, committed: tuple[str, int]) -> str:
+    """The finding that a partition of an OffsetFetch response lacks the `committed` text or leader epoch."""
+    return (
+        f"OffsetFetch of {client} got offset {fetched.committed_offset} of {key_of((topic, fetched.partition_index))} "
+        f"in group {group} with the metadata {fetched.metadata!r:.30} and the leader epoch "
+        f"{fetched.committed_leader_epoch}, but it was committed with {committed[0]!r:.30} and {committed[1]}"
+    )
+
+
 class CommitMetadata(Feature):
     """Each committed offset has a text of its own and a leader epoch. An OffsetFetch must return them with that offset."""
 
@@ -176,10 +185,5 @@ class CommitMetadata(Feature):
                     self._model.violations.tested("changed-commit", "fetched offsets")
                     has_loss = bool(self._model.records.topics[topic].losses)
                     if not is_among(part, self._sent[group, place], may_be_capped=has_loss):
-                        metadata, epoch = next(reversed(sent.items()))
-                        text = (
-                            f"OffsetFetch of {request.client_id} got offset {part.committed_offset} of {key_of(place)} in group "
-                            f"{group} with the metadata {part.metadata!r:.30} and the leader epoch {part.committed_leader_epoch}, "
-                            f"but it was committed with {metadata!r:.30} and {epoch}"
-                        )
+                        text = changed_commit(str(request.client_id), group, topic, part, next(reversed(sent.items())))
                         self._violated("changed-commit", text, place)

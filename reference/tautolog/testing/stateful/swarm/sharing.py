@@ -67,7 +67,7 @@ class ShareGroups(Feature):
         """The moments at which fetches have ended without a response."""
 
     def start(self, equip: Equipment) -> None:  # noqa: ARG002  # the other features are not about share consumers
-        self._session.share_groups.append(GROUP)
+        self._session.other_groups.append(GROUP)
         for number in (1, 2):
             self._start_member(f"{PREFIX}sharer-{number}")
 

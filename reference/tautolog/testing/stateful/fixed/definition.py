@@ -1,0 +1,29 @@
+"""Makes a fixed test of a function. Its name and its docstring are what users see."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from tautolog.testing.stateful.features import API_KEYS
+from tautolog.testing.stateful.fixed.probe import Probe
+
+
+class FixedTest(NamedTuple):
+    """A test, with the `features` and the lowest versions of the `apis` without which it is not run."""
+
+    name: str
+    expected: str
+    run: Callable[[Probe], None]
+    features: Sequence[str]
+    apis: Mapping[int, int]
+
+
+def fixed_test(*features: str, **apis: int) -> Callable[[Callable[[Probe], None]], FixedTest]:
+    """Declare a test and what it needs, as in `@fixed_test("groups", DescribeGroups=0)`."""
+
+    def declare(run: Callable[[Probe], None]) -> FixedTest:
+        versions = {API_KEYS[name]: lowest for name, lowest in apis.items()}
+        return FixedTest(run.__name__.replace("_", "-"), " ".join((run.__doc__ or "").split()), run, features, versions)
+
+    return declare
