@@ -1,4 +1,4 @@
-"""For each fixed test of `tautolog test-broker`, a defect that it must find. Each is a set of hooks for `OtherBroker`."""
+"""For each fixed test of `tautolog test-broker`, a defect that it must find, as hooks for `OtherBroker`."""
 
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys

@@ -492,7 +492,7 @@ class Cluster:
         application if the brokers lack its APIs.
         In `churn_percent` of the rounds, an application gets a fault of `disturb`.
         In `late_percent` of its turns, a request of an application is held for some seconds, as by `hold`.
-        `features` adds static members, operators and more; [the reference](stateful-test.md#features) lists their names.
+        `features` adds static members, operators and more; [the reference](stateful-test.md#features) lists them.
         The call leaves out those in `lacks`.
         """
         session, configs = self._session, topic_config({} if config is None else config)

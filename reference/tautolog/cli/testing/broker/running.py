@@ -1,4 +1,4 @@
-"""The fixed tests, the search and the replay of `tautolog test-broker`, with their progress, their signals and their files."""
+"""The fixed tests, the search and the replay of `tautolog test-broker`, with their progress, signals and files."""
 
 from __future__ import annotations
 

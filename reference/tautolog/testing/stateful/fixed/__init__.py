@@ -4,8 +4,8 @@ A random search seldom sends the dullest request, and one bug ends its example. 
 topics, and as few features as possible. It demands only what Apache Kafka 3.9 and 4.4 both do, and clients rely on.
 
 The tests are in `producing`, `fetching`, `committing`, `rebalancing`, `transacting` and `administering`. Each gets a
-`probe.Probe`, which has a `Cluster`, and sends single requests through `topic.Topic` and `group.Group`. The model
-hears of each record, and the usual last read ends the test, so no test needs to compare the records that it writes.
+`probe.BrokerProbe`, which has a `Cluster`, and sends single requests through `topic.OwnTopic` and `group.Group`. The
+model hears of each record, and the usual last read ends the test, so no test needs to compare the records it writes.
 
 Where the search can find the same bug, a test words its finding as the search does, because lines of `--known` quote
 those words. Each test has a defect in `tests/support/wire/defects.py` that makes it fail.

@@ -21,24 +21,24 @@ from tautolog.sim import requests
 from tautolog.sim.clients.consumer import EARLIEST, LATEST
 from tautolog.testing.stateful.fixed.definition import fixed_test
 from tautolog.testing.stateful.fixed.group import Group, Member
-from tautolog.testing.stateful.fixed.probe import ANY_ERROR, LIMIT_MS, NAME, Probe
-from tautolog.testing.stateful.fixed.topic import Topic, describe
+from tautolog.testing.stateful.fixed.probe import ANY_ERROR, LIMIT_MS, NAME, BrokerProbe
+from tautolog.testing.stateful.fixed.topic import OwnTopic, describe
 
 
-def _expect_refusal(kafka: Probe, what: str, body: Message, path: str, error: ErrorCode) -> None:
+def _expect_refusal(kafka: BrokerProbe, what: str, body: Message, path: str, error: ErrorCode) -> None:
     code = kafka.only(kafka.ask(body, kafka.controller, errors=[error]), path).error_code
     kafka.expect_error("wrong-response", what, code, error)
 
 
-def _listed_topics(kafka: Probe) -> list[str]:
+def _listed_topics(kafka: BrokerProbe) -> list[str]:
     names = [topic.name or "" for topic in kafka.ask(MetadataRequest(None), errors=ANY_ERROR).topics]
     return sorted(name.removeprefix(kafka.prefix) for name in names if name.startswith(kafka.prefix))
 
 
 @fixed_test(DescribeCluster=0)
-def describe_cluster(kafka: Probe) -> None:
+def describe_cluster(kafka: BrokerProbe) -> None:
     """DescribeCluster, DescribeTopicPartitions and Metadata by topic id agree with Metadata by name."""
-    topic, offer = Topic(kafka, partitions=2), kafka.session.admin.offer
+    topic, offer = OwnTopic(kafka, partitions=2), kafka.session.admin.offer
     metadata, partitions = kafka.ask(MetadataRequest([])), topic.partitions()
     brokers = sorted((broker.node_id, broker.host) for broker in metadata.brokers)
     cluster = kafka.ask(DescribeClusterRequest())
@@ -59,9 +59,9 @@ def describe_cluster(kafka: Probe) -> None:
 
 
 @fixed_test("create topics")
-def create_topic(kafka: Probe) -> None:
-    """A topic is created once, with its partitions. Neither validate_only nor Metadata without auto-creation creates one."""
-    topic = Topic(kafka, partitions=3)
+def create_topic(kafka: BrokerProbe) -> None:
+    """A topic is created once, with its partitions. validate_only and Metadata without auto-creation create none."""
+    topic = OwnTopic(kafka, partitions=3)
     kafka.eventually("wrong-response", "the list of partitions", lambda: sorted(topic.partitions()), [0, 1, 2])
     topic.write(1)
     replicas = len(topic.partitions()[0].replica_nodes)
@@ -72,7 +72,7 @@ def create_topic(kafka: Probe) -> None:
     kafka.expect_error("wrong-response", "Metadata of an unknown topic", code, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     dry_run = requests.create_topic(kafka.prefix + "validated", replication_factor=replicas, validate_only=True)
     kafka.ask(dry_run, kafka.controller)
-    Topic(kafka, "events")  # a broker that knows this topic also knows the earlier ones
+    OwnTopic(kafka, "events")  # a broker that knows this topic also knows the earlier ones
     kafka.eventually("wrong-response", "the list of all topics", lambda: _listed_topics(kafka), ["events", "orders"])
     kafka.expect(
         "wrong-response", "the number of topics for an empty list", len(kafka.ask(MetadataRequest([])).topics), 0
@@ -80,23 +80,23 @@ def create_topic(kafka: Probe) -> None:
 
 
 @fixed_test("create topics", "delete topics")
-def delete_topic(kafka: Probe) -> None:
+def delete_topic(kafka: BrokerProbe) -> None:
     """A deleted topic disappears, and a new topic of the same name is empty."""
-    old = Topic(kafka)
+    old = OwnTopic(kafka)
     old.write(3)
     kafka.model.records.delete(old.name)
     kafka.ask(requests.delete_topic(old.real_name, timeout_ms=LIMIT_MS * kafka.time_scale), kafka.controller)
     is_gone = not kafka.settled(lambda: _listed_topics(kafka), [])
     kafka.check("unconverged", is_gone, f"the topic {old.name} was deleted, but still exists")
-    new = Topic(kafka)
+    new = OwnTopic(kafka)
     kafka.eventually("forbidden-record", "the end of a recreated topic", lambda: new.list_offset(LATEST).offset, 0)
     kafka.expect("wrong-offset", "the first offset of a recreated topic", new.write(1).base_offset, 0)
 
 
 @fixed_test("create topics", "added partitions")
-def add_partitions(kafka: Probe) -> None:
+def add_partitions(kafka: BrokerProbe) -> None:
     """CreatePartitions raises the number of partitions to its count, keeps the records, and never lowers the number."""
-    topic, timeout_ms = Topic(kafka), LIMIT_MS * kafka.time_scale
+    topic, timeout_ms = OwnTopic(kafka), LIMIT_MS * kafka.time_scale
     topic.write(2)
     kafka.ask(requests.create_partitions(topic.real_name, 3, timeout_ms=timeout_ms), kafka.controller)
     found = kafka.settled(lambda: sorted(topic.partitions()), [0, 1, 2])
@@ -108,10 +108,10 @@ def add_partitions(kafka: Probe) -> None:
 
 
 @fixed_test("create topics", DescribeConfigs=1)
-def topic_configs(kafka: Probe) -> None:
+def topic_configs(kafka: BrokerProbe) -> None:
     """DescribeConfigs returns the configs of a topic, and IncrementalAlterConfigs changes only those that it names."""
     wanted = {"retention.ms": "86400000", "max.message.bytes": "500000"}
-    topic = Topic(kafka, config=wanted)
+    topic = OwnTopic(kafka, config=wanted)
 
     def described(names: list[str] | None = None) -> dict[str, str]:
         response = kafka.ask(DescribeConfigsRequest([DescribeConfigsResource(Resource.TOPIC, topic.real_name, names)]))
@@ -134,9 +134,9 @@ def topic_configs(kafka: Probe) -> None:
 
 
 @fixed_test("delete records")
-def delete_records(kafka: Probe) -> None:
+def delete_records(kafka: BrokerProbe) -> None:
     """DeleteRecords moves the first offset, also into a batch or to the end. Later records keep their offsets."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     for count in (2, 3):
         topic.write(count)
     for asked, start in ((3, 3), (LATEST, 5)):
@@ -156,9 +156,9 @@ def delete_records(kafka: Probe) -> None:
 
 
 @fixed_test("groups", DescribeGroups=0)
-def describe_group(kafka: Probe) -> None:
+def describe_group(kafka: BrokerProbe) -> None:
     """DescribeGroups shows the state of a group, and each member with its client id and its assignment."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     member = Member(group, topic).start_alone()
     member.commit(0)  # a broker may remove an empty group without offsets
 
@@ -177,9 +177,9 @@ def describe_group(kafka: Probe) -> None:
 
 
 @fixed_test("groups", ListGroups=0)
-def list_groups(kafka: Probe) -> None:
+def list_groups(kafka: BrokerProbe) -> None:
     """ListGroups lists a group with members and a group that has only offsets, and filters them by their states."""
-    topic, stable, empty = Topic(kafka), Group(kafka), Group(kafka, "idle")
+    topic, stable, empty = OwnTopic(kafka), Group(kafka), Group(kafka, "idle")
     empty.commit(topic, 0)
     empty.expect_offset(topic, 0)
     Member(stable, topic).start_alone()
@@ -197,9 +197,9 @@ def list_groups(kafka: Probe) -> None:
 
 
 @fixed_test("groups", "delete groups")
-def delete_group(kafka: Probe) -> None:
+def delete_group(kafka: BrokerProbe) -> None:
     """DeleteGroups refuses a group with a member, and removes an empty group with its offsets."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     topic.write(1)
     member, request = Member(group, topic).start_alone(), DeleteGroupsRequest([group.real_name])
     kafka.expect_error("unconverged", "the commit of the owner", member.commit(1), ErrorCode.NONE)
@@ -215,11 +215,11 @@ def delete_group(kafka: Probe) -> None:
 
 
 @fixed_test("create topics", "reassignments", "preferred elections")
-def move_partition(kafka: Probe) -> None:
-    """A reassignment gives a partition its new replicas with all records, and an election makes the first one the leader."""
+def move_partition(kafka: BrokerProbe) -> None:
+    """A reassignment moves a partition with all its records, and an election makes its first replica the leader."""
     if len(kafka.cluster.brokers) == 1:
         kafka.skip("it needs two brokers")
-    topic, timeout_ms = Topic(kafka, replicas=1), LIMIT_MS * kafka.time_scale
+    topic, timeout_ms = OwnTopic(kafka, replicas=1), LIMIT_MS * kafka.time_scale
     topic.write(3)
     old = topic.partitions()[0].leader_id
     new = next(broker for broker in kafka.cluster.brokers if broker != old)

@@ -7,15 +7,15 @@ from tautolog.protocol.messages.offset_commit import OffsetCommitRequestPartitio
 from tautolog.sim import requests
 from tautolog.testing.stateful.fixed.definition import fixed_test
 from tautolog.testing.stateful.fixed.group import Group
-from tautolog.testing.stateful.fixed.probe import NAME, Probe
-from tautolog.testing.stateful.fixed.topic import Topic
+from tautolog.testing.stateful.fixed.probe import NAME, BrokerProbe
+from tautolog.testing.stateful.fixed.topic import OwnTopic
 from tautolog.testing.stateful.swarm.members import changed_commit
 
 
 @fixed_test(FindCoordinator=0, OffsetCommit=2, OffsetFetch=1)
-def commit_without_member(kafka: Probe) -> None:
+def commit_without_member(kafka: BrokerProbe) -> None:
     """A consumer with assign(), or a tool that resets offsets, can commit. The last commit counts, also a lower one."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     topic.write(3)
     for offset in (3, 1, 0):
         group.commit(topic, offset)
@@ -24,9 +24,9 @@ def commit_without_member(kafka: Probe) -> None:
 
 
 @fixed_test(FindCoordinator=0, OffsetCommit=2, OffsetFetch=2)
-def offsets_of_a_group(kafka: Probe) -> None:
+def offsets_of_a_group(kafka: BrokerProbe) -> None:
     """Each group has its own offset for each partition, and OffsetFetch without topics lists them all."""
-    orders, events = Topic(kafka, partitions=2), Topic(kafka, "events")
+    orders, events = OwnTopic(kafka, partitions=2), OwnTopic(kafka, "events")
     group, other = Group(kafka), Group(kafka, "billing-2")
     wanted = {(orders, 0): 1, (orders, 1): 2, (events, 0): 3}
     for topic, partition in wanted:
@@ -51,9 +51,9 @@ def offsets_of_a_group(kafka: Probe) -> None:
 
 
 @fixed_test("commit metadata", FindCoordinator=0)
-def commit_metadata(kafka: Probe) -> None:
+def commit_metadata(kafka: BrokerProbe) -> None:
     """OffsetFetch returns the metadata and the leader epoch of the last commit."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     topic.write(2)
     epoch = topic.partitions()[0].leader_epoch
     for offset, metadata in ((1, "commit 1"), (1, "commit 2é"), (2, "")):
@@ -66,9 +66,9 @@ def commit_metadata(kafka: Probe) -> None:
 
 
 @fixed_test(FindCoordinator=0, OffsetCommit=2, OffsetFetch=1, OffsetDelete=0)
-def delete_offsets(kafka: Probe) -> None:
+def delete_offsets(kafka: BrokerProbe) -> None:
     """OffsetDelete removes the offset of one partition, and keeps the others."""
-    topic, group = Topic(kafka, partitions=2), Group(kafka)
+    topic, group = OwnTopic(kafka, partitions=2), Group(kafka)
     for partition in (0, 1):
         topic.write(1, partition)
         group.commit(topic, 1, partition)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from tautolog.testing.stateful.features import API_KEYS
-from tautolog.testing.stateful.fixed.probe import Probe
+from tautolog.testing.stateful.fixed.probe import BrokerProbe
 
 
 class FixedTest(NamedTuple):
@@ -14,15 +14,15 @@ class FixedTest(NamedTuple):
 
     name: str
     expected: str
-    run: Callable[[Probe], None]
+    run: Callable[[BrokerProbe], None]
     features: Sequence[str]
     apis: Mapping[int, int]
 
 
-def fixed_test(*features: str, **apis: int) -> Callable[[Callable[[Probe], None]], FixedTest]:
+def fixed_test(*features: str, **apis: int) -> Callable[[Callable[[BrokerProbe], None]], FixedTest]:
     """Declare a test and what it needs, as in `@fixed_test("groups", DescribeGroups=0)`."""
 
-    def declare(run: Callable[[Probe], None]) -> FixedTest:
+    def declare(run: Callable[[BrokerProbe], None]) -> FixedTest:
         versions = {API_KEYS[name]: lowest for name, lowest in apis.items()}
         return FixedTest(run.__name__.replace("_", "-"), " ".join((run.__doc__ or "").split()), run, features, versions)
 

@@ -11,16 +11,16 @@ from tautolog.protocol.records.codecs import Codec
 from tautolog.sim.clients.consumer import EARLIEST, LATEST
 from tautolog.testing.stateful.features import ESSENTIAL
 from tautolog.testing.stateful.fixed.definition import fixed_test
-from tautolog.testing.stateful.fixed.probe import ANY_ERROR, NAME, Probe
-from tautolog.testing.stateful.fixed.topic import READ_COMMITTED, Topic, wall_ms
+from tautolog.testing.stateful.fixed.probe import ANY_ERROR, NAME, BrokerProbe
+from tautolog.testing.stateful.fixed.topic import READ_COMMITTED, OwnTopic, wall_ms
 from tautolog.testing.stateful.real.responses import entries
 from tautolog.testing.stateful.swarm.lookups import MAX_TIMESTAMP, wrong_lookup
 
 
 @fixed_test()
-def seek(kafka: Probe) -> None:
+def seek(kafka: BrokerProbe) -> None:
     """A consumer can begin at each offset, also inside a batch, and gets all records from there on."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     for count in (3, 1, 3):
         topic.write(count)
     for offset in range(7):
@@ -30,9 +30,9 @@ def seek(kafka: Probe) -> None:
 
 
 @fixed_test()
-def partition_ends(kafka: Probe) -> None:
+def partition_ends(kafka: BrokerProbe) -> None:
     """ListOffsets and Fetch report the first offset and the one after the last record, also in an empty partition."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     for end in (0, 3, 6):
         kafka.eventually("wrong-offset", "the latest offset", lambda: topic.list_offset(LATEST).offset, end)
         kafka.expect("wrong-offset", "the earliest offset", topic.list_offset(EARLIEST).offset, 0)
@@ -47,9 +47,9 @@ def partition_ends(kafka: Probe) -> None:
 
 
 @fixed_test()
-def offset_out_of_range(kafka: Probe) -> None:
+def offset_out_of_range(kafka: BrokerProbe) -> None:
     """A fetch beyond the end gets OFFSET_OUT_OF_RANGE, without which auto.offset.reset never applies."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     topic.write(2)
     for offset in (1_000_000, 3):
         code = topic.fetch(offset, errors=ANY_ERROR).error_code
@@ -57,9 +57,9 @@ def offset_out_of_range(kafka: Probe) -> None:
 
 
 @fixed_test()
-def fetch_limits(kafka: Probe) -> None:
+def fetch_limits(kafka: BrokerProbe) -> None:
     """A fetch ends at max_bytes and at partition_max_bytes, but it gets its first batch whole (KIP-74)."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     for _ in range(4):
         topic.write([topic.record(padding=3000)])
     for name, field in (("partition_max_bytes", "limit"), ("max_bytes", "max_bytes")):
@@ -70,9 +70,9 @@ def fetch_limits(kafka: Probe) -> None:
 
 
 @fixed_test()
-def long_poll(kafka: Probe) -> None:
+def long_poll(kafka: BrokerProbe) -> None:
     """A fetch waits for min_bytes, so an idle consumer does not spin. A new record or max_wait_ms ends the wait."""
-    topic, now_ms = Topic(kafka), kafka.session.now_ms
+    topic, now_ms = OwnTopic(kafka), kafka.session.now_ms
     topic.write(1)
     for what, offset, min_bytes in (("at the end", 1, 1), ("below min_bytes", 0, 100_000)):
         began_ms = now_ms()
@@ -93,9 +93,9 @@ def long_poll(kafka: Probe) -> None:
 
 
 @fixed_test(Fetch=7)
-def fetch_sessions(kafka: Probe) -> None:
+def fetch_sessions(kafka: BrokerProbe) -> None:
     """A fetch session remembers its partitions until the consumer removes them (KIP-227)."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     if not (session_id := kafka.ask(topic.fetch_request(0, session_epoch=0), topic.leader).session_id):
         kafka.skip("the broker declines fetch sessions")
     forgotten = [ForgottenTopic(topic.real_name, topic.id, [0])]
@@ -113,9 +113,9 @@ def fetch_sessions(kafka: Probe) -> None:
 
 
 @fixed_test()
-def offsets_by_time(kafka: Probe) -> None:
+def offsets_by_time(kafka: BrokerProbe) -> None:
     """A search by time finds the first record from that time on, also inside a batch, and nothing after the last."""
-    topic, start_ms = Topic(kafka), wall_ms() - 1000
+    topic, start_ms = OwnTopic(kafka), wall_ms() - 1000
     for codec, times in (
         (Codec.uncompressed, (10, 30, 20)),
         (Codec.gzip, (30, 40, 60, 50)),
@@ -139,9 +139,9 @@ def offsets_by_time(kafka: Probe) -> None:
 
 
 @fixed_test("leader epochs", Fetch=9)
-def leader_epochs(kafka: Probe) -> None:
-    """A leader serves the epoch that Metadata names, and knows its end. Otherwise consumers see a truncation (KIP-320)."""
-    topic = Topic(kafka)
+def leader_epochs(kafka: BrokerProbe) -> None:
+    """A leader serves the epoch that Metadata names, and knows its end, or consumers see a truncation (KIP-320)."""
+    topic = OwnTopic(kafka)
     topic.write(3)
     if (current := topic.partitions()[0].leader_epoch) < 0:
         kafka.skip("Metadata has no leader epochs")
@@ -160,9 +160,9 @@ def leader_epochs(kafka: Probe) -> None:
 
 
 @fixed_test()
-def record_api_versions(kafka: Probe) -> None:
+def record_api_versions(kafka: BrokerProbe) -> None:
     """Each advertised version of Metadata, Produce, Fetch and ListOffsets since Kafka 0.11 works."""
-    topic, offered = Topic(kafka), kafka.session.admin.offer.versions
+    topic, offered = OwnTopic(kafka), kafka.session.admin.offer.versions
     lowest = {key: max(version, offered[key][0]) for key, version in ESSENTIAL.items()}
     for offset in range(1 + max(kafka.versions[key] - version for key, version in lowest.items())):
         kafka.check("wrong-response", 0 in topic.partitions(), "Metadata lacks partition 0")

@@ -17,8 +17,8 @@ from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupReq
 from tautolog.sim import requests
 from tautolog.sim.clients.cluster import coordinator_in, find_coordinator
 from tautolog.sim.clients.link import Destination, Outcome
-from tautolog.testing.stateful.fixed.probe import Probe
-from tautolog.testing.stateful.fixed.topic import Topic
+from tautolog.testing.stateful.fixed.probe import BrokerProbe
+from tautolog.testing.stateful.fixed.topic import OwnTopic
 
 SESSION_MS: Final = 45_000
 """The default of Kafka's consumers. It outlasts a test, so the members need no heartbeats in the background."""
@@ -37,7 +37,7 @@ _FIRST_WITH_MEMBERS: Final = 3
 class Group:
     """A group, which the run deletes at its end."""
 
-    def __init__(self, kafka: Probe, name: str = "billing") -> None:
+    def __init__(self, kafka: BrokerProbe, name: str = "billing") -> None:
         self.kafka, self.name, self.real_name = kafka, name, kafka.prefix + name
         for key in (keys.OFFSET_COMMIT, keys.OFFSET_FETCH):
             kafka.versions[key] = min(kafka.versions[key], _LAST_WITH_NAMES)
@@ -54,14 +54,16 @@ class Group:
         """The response of the coordinator."""
         return self.kafka.ask(body, self.coordinator, errors=errors)
 
-    def commit(self, topic: Topic, offset: int, partition: int = 0, errors: Collection[int] = (), **fields: Any) -> int:
+    def commit(
+        self, topic: OwnTopic, offset: int, partition: int = 0, errors: Collection[int] = (), **fields: Any
+    ) -> int:
         """Commit an offset, by default as no member. Return the error code."""
         body = requests.commit_offset(self.real_name, topic.real_name, offset, partition, **fields)
         code = int(self.kafka.only(self.ask(body, errors), "topics.partitions").error_code)
         self.kafka.session.around.counts["commits"] += not code
         return code
 
-    def fetch(self, topic: Topic | None, partition: int = 0) -> Any:
+    def fetch(self, topic: OwnTopic | None, partition: int = 0) -> Any:
         """The part of an OffsetFetch response that has the `topics`. None asks for all of them."""
         if self.kafka.versions[keys.OFFSET_FETCH] < _FIRST_WITH_GROUPS:
             wanted = None if topic is None else [offset_fetch.OffsetFetchRequestTopic(topic.real_name, [partition])]
@@ -71,7 +73,7 @@ class Group:
             group.topics = [offset_fetch.OffsetFetchRequestTopics(topic.real_name, partition_indexes=[partition])]
         return self.kafka.only(self.ask(offset_fetch.OffsetFetchRequest(groups=[group])), "groups")
 
-    def expect_offset(self, topic: Topic, offset: int | None, partition: int = 0) -> Any:
+    def expect_offset(self, topic: OwnTopic, offset: int | None, partition: int = 0) -> Any:
         """Require that this offset is committed, or none. Return the result for the partition."""
         result = self.kafka.only(self.fetch(topic, partition), "topics.partitions")
         found = None if result.committed_offset < 0 else result.committed_offset
@@ -79,7 +81,7 @@ class Group:
         self.kafka.check("lost-commit", found == offset, finding)
         return result
 
-    def expect_deleted(self, topic: Topic) -> None:
+    def expect_deleted(self, topic: OwnTopic) -> None:
         """Require that the offset of partition 0 disappears."""
 
         def offset() -> int:
@@ -94,7 +96,7 @@ class Member:
     def __init__(
         self,
         group: Group,
-        topic: Topic,
+        topic: OwnTopic,
         *,
         assignors: Sequence[str] = ("range",),
         instance_id: str | None = None,

@@ -63,12 +63,12 @@ class NotReached(Exception):  # noqa: N818  # same
     """The test has not reached its situation. The checks at the end of the run tell a stuck broker from a slow one."""
 
 
-class Probe:
+class BrokerProbe:
     """One run of a fixed test.
 
     Attributes:
         versions: the version in which the next request of each API is sent. A test may lower it.
-        conclusive_until_ms: after this moment, a timeout of the broker could explain a response, so nothing is a finding.
+        conclusive_until_ms: later responses are no findings, because a timeout of the broker could explain them.
         at_end: what must be done before the run can delete its groups. It must not wait.
 
     """

@@ -11,14 +11,14 @@ from tautolog.protocol.records.codecs import Codec
 from tautolog.protocol.records.record import records
 from tautolog.sim.clients.consumer import LATEST
 from tautolog.testing.stateful.fixed.definition import fixed_test
-from tautolog.testing.stateful.fixed.probe import ANY_ERROR, Probe
-from tautolog.testing.stateful.fixed.topic import ProducedBatch, Topic, wall_ms
+from tautolog.testing.stateful.fixed.probe import ANY_ERROR, BrokerProbe
+from tautolog.testing.stateful.fixed.topic import OwnTopic, ProducedBatch, wall_ms
 
 
 @fixed_test()
-def record_contents(kafka: Probe) -> None:
+def record_contents(kafka: BrokerProbe) -> None:
     """Keys, values, headers and timestamps arrive as they were sent. Null and empty are not the same."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     if kafka.model.records.topics[topic.name].compacted:
         kafka.skip("the topics may be compacted, and would then refuse a null key")
     contents = [
@@ -36,16 +36,16 @@ def record_contents(kafka: Probe) -> None:
 
 
 @fixed_test()
-def batch_offsets(kafka: Probe) -> None:
+def batch_offsets(kafka: BrokerProbe) -> None:
     """Each partition counts its records from 0, and Produce returns the first offset of each batch in a request."""
-    orders, events = Topic(kafka, partitions=2), Topic(kafka, "events")
+    orders, events = OwnTopic(kafka, partitions=2), OwnTopic(kafka, "events")
     for count, first in ((1, 0), (70, 1), (2, 71)):  # from the 65th record on, an offset delta needs two bytes
         found = orders.write(count).base_offset
         orders.read(first, first + count)
         kafka.expect("wrong-offset", "the base offset of a batch", found, first)
     places = [(orders, 0), (orders, 1), (events, 0)]
     together = {
-        place: ProducedBatch(place[0], 2, place[1]) for place in places if Topic.leader(*place) == orders.leader()
+        place: ProducedBatch(place[0], 2, place[1]) for place in places if OwnTopic.leader(*place) == orders.leader()
     }
     request = together[orders, 0].request
     if (orders, 1) in together:
@@ -66,9 +66,9 @@ def batch_offsets(kafka: Probe) -> None:
 
 
 @fixed_test()
-def acks_0(kafka: Probe) -> None:
-    """A Produce with acks=0 is written, and gets no response, which a client would take for that of its next request."""
-    topic = Topic(kafka)
+def acks_0(kafka: BrokerProbe) -> None:
+    """A Produce with acks=0 is written, and gets no response, which a client would take for the next one."""
+    topic = OwnTopic(kafka)
     kafka.send(ProducedBatch(topic, 2, acks=0).request, topic.leader())
     kafka.eventually(
         "lost-record", "the end after two records with acks=0", lambda: topic.list_offset(LATEST).offset, 2
@@ -77,9 +77,9 @@ def acks_0(kafka: Probe) -> None:
 
 
 @fixed_test()
-def pipelining(kafka: Probe) -> None:
+def pipelining(kafka: BrokerProbe) -> None:
     """Five requests with acks=1 that are in flight on one connection are written in order, and answered in order."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     leader = topic.leader()
     in_order = [ProducedBatch(topic, [topic.record(padding=size)], acks=1) for size in (20_000, 0, 5000, 0, 0)]
     in_flight = [kafka.send(batch.request, leader) for batch in in_order]
@@ -89,9 +89,9 @@ def pipelining(kafka: Probe) -> None:
 
 
 @fixed_test()
-def compression(kafka: Probe) -> None:
+def compression(kafka: BrokerProbe) -> None:
     """Batches with gzip, snappy, lz4 and zstd keep their records, and each record has its own offset."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     has_zstd = kafka.versions[keys.PRODUCE] >= 7 and kafka.versions[keys.FETCH] >= 10
     for number, codec in enumerate(codec for codec in Codec if has_zstd or codec is not Codec.zstd):
         contents = [topic.record(padding=size, headers=[("codec", codec.name)]) for size in (0, 40_000, 0)]
@@ -100,9 +100,9 @@ def compression(kafka: Probe) -> None:
 
 
 @fixed_test("create topics")
-def log_append_time(kafka: Probe) -> None:
+def log_append_time(kafka: BrokerProbe) -> None:
     """With message.timestamp.type=LogAppendTime, the producer and the consumer both get the broker's timestamp."""
-    topic, created_ms = Topic(kafka, config={"message.timestamp.type": "LogAppendTime"}), wall_ms() - 600_000
+    topic, created_ms = OwnTopic(kafka, config={"message.timestamp.type": "LogAppendTime"}), wall_ms() - 600_000
     appended_ms = topic.write([topic.record()._replace(timestamp_ms=created_ms)]).log_append_time_ms
     kafka.check("changed-record", appended_ms not in {-1, created_ms}, "Produce does not return the broker's timestamp")
     found = [record.timestamp for record in records(topic.fetch_records(0).records)]
@@ -110,9 +110,9 @@ def log_append_time(kafka: Probe) -> None:
 
 
 @fixed_test("create topics")
-def record_size(kafka: Probe) -> None:
+def record_size(kafka: BrokerProbe) -> None:
     """A batch below max.message.bytes is written. A larger one gets MESSAGE_TOO_LARGE, and takes no offset."""
-    topic = Topic(kafka, config={"max.message.bytes": 150_000, "compression.type": "producer"})
+    topic = OwnTopic(kafka, config={"max.message.bytes": 150_000, "compression.type": "producer"})
     topic.write([topic.record(padding=140_000)])
     refused = ProducedBatch(topic, [topic.record(padding=160_000)]).produce(ANY_ERROR)
     kafka.expect_error("wrong-response", "a batch that is too large", refused.error_code, ErrorCode.MESSAGE_TOO_LARGE)
@@ -120,18 +120,18 @@ def record_size(kafka: Probe) -> None:
 
 
 @fixed_test()
-def corrupt_batch(kafka: Probe) -> None:
+def corrupt_batch(kafka: BrokerProbe) -> None:
     """A batch with a wrong checksum is refused, because it would stop each consumer of its partition."""
-    batch = ProducedBatch(Topic(kafka), 1)
+    batch = ProducedBatch(OwnTopic(kafka), 1)
     batch.bytes[-2] ^= 1  # the last byte of the value
     wanted = ErrorCode.CORRUPT_MESSAGE, ErrorCode.INVALID_RECORD
     kafka.expect_error("wrong-response", "a batch with a wrong checksum", batch.produce(ANY_ERROR).error_code, *wanted)
 
 
 @fixed_test()
-def unknown_partition(kafka: Probe) -> None:
+def unknown_partition(kafka: BrokerProbe) -> None:
     """A request for a partition that does not exist gets an error that lets the client refresh its metadata."""
-    topic = Topic(kafka)
+    topic = OwnTopic(kafka)
     absent, wanted = len(topic.partitions()), (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NOT_LEADER_OR_FOLLOWER)
     produced = ProducedBatch(topic, 1, absent).produce(ANY_ERROR)
     kafka.expect_error("wrong-response", "Produce to an unknown partition", produced.error_code, *wanted)
@@ -141,15 +141,15 @@ def unknown_partition(kafka: Probe) -> None:
     kafka.expect_error("wrong-response", "ListOffsets of an unknown partition", listed.error_code, *wanted)
 
 
-def _new_producer(kafka: Probe) -> dict[str, Any]:
+def _new_producer(kafka: BrokerProbe) -> dict[str, Any]:
     response = kafka.ask(InitProducerIdRequest(None, 2**31 - 1))
     return {"producer_id": response.producer_id, "producer_epoch": response.producer_epoch}
 
 
 @fixed_test("idempotence")
-def idempotent_retry(kafka: Probe) -> None:
+def idempotent_retry(kafka: BrokerProbe) -> None:
     """A retry of one of a producer's last five batches succeeds, and writes no duplicate."""
-    topic, producer = Topic(kafka), _new_producer(kafka)
+    topic, producer = OwnTopic(kafka), _new_producer(kafka)
     last_five = [ProducedBatch(topic, 2, base_sequence=sequence, **producer) for sequence in range(0, 10, 2)]
     for batch in last_five:
         batch.produce()
@@ -160,9 +160,9 @@ def idempotent_retry(kafka: Probe) -> None:
 
 
 @fixed_test("idempotence")
-def sequence_numbers(kafka: Probe) -> None:
+def sequence_numbers(kafka: BrokerProbe) -> None:
     """Sequences begin at 0 for each producer, partition and epoch (KIP-360). A gap or an old epoch is refused."""
-    topic, producer, other = Topic(kafka, partitions=2), _new_producer(kafka), _new_producer(kafka)
+    topic, producer, other = OwnTopic(kafka, partitions=2), _new_producer(kafka), _new_producer(kafka)
     kafka.check("wrong-response", producer["producer_id"] != other["producer_id"], "two producers get the same id")
     for partition, sender in ((0, producer), (1, producer), (0, other)):
         topic.write(2, partition, base_sequence=0, **sender)

@@ -10,11 +10,13 @@ from tautolog.testing.stateful.clients import SESSION_MS as SHORT_SESSION_MS
 from tautolog.testing.stateful.features import NEEDS
 from tautolog.testing.stateful.fixed.definition import fixed_test
 from tautolog.testing.stateful.fixed.group import OF_MEMBERSHIP, SESSION_MS, Group, Member
-from tautolog.testing.stateful.fixed.probe import NAME, Probe
-from tautolog.testing.stateful.fixed.topic import Topic
+from tautolog.testing.stateful.fixed.probe import NAME, BrokerProbe
+from tautolog.testing.stateful.fixed.topic import OwnTopic
 
 
-def _await_rebalance(kafka: Probe, member: Member, cause: str, meanwhile: Callable[[], None] = lambda: None) -> None:
+def _await_rebalance(
+    kafka: BrokerProbe, member: Member, cause: str, meanwhile: Callable[[], None] = lambda: None
+) -> None:
     def heartbeat() -> int:
         meanwhile()
         return member.heartbeat()
@@ -23,7 +25,7 @@ def _await_rebalance(kafka: Probe, member: Member, cause: str, meanwhile: Callab
     kafka.expect_error("unconverged", f"a heartbeat after {cause}", code, ErrorCode.REBALANCE_IN_PROGRESS)
 
 
-def _add_member(kafka: Probe, old: Member, new: Member) -> None:
+def _add_member(kafka: BrokerProbe, old: Member, new: Member) -> None:
     """A whole rebalance, in which the new member takes over partition 0."""
     _await_rebalance(kafka, old, "another member's JoinGroup", new.keep_joining)
     before = old.generation
@@ -46,9 +48,9 @@ def _add_member(kafka: Probe, old: Member, new: Member) -> None:
 
 
 @fixed_test("groups")
-def join_group(kafka: Probe) -> None:
+def join_group(kafka: BrokerProbe) -> None:
     """A new member starts a rebalance with a common assignor, and each member gets what the leader assigns to it."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     topic.write(1)
     first = Member(group, topic, assignors=["roundrobin", "range"]).start_alone()
     second = Member(group, topic, assignors=["sticky", "range"])
@@ -64,9 +66,9 @@ def join_group(kafka: Probe) -> None:
 
 
 @fixed_test("groups")
-def stale_member(kafka: Probe) -> None:
+def stale_member(kafka: BrokerProbe) -> None:
     """A group with members refuses the commits of an old generation, of an unknown member, and of no member."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     topic.write(2)
     first, second = Member(group, topic).start_alone(), Member(group, topic)
     outdated = copy(first)
@@ -84,9 +86,9 @@ def stale_member(kafka: Probe) -> None:
 
 
 @fixed_test("groups")
-def leave_group(kafka: Probe) -> None:
+def leave_group(kafka: BrokerProbe) -> None:
     """LeaveGroup starts a rebalance before the session ends. The offsets stay when the last member leaves."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     topic.write(1)
     first, second = Member(group, topic).start_alone(), Member(group, topic)
     _add_member(kafka, first, second)
@@ -99,9 +101,9 @@ def leave_group(kafka: Probe) -> None:
 
 
 @fixed_test("groups")
-def session_timeout(kafka: Probe) -> None:
+def session_timeout(kafka: BrokerProbe) -> None:
     """A member without heartbeats is removed when its session ends, and not before."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     alive = Member(group, topic).start_alone()
     silent = Member(group, topic, session_ms=SHORT_SESSION_MS)
     _add_member(kafka, alive, silent)
@@ -120,9 +122,9 @@ def session_timeout(kafka: Probe) -> None:
 
 
 @fixed_test("groups", "static members")
-def static_member(kafka: Probe) -> None:
+def static_member(kafka: BrokerProbe) -> None:
     """A static member that restarts gets its partitions without a rebalance, and fences its predecessor (KIP-345)."""
-    topic, group = Topic(kafka), Group(kafka)
+    topic, group = OwnTopic(kafka), Group(kafka)
     leader, old = Member(group, topic).start_alone(), Member(group, topic, instance_id="host")
     _add_member(kafka, leader, old)
     finding = f"Heartbeat of {NAME} got FENCED_INSTANCE_ID, but no other process has joined as host since"
@@ -144,9 +146,9 @@ def static_member(kafka: Probe) -> None:
 
 
 @fixed_test("groups")
-def group_api_versions(kafka: Probe) -> None:
+def group_api_versions(kafka: BrokerProbe) -> None:
     """Each advertised version of the APIs with which a member joins and commits works."""
-    topic, group, offered = Topic(kafka), Group(kafka), kafka.session.admin.offer.versions
+    topic, group, offered = OwnTopic(kafka), Group(kafka), kafka.session.admin.offer.versions
     lowest = {key: max(version, offered[key][0]) for key, version in NEEDS["groups"].items()}
     topic.write(rounds := 1 + max(kafka.versions[key] - version for key, version in lowest.items()))
     member = Member(group, topic)
@@ -160,9 +162,9 @@ def group_api_versions(kafka: Probe) -> None:
     member.leave()
 
 
-def _hand_over(kafka: Probe, protocol: str) -> None:
+def _hand_over(kafka: BrokerProbe, protocol: str) -> None:
     """The model checks the owners, the offset at which the successor resumes, and the commit of the former owner."""
-    topic, cluster, members = Topic(kafka, partitions=2), kafka.cluster, kafka.session.consumers
+    topic, cluster, members = OwnTopic(kafka, partitions=2), kafka.cluster, kafka.session.consumers
     kafka.do(cluster.start_consumer, "member-1", "billing", [topic.name], protocol=protocol)
     for partition in (0, 1):
         topic.write(3, partition)
@@ -178,19 +180,19 @@ def _hand_over(kafka: Probe, protocol: str) -> None:
 
 
 @fixed_test("groups")
-def classic_handover(kafka: Probe) -> None:
+def classic_handover(kafka: BrokerProbe) -> None:
     """Two consumers share the partitions. When one leaves, the other resumes at its commit, also inside a batch."""
     _hand_over(kafka, "classic")
 
 
 @fixed_test("groups", "consumer protocol")
-def consumer_handover(kafka: Probe) -> None:
-    """With the consumer protocol (KIP-848), a member gets a partition after its owner has revoked it, and resumes there."""
+def consumer_handover(kafka: BrokerProbe) -> None:
+    """With the consumer protocol (KIP-848), a member gets a partition only after its owner has revoked it."""
     _hand_over(kafka, "consumer")
 
 
 @fixed_test("share groups")
-def share_group(kafka: Probe) -> None:
+def share_group(kafka: BrokerProbe) -> None:
     """A share group gets each record, and none again after its acknowledgement (KIP-932)."""
     cluster, feature = kafka.cluster, "share groups"
     kafka.reached("the start of the workload", cluster.start_workload(every_ms=100, features=[feature]).ok)

@@ -20,7 +20,7 @@ from tautolog.sim.clients.consumer import LATEST
 from tautolog.sim.clients.fetching import unpack
 from tautolog.sim.clients.link import Destination, Outcome
 from tautolog.testing.stateful.contents import Content, content_of, content_read
-from tautolog.testing.stateful.fixed.probe import LIMIT_MS, NAME, Probe
+from tautolog.testing.stateful.fixed.probe import LIMIT_MS, NAME, BrokerProbe
 from tautolog.testing.stateful.results import CallResult
 
 READ_COMMITTED: Final = 1
@@ -33,18 +33,18 @@ def wall_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def describe(kafka: Probe, name: str, errors: Collection[int] = ()) -> Any:
+def describe(kafka: BrokerProbe, name: str, errors: Collection[int] = ()) -> Any:
     """What Metadata says about a topic, without creating it."""
     body = MetadataRequest([MetadataRequestTopic(ZERO_UUID, kafka.prefix + name)], allow_auto_topic_creation=False)
     return kafka.only(kafka.ask(body, errors=errors), "topics")
 
 
-class Topic:
+class OwnTopic:
     """Creates a topic, and waits until its leaders serve it."""
 
     def __init__(
         self,
-        kafka: Probe,
+        kafka: BrokerProbe,
         name: str = "orders",
         *,
         partitions: int = 1,
@@ -144,7 +144,7 @@ class ProducedBatch:
 
     def __init__(
         self,
-        topic: Topic,
+        topic: OwnTopic,
         records: int | Sequence[Content],
         partition: int = 0,
         *,

@@ -6,17 +6,17 @@ from typing import Final
 
 from tautolog.sim.clients.consumer import LATEST
 from tautolog.testing.stateful.fixed.definition import fixed_test
-from tautolog.testing.stateful.fixed.probe import LIMIT_MS, Probe
-from tautolog.testing.stateful.fixed.topic import READ_COMMITTED, Topic
+from tautolog.testing.stateful.fixed.probe import LIMIT_MS, BrokerProbe
+from tautolog.testing.stateful.fixed.topic import READ_COMMITTED, OwnTopic
 
 _LIBRARIES: Final = ("librdkafka", "java")
 """The first has version 1 of transactions, and the second has version 2 if the broker offers it (KIP-890)."""
 
 
 @fixed_test("transactions")
-def commit_and_abort(kafka: Probe) -> None:
-    """From any offset, read_committed gets just the committed records, and read_uncommitted gets the aborted ones too."""
-    topic, cluster = Topic(kafka, partitions=2), kafka.cluster
+def commit_and_abort(kafka: BrokerProbe) -> None:
+    """From any offset, read_committed gets just the committed records, and read_uncommitted gets all records."""
+    topic, cluster = OwnTopic(kafka, partitions=2), kafka.cluster
     written: list[int | None] = []
     for library in _LIBRARIES:
         kafka.do(cluster.start_producer, library, transactional_id=library, library=library)
@@ -37,9 +37,9 @@ def commit_and_abort(kafka: Probe) -> None:
 
 
 @fixed_test("transactions", ListOffsets=2)
-def open_transaction(kafka: Probe) -> None:
+def open_transaction(kafka: BrokerProbe) -> None:
     """An open transaction holds the last stable offset, and read_committed gets nothing from there on until it ends."""
-    topic, cluster = Topic(kafka), kafka.cluster
+    topic, cluster = OwnTopic(kafka), kafka.cluster
     topic.write(1)
     kafka.do(cluster.start_producer, "shop", transactional_id="payments")
     timeout_ms = kafka.session.producers["shop"].node.transaction_timeout_ms // kafka.time_scale
@@ -62,9 +62,9 @@ def open_transaction(kafka: Probe) -> None:
 
 
 @fixed_test("transactions")
-def producer_fencing(kafka: Probe) -> None:
+def producer_fencing(kafka: BrokerProbe) -> None:
     """A new producer with a transactional id aborts the open transaction. The old one can neither write nor commit."""
-    topic, cluster = Topic(kafka), kafka.cluster
+    topic, cluster = OwnTopic(kafka), kafka.cluster
     for library in _LIBRARIES:
         for action in ("writes", "commits"):
             old, new, options = f"{library}-{action}", library, {"transactional_id": library, "library": library}
@@ -80,9 +80,9 @@ def producer_fencing(kafka: Probe) -> None:
 
 
 @fixed_test("transactions")
-def transaction_timeout(kafka: Probe) -> None:
+def transaction_timeout(kafka: BrokerProbe) -> None:
     """The coordinator aborts the transaction of a dead producer after its timeout, so that consumers can go on."""
-    topic, session = Topic(kafka), kafka.session
+    topic, session = OwnTopic(kafka), kafka.session
     producer = session.start_transactional(
         "shop", "payments", "java", 1, transaction_timeout_ms=5000 * kafka.time_scale
     )
@@ -99,9 +99,9 @@ def transaction_timeout(kafka: Probe) -> None:
 
 
 @fixed_test("groups", "transactions", "offsets in transactions")
-def exactly_once(kafka: Probe) -> None:
+def exactly_once(kafka: BrokerProbe) -> None:
     """Offsets in a transaction are pending until it ends, and count only if it commits. Each input gets one output."""
-    inputs, outputs, cluster = Topic(kafka), Topic(kafka, "events"), kafka.cluster
+    inputs, outputs, cluster = OwnTopic(kafka), OwnTopic(kafka, "events"), kafka.cluster
     inputs.write(4)
     kafka.do(cluster.start_consumer, "member-1", "billing", [inputs.name])
     for library in _LIBRARIES:

@@ -70,7 +70,7 @@ class Transcript:
         return self._quote(shown[0], offset) if shown else []
 
     def _reads(self, earlier: Sequence[Entry], place: TopicPartition | None, offset: int | None) -> list[Entry]:
-        """The fetches that should have brought the record at an offset, and the lookups that have put the end before it."""
+        """The fetches that should have brought a record, and the lookups that have put the end before it."""
         if place is None or offset is None:
             return []
         name, found = self._prefix + place[0], []
@@ -113,7 +113,8 @@ class Transcript:
             beginning = exchange.wrong_bytes[: 4 * _SHOWN_BYTES].hex(" ", -4)
             response = f"{exchange.problem}; these {len(exchange.wrong_bytes)} bytes begin with {beginning}"
         return [
-            f"request: {entry.api} v{request.version} of {entry.client} to {entry.broker}, correlation id {request.token}",
+            f"request: {entry.api} v{request.version} of {entry.client} to {entry.broker}, "
+            f"correlation id {request.token}",
             *_indented(self._fields(request.body, offset, is_request=True)),
             "response:",
             *_indented(response),

@@ -15,7 +15,7 @@ import attrs
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing.stateful.fixed.definition import FixedTest
-from tautolog.testing.stateful.fixed.probe import NotReached, Probe, Violated
+from tautolog.testing.stateful.fixed.probe import BrokerProbe, NotReached, Violated
 from tautolog.testing.stateful.report.examples import Example, PlannedExample, summed_up, without_verdict
 from tautolog.testing.stateful.report.trial import Stopped, TrialCluster
 from tautolog.testing.stateful.targets import ExternalKafka
@@ -30,7 +30,7 @@ _OPTIONAL: Final = ("idempotence", "transactions", "groups")
 def run_tests(
     tests: Sequence[FixedTest], target: ExternalKafka, on_turn: Callable[[], None]
 ) -> Generator[Example, None, None]:
-    """Yield the results in the order of the tests. After a broker has died, or `on_turn` has raised `Stopped`, no test begins."""
+    """Yield the results in the order of the tests. No test begins after the death of a broker, or `Stopped`."""
     is_over = Event()
     left: list[str] = []
 
@@ -75,7 +75,7 @@ def _run(test: FixedTest, target: ExternalKafka, trial: TrialCluster) -> Example
     if missing := session.admin.offer.missing(test.apis):
         trial.abandon()
         return _not_tested(f"it does not offer {missing}", {})
-    probe, not_reached, refusal = Probe(trial, session), None, None
+    probe, not_reached, refusal = BrokerProbe(trial, session), None, None
     try:
         with trial:
             trial.leave_out([feature for feature in _OPTIONAL if feature not in test.features])

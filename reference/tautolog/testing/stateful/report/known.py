@@ -13,7 +13,7 @@ from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES
 
 _NAMES: Final = re.compile(
-    r"(?:background-[\w-]+|\b(?:orders|events|billing|member-\d|transactional-\d|idempotent|plain|reader|admin)\b[\d-]*)"
+    r"background-[\w-]+|\b(?:orders|events|billing|member-\d|transactional-\d|idempotent|plain|reader|admin)\b[\d-]*"
     r"| on broker \d+| from broker(?: \d+)?"
 )
 """The topics, groups, clients and brokers in the findings of the search."""
@@ -31,7 +31,7 @@ class KnownFailure(NamedTuple):
         return kind == self.kind and self.text in finding
 
     def matches_in_test(self, kind: str, finding: str, known_kinds: Collection[str]) -> bool:
-        """The same for a fixed test, which has other names, and can show a known consequence without its known cause."""
+        """The same for a fixed test, which has other names, and can show a known consequence without its cause."""
         text = _CAUSE.sub(lambda cause: "" if cause[1] in known_kinds else cause[0], self.text)
         return kind == self.kind and re.search(".*".join(map(re.escape, _NAMES.split(text))), finding) is not None
 

@@ -132,7 +132,7 @@ def _problem(
     else:
         better = [sent for sent in known if _time_of(sent) >= timestamp and not 0 <= found.offset <= (sent.offset or 0)]
     kept = [sent for sent in better if sent.is_durable and not records.may_be_removed(sent)]
-    # Apache Kafka searches only the first segment that has had such a timestamp, even if it lies before the log's start.
+    # Apache Kafka searches only the first segment that has had such a timestamp, even one before the log's start.
     # After DeleteRecords, that may be a marker or a record that no client has seen.
     may_miss = records.has_deletions(place) or any(map(records.may_have_expired, better))
     if not kept or (found.offset < 0 and may_miss):
