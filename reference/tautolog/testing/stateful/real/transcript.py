@@ -112,9 +112,9 @@ class Transcript:
         if exchange.wrong_bytes:
             beginning = exchange.wrong_bytes[: 4 * _SHOWN_BYTES].hex(" ", -4)
             response = f"{exchange.problem}; these {len(exchange.wrong_bytes)} bytes begin with {beginning}"
+        route = f"of {entry.client} to {entry.broker}"
         return [
-            f"request: {entry.api} v{request.version} of {entry.client} to {entry.broker}, "
-            f"correlation id {request.token}",
+            f"request: {entry.api} v{request.version} {route}, correlation id {request.token}",
             *_indented(self._fields(request.body, offset, is_request=True)),
             "response:",
             *_indented(response),
