@@ -43,10 +43,11 @@ def with_modules_of_a_user(folder):
     return folder
 
 
-@pytest.fixture(scope="module")
-def finished_demo(tmp_path_factory):
+@pytest.fixture(scope="module", params=size(["1"], ["1", "3"]))
+def finished_demo(request, tmp_path_factory):
+    """`make run` and the test of the tutorial already run the demo with three brokers."""
     folder = with_modules_of_a_user(tmp_path_factory.mktemp("demo"))
-    return folder, demo("--out", str(folder / "out"), folder=folder)
+    return folder, demo("--brokers", request.param, "--out", str(folder / "out"), folder=folder)
 
 
 @pytest.mark.slow
@@ -126,13 +127,6 @@ def test_folder_with_other_files_is_refused_and_not_changed(tmp_path):
 def test_defect_option_needs_a_single_broker(tmp_path):
     result = demo("--break", "unsynced-ack", "--brokers", "3", folder=tmp_path)
     assert (result.returncode, result.stderr.count("\n")) == (64, 1)
-
-
-@pytest.mark.slow
-def test_demo_with_a_single_broker_holds(tmp_path):
-    result = demo("--brokers", "1", "--out", str(tmp_path / "out"), folder=tmp_path)
-    assert result.returncode == 0, result.stdout + result.stderr
-    assert running_processes(tmp_path) == []
 
 
 def test_unknown_defect_is_refused(tmp_path):

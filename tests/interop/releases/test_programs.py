@@ -15,6 +15,7 @@ from aiokafka.errors import KafkaError
 from tools.releases import COMMITS, STORED
 
 from support.served import TIMEOUT_S
+from support.sizes import size
 from support.wire.admin import Admin
 from support.workers import QUICK, Environment, running, until
 from tautolog.worker import Worker
@@ -23,10 +24,11 @@ pytestmark = pytest.mark.slow
 
 PROGRAMS = {
     f"{file.parent.name} {name}": code
-    for file in sorted(STORED.glob("*/programs.json"))
+    for file in (STORED / release / "programs.json" for release in COMMITS[1:])
     for name, code in json.loads(file.read_text(encoding="utf-8")).items()
 }
-PROGRAMS = {name: code for code, name in {code: name for name, code in PROGRAMS.items()}.items()}  # most stay the same
+# Most programs stay the same. Each is kept once, under the last release that has it.
+PROGRAMS = {name: code for code, name in {code: name for name, code in PROGRAMS.items()}.items()}
 ORDER = {"id": 7, "item": "tea", "count": 5, "amount": 20}
 EXPECTED = {  # by page and group: the topics of its handlers, and a text in its effects
     "write-a-worker order-processor": ("orders clicks", "b'ada' {'id': 7"),
@@ -46,7 +48,6 @@ EXPECTED = {  # by page and group: the topics of its handlers, and a text in its
     "use-postgresql ledger": ("payments transfers fees", "[(3, 60)]"),
     "use-the-inbox-with-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
     "5d0d0964 use-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
-    "9ee32c31 use-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
 }
 
 
@@ -63,7 +64,17 @@ def working(folder, code, bootstrap, **environment):
         process.wait(TIMEOUT_S)
 
 
-@pytest.mark.parametrize("name", PROGRAMS)
+def sample_of_programs():
+    """All programs of the last release, and enough older ones to have each release and each page."""
+    chosen = [name for name in PROGRAMS if name.startswith(COMMITS[-1])]
+    for part in (1, 0):  # the page, and then the release
+        for name in PROGRAMS:
+            if name.split()[part] not in {other.split()[part] for other in chosen}:
+                chosen.append(name)
+    return chosen
+
+
+@pytest.mark.parametrize("name", size(sample_of_programs(), PROGRAMS))
 def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, request):
     _, page, group = name.split()
     topics, effect = EXPECTED.get(name) or EXPECTED[f"{page} {group}"]
@@ -131,7 +142,7 @@ async def copy(message):
 """
 
 
-@pytest.mark.parametrize("release", COMMITS[1:])
+@pytest.mark.parametrize("release", size([COMMITS[1], COMMITS[-1]], COMMITS[1:]))
 def test_transactional_workers_of_a_release_and_of_today_share_a_group(release, broker, tmp_path):
     archive = subprocess.run(
         ["git", "archive", release, "reference"], cwd=Path(__file__).parents[3], capture_output=True, check=False

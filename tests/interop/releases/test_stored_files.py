@@ -6,10 +6,11 @@ import shutil
 import tarfile
 
 import pytest
-from tools.releases import STORED, outputs
+from tools.releases import COMMITS, STORED, outputs
 
 from support.command import command
 from support.served import wait_for
+from support.sizes import size
 from tautolog.local.served import Served
 from tautolog_spec.models import MODULES
 
@@ -94,10 +95,10 @@ def test_backup_is_restored(file, broker):
 
 
 @pytest.mark.slow
-@each("data.tar.xz")
-def test_data_directory_grows_into_a_cluster_that_survives_its_loss(file, tmp_path):
+@pytest.mark.parametrize("release", size([COMMITS[0], COMMITS[-1]], COMMITS))
+def test_data_directory_grows_into_a_cluster_that_survives_its_loss(release, tmp_path):
     settings = {"allow.anonymous.listeners": "PLAINTEXT"}  # the directory can have users
-    unpack(file, tmp_path / "old")
+    unpack(STORED / release / "data.tar.xz", tmp_path / "old")
     (tmp_path / "data").mkdir()
     (tmp_path / "old" / "data").rename(tmp_path / "data" / "1")
     with Served(tmp_path, settings, brokers=3) as cluster:

@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from support.sizes import size
 from tautolog_modelcheck.conform.trace_file import emit, parse_trace
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_modelcheck.explore.compiled import Compiled
@@ -13,7 +14,7 @@ from tautolog_modelcheck.explore.random_walk import random_walk
 from tautolog_spec.language.relations import Kind
 from tautolog_spec.models import MODULES, load
 
-STEPS, SEEDS = 12, (1, 2, 3)
+STEPS, SEEDS = 12, size([1], [1, 2, 3])
 
 
 def smallest(model):
