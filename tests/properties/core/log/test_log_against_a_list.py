@@ -27,6 +27,7 @@ class LogAgainstAList(RuleBasedStateMachine):
         self.tried = TryLog(segment_bytes=900, index_interval_bytes=150, segment_ms=80, retention_ms=-1)
         self.batches = []  # (epoch, producer id, base sequence, [records])
         self.start = 0
+        self.start_epoch = None
         self.synced = 0
         self.epoch = 0
         self.sequences = {}
@@ -83,7 +84,9 @@ class LogAgainstAList(RuleBasedStateMachine):
 
     @rule(forward=st.integers(0, 12))
     def delete_records(self, forward):
-        self.start = min(self.start + forward, self.end)
+        if (start := min(self.start + forward, self.end)) > self.start:
+            self.start = start
+            self.start_epoch = next(epoch for epoch, _, _, entries in self.batches if entries[-1].offset >= start - 1)
         self.tried.delete_before(self.start)
         self.sync_all()  # the answer to DeleteRecords waits for it
         self.tried.reports.clear()
@@ -160,14 +163,12 @@ class LogAgainstAList(RuleBasedStateMachine):
 
     @invariant()
     def the_same_epochs(self):
-        """The log has the epochs of all readable records. Without any, it may have the last epoch at its start."""
-        epochs = {}
+        """The log has the epochs of all readable records, and that of the last deleted one."""
+        epochs = {self.start_epoch: self.start - 1} if self.start else {}
         for epoch, _, _, entries in self.batches:
             if entries[-1].offset >= self.start:
                 epochs.setdefault(epoch, max(entries[0].offset, self.start))
-        known = self.log.epochs.entries
-        assert [entry for entry in known if entry[1] < self.end] == list(epochs.items())
-        assert all(offset == self.start for _, offset in known if offset >= self.end)
+        assert self.log.epochs.entries == list(epochs.items())
 
     @invariant()
     def the_same_producers(self):
