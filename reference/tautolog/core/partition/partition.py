@@ -200,7 +200,7 @@ class Partition:
             self.log.epochs.assign(self.leader_epoch, self.log.end_offset)
             self.in_sync = None
             self.read_cache = ReadCache()  # the log may have other records at the same offsets now
-            self._adopt_elected_start()
+        self._adopt_elected_start()
         if self.in_sync is not None:
             self.in_sync.update(self.replicas, self.isr)
         elif len(self.replicas) > 1:
@@ -216,7 +216,7 @@ class Partition:
         self.purgatory.try_deletions()
 
     def _adopt_elected_start(self) -> None:
-        """The winner of an election by the logs may have missed a deletion, also if it leads only in a later epoch."""
+        """The winner of an election by the logs may have missed a deletion. Each new state retries after a failure."""
         for election in self.doubts.elections[-1:]:
             has_same_records = self.log.epochs.epoch_at(election.start_offset - 1) == election.start_epoch
             if has_same_records and election.start_offset <= self.log.end_offset and self.remote.start_offset < 0:
@@ -496,7 +496,7 @@ class Partition:
     def start_at(self, offset: int) -> ErrorCode:
         """On the leader: delete the local records below an offset, and tell the followers."""
         try:
-            self.log.retention.delete_before(offset)
+            self.log.retention.delete_before(offset, by_leader=True)
         except StorageError as error:
             self._storage_failed(error)
             return ErrorCode.KAFKA_STORAGE_ERROR
@@ -566,7 +566,7 @@ class Partition:
             raise IllegalChange(f"the leader of {self} follows another broker", "a leader sets its own high watermark")
         offset = min(high_watermark, self.log.local.end_offset)
         if log_start_offset > self.log.local.start_offset:
-            self.log.retention.delete_before(min(log_start_offset, self.log.local.end_offset))
+            self.log.retention.delete_before(log_start_offset, by_leader=True)
         if offset > self.log.local.high_watermark:
             self.log.local.set_high_watermark(offset)
             self.purgatory.complete_fetches(self.last_stable_offset)

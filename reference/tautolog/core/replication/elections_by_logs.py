@@ -217,21 +217,28 @@ def remembered(partition: PartitionImage, choice: Choice, reported: Logs) -> Dou
 
 
 def missed_start(partition: PartitionImage, winner: int, reported: Logs) -> Point:
-    """Return the last record that another replica has deleted and the winner still has, or (-1, 0).
+    """Return the last record that a leader has deleted and the winner still has, or (-1, 0).
 
     The winner may have been out of sync during an acknowledged DeleteRecords, or have lost its new start in a power
-    cut. It deletes these records too, but only if an epoch proves that they are the same.
+    cut. It deletes these records too, but only if an epoch proves that they are the same. The own retention of a
+    follower does not count, because a wrong config of one broker must not delete the copies of the others.
 
     Model: `replication-cleanup`, `elect_by_logs`.
     """
     log = reported.get(winner)
-    if log is None or partition.remote.start_offset >= 0:  # a tiered log starts wherever its local copies do
+    if log is None:
         return NO_EPOCH, 0
-    starts = [_point_at(other, other.start_offset) for other in reported.values()]
-    # The last winner may have failed before it could adopt its start.
-    starts += [(election.start_epoch, election.start_offset) for election in partition.doubts.elections[-1:]]
-    inside = [start for start in starts if log.start_offset < start[1] <= log.end_offset and start[0] != NO_EPOCH]
-    return max((start for start in inside if _point_at(log, start[1]) == start), default=(NO_EPOCH, 0))
+    starts = [(_point_at(other, other.start_offset), other.leader_start) for other in reported.values()]
+    if partition.doubts.elections:  # the last winner may have failed before it could adopt its start
+        election = partition.doubts.elections[-1]
+        starts.append(((election.start_epoch, election.start_offset), election.start_offset))
+    missed = (
+        _point_at(log, leader_start)
+        for (epoch, offset), leader_start in starts
+        if log.start_offset < leader_start <= offset <= log.end_offset
+        and _point_at(log, offset)[0] == epoch != NO_EPOCH
+    )
+    return max(missed, default=(NO_EPOCH, 0))
 
 
 # comparing logs

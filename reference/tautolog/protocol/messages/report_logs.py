@@ -25,6 +25,7 @@ class ReportedLog(Message):
     was_in_sync: bool = False
     lost_end: int = 0
     is_cut: bool = False
+    leader_start: int = 0
 
 
 class ReportLogsRequest(Message):

@@ -154,6 +154,16 @@ def test_emptied_follower_disputes_a_restored_leader_that_would_undo_the_deletio
     assert [world.replica(node).log_start_offset for node in (1, 2)] == [5, 5]
 
 
+def test_election_does_not_spread_what_only_the_retention_of_a_follower_has_deleted():
+    world = two_replicas()
+    world.write(4)
+    assert not world.delete(1)
+    world.replica(2).log.retention.delete_before(3)
+    world.stop(2, 1)
+    world.restart(1, 2)
+    assert (world.state.leader, world.values(1)) == (1, [2, 3, 4])
+
+
 def test_restored_replica_with_all_records_does_not_undo_a_deletion():
     world = two_replicas()
     world.write(3)
@@ -207,7 +217,7 @@ def test_follower_joins_the_isr_only_with_the_start_of_its_leader():
     world.processes[2].start()
     follow = []
     assert world.run(5000, lambda: world.replica(2))
-    world.replica(2).log.retention.delete_before = follow.append
+    world.replica(2).log.retention.delete_before = lambda offset, **_: follow.append(offset)
     assert not world.run(3000, lambda: 2 in world.state.isr)
     del world.replica(2).log.retention.delete_before
     world.in_sync(1, 2)
@@ -294,6 +304,23 @@ def test_replica_recognises_the_retry_of_a_batch_that_it_never_had(start, power_
     let_follower_lead(world)
     assert world.replica(2).log_start_offset == start
     assert [append(world, sequence, count=3) for sequence in (0, 3, 6)] == [(0, 1), (0, 4), (0, 7)]
+
+
+def test_removal_of_an_old_snapshot_spares_a_new_one_at_the_same_offset():
+    """The follower restarts inside a batch, and then at the batch's base, where its old log had ended."""
+    world = two_replicas(synced=False)
+    append(world, 0, count=2)
+    world.write(1)
+    world.stop(2)
+    world.in_sync(1)
+    append(world, 0, producer_id=8, count=4)
+    assert not world.delete(5)
+    world.processes[2].sync_ms = lambda: 10
+    world.restart(2)
+    world.in_sync(1, 2)
+    world.kill(2)
+    let_follower_lead(world)
+    assert append(world, 0, count=2) == (0, 0)
 
 
 def test_replica_that_has_copied_only_a_marker_accepts_the_next_transaction():

@@ -19,7 +19,16 @@ from tautolog.protocol.records.crc32c import crc32c
 FILE: Final = "log-checkpoint"
 _VERSION: Final = 0
 _LISTS: Final = "segments", "sizes", "rewritten", "swapping"
-_OPTIONAL: Final = "discarded_to", "copying", "shortenings", "last_epoch", "number", "start_epoch", *_LISTS
+_OPTIONAL: Final = (
+    "discarded_to",
+    "copying",
+    "shortenings",
+    "last_epoch",
+    "number",
+    "start_epoch",
+    "leader_start",
+    *_LISTS,
+)
 """The file leaves these fields out while they have their default."""
 
 
@@ -68,6 +77,8 @@ class Checkpoint(NamedTuple):
     not replace a newer one."""
     start_epoch: int = NO_EPOCH
     """The leader epoch of the record before `start_offset`. A checkpoint from before data version 6 has none."""
+    leader_start: int = 0
+    """The part of `start_offset` that a leader has decided for all replicas. The rest is this log's own retention."""
 
     def scanning_from(self, base_offset: int, *, snapshot: int) -> Checkpoint:
         """Return a checkpoint for the same log that requires a scan from the start of this segment."""

@@ -201,6 +201,7 @@ class Checkpoints:
         checkpoint = checkpoint.listing(local.segments)._replace(
             start_offset=local.start_offset,
             start_epoch=local.start_epoch,
+            leader_start=self.written.leader_start,
             high_watermark=local.high_watermark,
             cleaned_to=local.cleaned_to,
             swapping=self.swap.announced,

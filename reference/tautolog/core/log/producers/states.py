@@ -272,7 +272,8 @@ class ProducerStates:
         """Return the part of these states that a replica cannot learn from the batches at `offset` and later.
 
         A replica that applies those batches to the copy gets the same states as this log. Appends between two steps
-        do no harm, because they are among those batches.
+        do no harm, because they are among those batches. A producer whose last five batches are all later is left out,
+        so a replica that truncates all five no longer knows its sequence number.
         """
         copy = ProducerStates()
         for known in list(self.producers.values()):

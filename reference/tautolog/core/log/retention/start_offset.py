@@ -36,18 +36,18 @@ class Retention:
     _warned_about: int = -1
     """The base offset of the last segment that was reported for a timestamp in the future."""
 
-    def delete_before(self, offset: int) -> None:
-        """Serve DeleteRecords: move the start offset up to `offset`, and delete the segments below it."""
+    def delete_before(self, offset: int, *, by_leader: bool = False) -> None:
+        """Move the start offset up to `offset`, and delete the segments below it. See `Checkpoint.leader_start`."""
         offset = min(offset, self._local.end_offset)
         if offset > self._local.start_offset:
-            self._advance_start(offset, max(bisect_right(self._local.base_offsets, offset) - 1, 0))
+            self._advance_start(offset, max(bisect_right(self._local.base_offsets, offset) - 1, 0), by_leader=by_leader)
 
     def drop_segments_below_start(self) -> None:
         """Delete a segment that `delete_before` had to keep because it was the active one, if the log has rolled since."""
         if (count := bisect_right(self._local.base_offsets, self._local.start_offset) - 1) > 0:
             self._advance_start(self._local.start_offset, count)
 
-    def _advance_start(self, offset: int, count: int) -> None:
+    def _advance_start(self, offset: int, count: int, *, by_leader: bool = False) -> None:
         """Let the log start at `offset`. Its first `count` segments leave it now, and their files go when the new start is durable."""
         local, checkpoints = self._local, self._checkpoints
         require(offset >= local.start_offset, "retention moves the start forward", local.start_offset, offset)
@@ -61,7 +61,8 @@ class Retention:
                 checkpoint = checkpoints.rebased(base, partial(checkpoints.producers_at, base, past_damage=False))
                 remove_snapshots = partial(local.snapshots.remove_below, base)
         start_epoch = local.epochs.epoch_at(offset - 1)
-        checkpoints.write(checkpoint, start_offset=offset, start_epoch=start_epoch)
+        leader_start = offset if by_leader else checkpoints.written.leader_start
+        checkpoints.write(checkpoint, start_offset=offset, start_epoch=start_epoch, leader_start=leader_start)
         local.start_offset = offset
         local.epochs.start_after(start_epoch, offset)
         local.producers.forget_before(offset)

@@ -67,15 +67,19 @@ class FullTruncation:
     _marker: marker.TruncationMarker
     _tail: TailTruncation
     _discard: Discard | None = None
+    _prepared: int | None = None
+    """The offset of the snapshot that waits for its `restart_at`."""
 
     # restarting at another offset
 
     def prepare_restart(self, offset: int, producers: ProducerStates) -> None:
         """Save the `producers` for `restart_at`. They must be durable first, or a power cut could keep the new log without them."""
         Snapshots(self._local.storage, self._local.folder).write(offset, producers)
+        self._prepared = offset
 
     def cancel_restart(self, offset: int) -> None:
         """Undo `prepare_restart`, because the old log may grow past that snapshot, which lacks its transactions."""
+        self._prepared = None
         if offset not in self._local.snapshots.offsets:
             self._local.snapshots.remove([offset])
 
@@ -109,15 +113,21 @@ class FullTruncation:
             if kept:
                 self.cancel_restart(offset)
             raise
-        remove_snapshots = partial(local.snapshots.remove, [old for old in local.snapshots.offsets if old not in kept])
+        remove_snapshots = partial(self._remove_snapshots, local.snapshots.offsets.copy())
         self._deletions.schedule(local.segments.copy(), remove_snapshots, at_once=then is not None)
         local.set_segments([])
         self._integrity.forget()
         local.epochs, local.producers = EpochCache(), producers
         local.epochs.start_after(start_epoch, offset)
         local.snapshots = Snapshots(local.storage, local.folder, kept, snapshot)
+        self._prepared = None
         if then is not None:  # one sync for the checkpoint, and one for the removal of the files
             local.when_durable(partial(local.when_durable, then))
+
+    def _remove_snapshots(self, offsets: list[int]) -> None:
+        """Remove the snapshots of the old log. This runs after a sync, when a new one may have the same name."""
+        snapshots = self._local.snapshots
+        snapshots.remove(offset for offset in offsets if offset not in {self._prepared, *snapshots.offsets})
 
     def _announce(self, offset: int, start_epoch: int, checkpoint: Checkpoint, cleaned_to: int) -> None:
         """Write the checkpoint of an empty log at `offset`, and then set the offsets in memory."""
@@ -127,6 +137,7 @@ class FullTruncation:
             checkpoint,
             start_offset=offset,
             start_epoch=start_epoch,
+            leader_start=min(checkpoint.leader_start, offset),
             high_watermark=offset,
             cleaned_to=cleaned_to,
         )

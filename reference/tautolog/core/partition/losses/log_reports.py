@@ -236,6 +236,7 @@ class LogReports:
             partition.was_in_sync,
             _lost_end(log, partition, self._node_id),
             _has_set_aside(log, partition),
+            log.checkpoints.written.leader_start,
         )
         if reported.is_cut and data_version.older_than(self._metadata.image, IS_CUT_SINCE_VERSION):
             reported.lost_end = needed_end(reported)
