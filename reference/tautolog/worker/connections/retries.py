@@ -68,7 +68,7 @@ def has_unexpected_error(response: Any) -> bool:
         for item in getattr(response, name, ()):
             if getattr(item, "error_code", 0) not in _EXPECTED:
                 return True
-            for partition in getattr(item, "partitions", None) or getattr(item, "partition_responses", ()):
+            for partition in getattr(item, "partitions", ()) or getattr(item, "partition_responses", ()):
                 if partition.error_code not in _EXPECTED:
                     return True
     return getattr(response, "error_code", 0) not in _EXPECTED
