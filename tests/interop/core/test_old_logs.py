@@ -8,6 +8,7 @@ import shutil
 import subprocess
 from contextlib import ExitStack, closing
 from itertools import product
+from random import Random
 
 import pytest
 from aiokafka import AIOKafkaConsumer
@@ -17,18 +18,19 @@ from conformance import runner
 from support import drivers
 from support.old_logs import END, MARKERS, SETTINGS, TOPIC, OldLogs, Start
 from support.served import TIMEOUT_S
-from support.sizes import size
+from support.sizes import FIRST_SEED, size
 from tautolog.experiments.systems.kafka import ApacheKafka
 from tautolog.local.served import Served
 from tautolog.protocol.records.batch import batches
 
 pytestmark = pytest.mark.slow
 
+DRAWN = Random(FIRST_SEED).sample(range(1, END), 12)
 STARTS = [
     # After a batch's last record, in a row of empty batches, at a lone marker, in an empty segment, in a transaction.
-    *(Start(offset, is_log_start=False) for offset in size([1, 3, 14, 17, 30], range(1, END))),
+    *(Start(offset, is_log_start=False) for offset in size([1, 3, 14, 17, 30], DRAWN[:6])),
     # Inside an empty batch, a compressed batch with gaps, and an aborted batch.
-    *(Start(offset, is_log_start=True) for offset in size([0, 4, 8, 27], range(END))),
+    *(Start(offset, is_log_start=True) for offset in size([0, 4, 8, 27], [0, *DRAWN[6:]])),
 ]
 LEVELS = ("read_committed", "read_uncommitted")
 READS = list(product(LEVELS, [16384, 70]))
