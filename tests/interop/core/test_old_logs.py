@@ -18,8 +18,9 @@ from conformance import runner
 from support import drivers
 from support.old_logs import END, MARKERS, SETTINGS, TOPIC, OldLogs, Start
 from support.served import TIMEOUT_S
+from support.servers import apache_kafka
 from support.sizes import FIRST_SEED, size
-from tautolog.experiments.systems.kafka import ApacheKafka
+from tautolog.experiments.systems.kafka import VERSION
 from tautolog.local.served import Served
 from tautolog.protocol.records.batch import batches
 
@@ -145,7 +146,7 @@ def test_other_consumer(logs, read):
 def test_apache_kafka_delivers_the_expected_records(start_driver, tmp_path):
     """Its share groups are no oracle here, because they can stall where a log starts inside a batch."""
     runner.need_kafka()
-    with ApacheKafka(tmp_path / "kafka", settings=SETTINGS) as kafka:
+    with apache_kafka.Release(VERSION, tmp_path / "kafka", settings=SETTINGS) as kafka:
 
         def restart():
             kafka.stop()
