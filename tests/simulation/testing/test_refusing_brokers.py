@@ -325,7 +325,7 @@ def test_quota_that_stops_all_progress_is_neither_a_pass_nor_a_violation(throttl
 
 def test_change_beyond_a_quota_is_repeated(intercept):
     refusal = CreatableTopicResult("orders", error_code=ErrorCode.THROTTLING_QUOTA_EXCEEDED)
-    responses = [CreateTopicsResponse(3000, [refusal])]
+    responses = [CreateTopicsResponse(200, [refusal])] * 15  # other clients take the quota first
     intercept(keys.CREATE_TOPICS, lambda _: responses.pop() if responses else None)
     with with_a_topic() as cluster:
         assert cluster._session.now_ms() > 3000

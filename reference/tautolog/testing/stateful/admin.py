@@ -40,6 +40,7 @@ from tautolog.testing.stateful.clients import POLL_MS, REQUEST_MS, Surroundings
 from tautolog.testing.stateful.error_log import BrokerError, errors_in
 from tautolog.testing.stateful.features import ESSENTIAL, Features, feature_of
 from tautolog.testing.stateful.real.health import too_slow
+from tautolog.testing.stateful.refusals import LONGEST_THROTTLE_MS
 from tautolog.testing.stateful.results import CallResult, error_name
 from tautolog.testing.stateful.unusable import DeadBrokerError, MissingApiError
 
@@ -51,7 +52,6 @@ _OF_VERDICTS: Final = (keys.METADATA, keys.LIST_OFFSETS, keys.OFFSET_FETCH)
 """No run can be checked without these requests."""
 _WITH_CONFIGS: Final = (keys.CREATE_TOPICS, keys.INCREMENTAL_ALTER_CONFIGS)
 """A policy refuses some configs in these requests, and not their feature. See `topic_policy`."""
-_ATTEMPTS_WITHIN_QUOTA: Final = 10
 _NO_TIMEOUT_MS: Final = 2**31 - 1
 
 
@@ -173,8 +173,12 @@ class ClusterAdmin:
         return self._ask_all([to], key_of(type(body)), lambda _: body, highest)[0]
 
     def _ask_all(self, addresses: Sequence[Destination], key: int, build: Build, highest: int = 32767) -> list[Any]:
-        """A change that exceeds a quota has no effect (KIP-599), so it is repeated when the throttle time is over."""
-        for _ in range(_ATTEMPTS_WITHIN_QUOTA):
+        """A change that exceeds a quota has no effect (KIP-599), so it is repeated when the throttle time is over.
+
+        The limit is a time and not a number of attempts, because the tests that run at once compete for one quota.
+        """
+        end_ns = self._transport.now_ns() + LONGEST_THROTTLE_MS * 1_000_000
+        while self._transport.now_ns() < end_ns:
             responses = self._ask_once(addresses, key, build, highest)
             errors = [error for response in responses if response for error in errors_in(key, response)]
             if not (exceeded := [error for error in errors if error.code == ErrorCode.THROTTLING_QUOTA_EXCEEDED]):
