@@ -5,6 +5,7 @@ The guide's test runs them all on a correct broker.
 
 import json
 import re
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -19,7 +20,7 @@ from support.wire.other_broker import OtherBroker
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import ExternalKafka, Kafka
-from tautolog.testing.stateful import session
+from tautolog.testing.stateful import inspection, session
 from tautolog.testing.stateful.fixed import TESTS, probe
 from tautolog.testing.stateful.real import health
 from tautolog.testing.stateful.report import examples
@@ -162,3 +163,11 @@ def test_steps_that_kill_the_broker_are_saved(option, step, other, monkeypatch):
     assert (code, report["failures"], "is dead" in report["error"]) == (2, [], True)
     assert step in path.read_text(encoding="utf-8")
     assert "create_topic" in path.with_suffix(".json").read_text(encoding="utf-8")
+
+
+def test_broker_that_becomes_slow_at_the_last_write_gets_no_verdict(other, monkeypatch):
+    monkeypatch.setattr(inspection, "ONCE_MORE_MS", 3500)
+    defect = {"on_request": lambda key, _: key == keys.PRODUCE and time.sleep(2.2)}
+    code, report, _ = grade(other, defect, "--test", "describe-cluster")
+    assert (code, report["failures"]) == (2, [])
+    assert "--time-scale" in report["error"]

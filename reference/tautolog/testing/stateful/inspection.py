@@ -14,6 +14,7 @@ from tautolog.testing.stateful.contents import content_of
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.violations import Sighting
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
+from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import LAST_PRODUCER, RECOVERY_MS, Session
 from tautolog.testing.stateful.simulator import SimulatorTransport
@@ -107,9 +108,11 @@ def finish(session: Session, work: BackgroundWork | None) -> CallResult | None:
     Return None if a wrong step of a broker ends the run. Raises `UnusableKafkaError`, unless the brokers had broken a guarantee before they became unusable.
     """
     try:
-        last_read = _finish(session, work)
+        last_read, ended_ms = _finish(session, work), session.now_ms()
         if session.unfinished and session.transport.is_real:
             session.admin.await_brokers(RECOVERY_MS)  # the work may have failed because a broker has just died
+        if session.unfinished and isinstance(session.transport, SocketTransport):
+            session.transport.health.require_speed(ended_ms - 2 * ONCE_MORE_MS, ONCE_MORE_MS // 2)
         if isinstance(session.transport, SimulatorTransport) and not session.has_failed():
             session.transport.check_stored_state()
     except WrongStepError:

@@ -13,6 +13,7 @@ from tautolog.core.runtime.node import Request
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.sim.clients.link import SPOKEN, WAIT_FOR_MEMBERS, Destination
+from tautolog.testing.stateful.clients import REQUEST_MS
 from tautolog.testing.stateful.features import api_name
 from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange, wants_response
 from tautolog.testing.stateful.real.responses import entries
@@ -62,6 +63,8 @@ class Health:
         self._silences: dict[tuple[str, int], list[int]] = {}
         self._failures: dict[tuple[str, Destination, int], list[int]] = {}
         """By client, address and API key: the times of the requests that have failed since the last success."""
+        self._overdue: list[tuple[int, int, Destination, str]] = []
+        """The beginning, end, receiver and API of each request that has outlasted its timeout without a fault."""
 
     def expect_responses(self, since_ms: int | None) -> None:
         """None means that a process has a fault. That excuses all brokers, because the others may wait for it."""
@@ -70,6 +73,7 @@ class Health:
         self._suspects.clear()
         self._silences.clear()
         self._failures.clear()
+        self._overdue.clear()
 
     def check_silences(self, now_ms: int) -> None:
         """Report a dead broker as soon as its time to start is over, or the run would blame the cluster for not healing."""
@@ -79,6 +83,23 @@ class Health:
                 seconds = (now_ms - min(self._silences[endpoint])) * self._time_scale // 1000
                 problem = f"it has no fault, and has not responded for {seconds} s ({self.last_failure})"
                 self.report(DeadBrokerError(f"{self.name(address)} is dead or unreachable: {problem}"))
+
+    def require_speed(self, since_ms: int, allowed_ms: int) -> None:
+        """Raise `SlowBrokerError` if, since that time, clients have waited too long for responses that came too late.
+
+        A broker whose latency varies causes no unbroken series of failures, but its clients still make no progress.
+        """
+        waited_ms, counted_until_ms = 0, since_ms
+        for sent_ms, ended_ms, address, api in sorted(self._overdue):
+            waited_ms += max(0, ended_ms - max(sent_ms, counted_until_ms))
+            counted_until_ms = max(counted_until_ms, ended_ms)
+            if waited_ms > allowed_ms:
+                raise too_slow(self.name(address), api, ended_ms - sent_ms, self._time_scale)
+
+    def _note_overdue(self, connection: BrokerConnection, exchange: Exchange, now_ms: int) -> None:
+        """A client that is killed also gives up its requests, but sooner."""
+        if now_ms - exchange.sent_ms >= REQUEST_MS and not self._is_excused(connection, exchange, now_ms):
+            self._overdue.append((exchange.sent_ms, now_ms, connection.address, _api(exchange.request)))
 
     def name(self, address: Destination) -> str:
         """How a message calls the broker at an address."""
@@ -108,8 +129,10 @@ class Health:
             self._lacks(address, request, "responds with UNSUPPORTED_VERSION")
         elif not late or _has_waited_for_others(exchange):
             self._failures.pop((connection.client, address, request.key), None)
-        elif self._keeps_failing(connection, exchange, now_ms):
-            self.report(too_slow(self.name(address), _api(request), now_ms - exchange.sent_ms, self._time_scale))
+        else:
+            self._note_overdue(connection, exchange, now_ms)
+            if self._keeps_failing(connection, exchange, now_ms):
+                self.report(too_slow(self.name(address), _api(request), now_ms - exchange.sent_ms, self._time_scale))
 
     def failed(self, connection: BrokerConnection, error: Exception, now_ms: int) -> None:
         """Note a connection that was refused, that the broker has closed, or on which a response is long overdue."""
@@ -124,6 +147,8 @@ class Health:
         if len(silence) > 1 and now_ms - min(silence) >= DEAD_MS:
             self._suspects[address[:2]] = address, now_ms
             self.check_silences(now_ms)
+        if exchange is not None and isinstance(error, TimeoutError) and exchange.request.key not in WAIT_FOR_MEMBERS:
+            self._note_overdue(connection, exchange, now_ms)
         # Each connection begins with ApiVersions, so a broker that gets another request has been alive just before.
         if exchange is None or exchange.request.key == keys.API_VERSIONS:
             return
@@ -138,11 +163,15 @@ class Health:
                 too_slow(self.name(address), _api(exchange.request), now_ms - exchange.sent_ms, self._time_scale)
             )
 
-    def _keeps_failing(self, connection: BrokerConnection, exchange: Exchange, now_ms: int) -> bool:
+    def _is_excused(self, connection: BrokerConnection, exchange: Exchange, now_ms: int) -> bool:
         if self._faultless_since_ms is None or exchange.sent_ms < self._faultless_since_ms or connection.is_disturbed:
+            return True
+        # It may wait for a broker that is still starting.
+        return now_ms < self._start_deadline_ms and bool(self._silences.keys() - {connection.address[:2]})
+
+    def _keeps_failing(self, connection: BrokerConnection, exchange: Exchange, now_ms: int) -> bool:
+        if self._is_excused(connection, exchange, now_ms):
             return False
-        if now_ms < self._start_deadline_ms and self._silences.keys() - {connection.address[:2]}:
-            return False  # it may wait for a broker that is still starting
         failures = self._failures.setdefault((connection.client, connection.address, exchange.request.key), [])
         failures.append(exchange.sent_ms)
         return len(failures) >= LEAST_FAILURES and now_ms - failures[0] >= FAILING_MS
