@@ -171,3 +171,30 @@ def test_broker_that_becomes_slow_at_the_last_write_gets_no_verdict(other, monke
     code, report, _ = grade(other, defect, "--test", "describe-cluster")
     assert (code, report["failures"]) == (2, [])
     assert "--time-scale" in report["error"]
+
+
+@pytest.mark.parametrize(
+    ("name", "api", "path", "error", "verdict"),
+    [
+        ("compression", keys.PRODUCE, PRODUCED, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "not tested"),
+        ("compression", keys.PRODUCE, PRODUCED, ErrorCode.MESSAGE_TOO_LARGE, "not tested"),
+        ("record-size", keys.PRODUCE, PRODUCED, ErrorCode.MESSAGE_TOO_LARGE, "violated"),
+        ("record-contents", keys.PRODUCE, PRODUCED, ErrorCode.INVALID_TIMESTAMP, "not tested"),
+        ("commit-metadata", keys.OFFSET_COMMIT, defects.PARTITIONS, ErrorCode.OFFSET_METADATA_TOO_LARGE, "not tested"),
+        ("topic-configs", keys.INCREMENTAL_ALTER_CONFIGS, "responses", ErrorCode.INVALID_CONFIG, "not tested"),
+        ("seek", keys.PRODUCE, PRODUCED, ErrorCode.KAFKA_STORAGE_ERROR, "unknown"),
+    ],
+)
+def test_limit_of_a_broker_is_no_violation_unless_the_test_has_set_it(name, api, path, error, verdict, other):
+    (test,) = grade(other, defects.response(api, path, error_code=error), "--test", name)[1]["tests"]
+    assert (test["verdict"], error.name in test["detail"]) == (verdict, True)
+
+
+def test_duplicate_with_acks_0_is_no_loss(other):
+    def write_twice(upstream, key, *request):
+        if key == keys.PRODUCE and not request[-1].acks:
+            OtherBroker.respond(other, upstream, key, *request)
+        return OtherBroker.respond(other, upstream, key, *request)
+
+    _, report, _ = grade(other, {"respond": write_twice}, "--test", "acks-0")
+    assert [failure["name"] for failure in report["failures"]] == ["moved-record"]

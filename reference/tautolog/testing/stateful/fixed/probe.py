@@ -51,7 +51,22 @@ _STALE_METADATA: Final = {
     ErrorCode.NOT_COORDINATOR,
     ErrorCode.NOT_CONTROLLER,
 }
-_TIMED_OUT: Final = {ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND}
+_UNFINISHED: Final = {
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+    ErrorCode.NETWORK_EXCEPTION,
+}
+"""Clients retry after these errors. A test cannot, because the request may have had its effect."""
+_OF_LIMITS: Final = {
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+    ErrorCode.INVALID_TIMESTAMP,
+    ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
+    ErrorCode.OFFSET_METADATA_TOO_LARGE,
+    ErrorCode.INVALID_CONFIG,
+}
+"""A correct broker can refuse a valid request with these errors, because of limits that the test does not know."""
 _REPEATABLE: Final = {keys.METADATA, keys.FIND_COORDINATOR, keys.LIST_OFFSETS, keys.OFFSET_FETCH, keys.HEARTBEAT}
 
 
@@ -127,8 +142,8 @@ class BrokerProbe:
         def is_final() -> bool:
             address = to or self.any_broker
             responses.append(response := self._response(body, address, attempts.pop() if attempts else None))
-            if any(error.code in _TIMED_OUT for error in errors_in(key, response)):
-                self.too_slow(f"{api_name(key)} times out in the broker")
+            if any(error.code in _UNFINISHED for error in errors_in(key, response)):
+                self.too_slow(f"{api_name(key)} is not completed by the broker")
             is_full_fetch = isinstance(body, FetchRequest) and body.session_epoch <= 0
             if is_full_fetch and response.throttle_time_ms and not response.responses:
                 return False
@@ -140,6 +155,8 @@ class BrokerProbe:
         if not self.session.repeat(is_final, LIMIT_MS) and unexpected().keys() <= _NOT_READY:
             self.too_slow(f"{api_name(key)} is still refused after {LIMIT_MS * self.time_scale // 1000} s")
         for error in unexpected().values():
+            if unexpected().keys() <= _OF_LIMITS:
+                self.skip(str(error))
             self.fail("unconverged", f"a valid request fails: {error}")
         return responses[-1]
 

@@ -70,9 +70,8 @@ def acks_0(kafka: BrokerProbe) -> None:
     """A Produce with acks=0 is written, and gets no response, which a client would take for the next one."""
     topic = OwnTopic(kafka)
     kafka.send(ProducedBatch(topic, 2, acks=0).request, topic.leader())
-    kafka.eventually(
-        "lost-record", "the end after two records with acks=0", lambda: topic.list_offset(LATEST).offset, 2
-    )
+    is_written = kafka.settled(lambda: topic.list_offset(LATEST).offset >= 2, wanted=True)
+    kafka.check("lost-record", is_written, "the end after two records with acks=0 is below 2")
     topic.read(0, 2)
 
 
@@ -113,7 +112,8 @@ def log_append_time(kafka: BrokerProbe) -> None:
 def record_size(kafka: BrokerProbe) -> None:
     """A batch below max.message.bytes is written. A larger one gets MESSAGE_TOO_LARGE, and takes no offset."""
     topic = OwnTopic(kafka, config={"max.message.bytes": 150_000, "compression.type": "producer"})
-    topic.write([topic.record(padding=140_000)])
+    written = ProducedBatch(topic, [topic.record(padding=140_000)]).produce([ErrorCode.MESSAGE_TOO_LARGE])
+    kafka.expect_error("wrong-response", "a batch below max.message.bytes", written.error_code, ErrorCode.NONE)
     refused = ProducedBatch(topic, [topic.record(padding=160_000)]).produce(ANY_ERROR)
     kafka.expect_error("wrong-response", "a batch that is too large", refused.error_code, ErrorCode.MESSAGE_TOO_LARGE)
     kafka.expect("wrong-offset", "the offset after a refused batch", topic.write(1).base_offset, 1)
