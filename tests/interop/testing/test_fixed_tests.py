@@ -198,3 +198,11 @@ def test_duplicate_with_acks_0_is_no_loss(other):
 
     _, report, _ = grade(other, {"respond": write_twice}, "--test", "acks-0")
     assert [failure["name"] for failure in report["failures"]] == ["moved-record"]
+
+
+@pytest.mark.parametrize("name", defects.FURTHER_DEFECTS)
+def test_further_defect_is_found(name, other, monkeypatch):
+    monkeypatch.setattr(probe, "SETTLING_MS", 2000)
+    finding, defect = defects.FURTHER_DEFECTS[name]
+    (test,) = grade(other, defect, "--test", name)[1]["tests"]
+    assert (test["verdict"], finding in test["detail"]) == ("violated", True), test

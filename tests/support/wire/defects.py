@@ -189,3 +189,31 @@ DEFECTS = {
     "delete-group": ("wrong-response a group with a member", response(keys.DELETE_GROUPS, "results", error_code=0)),
     "move-partition": ("wrong-leader after ElectLeaders", request(keys.ELECT_LEADERS, topic_partitions=[])),
 }
+
+
+def _keeps_the_offset_of_events(key, body):
+    for topic in entries(body, "groups.topics") if key == keys.OFFSET_FETCH else ():
+        if topic.name.endswith("events"):
+            topic.partitions[0].committed_offset = 1
+
+
+def _validates_another_name(key, body):
+    if key == keys.CREATE_TOPICS and body.validate_only:
+        body.topics[0].name += "-other"
+
+
+# By test: a text of the finding, and a defect that only a later check of that test meets.
+FURTHER_DEFECTS = {
+    "create-topic": (
+        "the validation of an existing topic",
+        {"on_request": _validates_another_name},
+    ),
+    "open-transaction": (
+        "a search by time",
+        request(
+            keys.LIST_OFFSETS,
+            isolation_level=lambda body: body.isolation_level if entries(body, PARTITIONS)[0].timestamp < 0 else 0,
+        ),
+    ),
+    "delete-offsets": ("after the deletion of its topic", {"on_response": _keeps_the_offset_of_events}),
+}

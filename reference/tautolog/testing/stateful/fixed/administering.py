@@ -67,6 +67,8 @@ def create_topic(kafka: BrokerProbe) -> None:
     replicas = len(topic.partitions()[0].replica_nodes)
     again = requests.create_topic(topic.real_name, 3, replication_factor=replicas)
     _expect_refusal(kafka, "the creation of an existing topic", again, "topics", ErrorCode.TOPIC_ALREADY_EXISTS)
+    again = requests.create_topic(topic.real_name, 3, replication_factor=replicas, validate_only=True)
+    _expect_refusal(kafka, "the validation of an existing topic", again, "topics", ErrorCode.TOPIC_ALREADY_EXISTS)
     kafka.session.may_exist |= dict.fromkeys(["absent", "validated"])
     code = describe(kafka, "absent", ANY_ERROR).error_code
     kafka.expect_error("wrong-response", "Metadata of an unknown topic", code, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)

@@ -67,7 +67,7 @@ def commit_metadata(kafka: BrokerProbe) -> None:
 
 @fixed_test(FindCoordinator=0, OffsetCommit=2, OffsetFetch=1, OffsetDelete=0)
 def delete_offsets(kafka: BrokerProbe) -> None:
-    """OffsetDelete removes the offset of one partition, and keeps the others."""
+    """OffsetDelete removes the offset of one partition, and keeps the others. A recreated topic has no offsets."""
     topic, group = OwnTopic(kafka, partitions=2), Group(kafka)
     for partition in (0, 1):
         topic.write(1, partition)
@@ -76,4 +76,12 @@ def delete_offsets(kafka: BrokerProbe) -> None:
     deleted = offset_delete.OffsetDeleteRequestTopic(topic.real_name, [offset_delete.OffsetDeleteRequestPartition(0)])
     group.ask(offset_delete.OffsetDeleteRequest(group.real_name, [deleted]))
     group.expect_deleted(topic)
+    if kafka.cluster.lacks.isdisjoint({"create topics", "delete topics"}):
+        old = OwnTopic(kafka, "events")
+        old.write(1)
+        group.commit(old, 1)
+        group.expect_offset(old, 1)
+        # The test delete-topic reports a topic that stays.
+        if kafka.cluster.delete_topic(old.name).ok and not kafka.settled(lambda: kafka.session.leaders([old.name]), {}):
+            group.expect_deleted(OwnTopic(kafka, old.name), "the deletion of its topic")
     group.expect_offset(topic, 1, 1)

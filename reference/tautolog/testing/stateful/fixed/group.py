@@ -81,13 +81,13 @@ class Group:
         self.kafka.check("lost-commit", found == offset, finding)
         return result
 
-    def expect_deleted(self, topic: OwnTopic) -> None:
+    def expect_deleted(self, topic: OwnTopic, cause: str = "its deletion") -> None:
         """Require that the offset of partition 0 disappears."""
 
         def offset() -> int:
             return int(self.kafka.only(self.fetch(topic), "topics.partitions").committed_offset)
 
-        self.kafka.eventually("lost-commit", "a committed offset after its deletion", offset, -1)
+        self.kafka.eventually("lost-commit", f"a committed offset after {cause}", offset, -1)
 
 
 class Member:

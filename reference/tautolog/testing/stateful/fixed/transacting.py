@@ -7,7 +7,7 @@ from typing import Final
 from tautolog.sim.clients.consumer import LATEST
 from tautolog.testing.stateful.fixed.definition import fixed_test
 from tautolog.testing.stateful.fixed.probe import LIMIT_MS, BrokerProbe
-from tautolog.testing.stateful.fixed.topic import READ_COMMITTED, OwnTopic
+from tautolog.testing.stateful.fixed.topic import READ_COMMITTED, OwnTopic, wall_ms
 
 _LIBRARIES: Final = ("librdkafka", "java")
 """The first has version 1 of transactions, and the second has version 2 if the broker offers it (KIP-890)."""
@@ -46,7 +46,8 @@ def open_transaction(kafka: BrokerProbe) -> None:
     kafka.conclusive_until_ms = kafka.session.now_ms() + timeout_ms
     first = kafka.do(cluster.send, "shop", topic.name, key="open").offset
     kafka.reached("an offset for the record", first is not None)
-    end = topic.write(1).base_offset + 1
+    last_ms = wall_ms() + 1000
+    end = topic.write([topic.record()._replace(timestamp_ms=last_ms)]).base_offset + 1
     topic.read(0, end)
     fetched = topic.fetch_records(0, isolation_level=READ_COMMITTED)
     kafka.expect("forbidden-record", "what read_committed gets", topic.consume(fetched, 0, READ_COMMITTED), [0])
@@ -57,6 +58,8 @@ def open_transaction(kafka: BrokerProbe) -> None:
     kafka.check(
         "wrong-offset", 0 < stable <= first, f"ListOffsets with read_committed got the end {stable} {while_open}"
     )
+    found = topic.list_offset(last_ms, isolation_level=READ_COMMITTED).offset
+    kafka.check("wrong-lookup", found <= first, f"a search by time with read_committed got offset {found} {while_open}")
     kafka.expect("wrong-offset", "the latest offset with read_uncommitted", topic.list_offset(LATEST).offset, end)
     kafka.do(cluster.commit_transaction, "shop")
 
