@@ -206,3 +206,12 @@ def test_further_defect_is_found(name, other, monkeypatch):
     finding, defect = defects.FURTHER_DEFECTS[name]
     (test,) = grade(other, defect, "--test", name)[1]["tests"]
     assert (test["verdict"], finding in test["detail"]) == ("violated", True), test
+
+
+def test_foreign_topic_survives_a_broker_that_describes_all_topics(broker, other):
+    assert command("topic", "create", "orders", "--bootstrap", broker.bootstrap)[0] == 0
+    defect = defects.request(keys.METADATA, topics=None)
+    defect |= defects.response(keys.METADATA, topics=lambda body: sorted(body.topics, key=lambda topic: topic.name))
+    grade(other, defect, "--test", "seek", "--prefix", "all-")
+    assert "orders" in command("topic", "list", "--bootstrap", broker.bootstrap)[1].split()
+    wait_for(lambda: is_clean(broker, "all-"))

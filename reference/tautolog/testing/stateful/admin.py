@@ -6,6 +6,7 @@ It uses the real names of topics and groups only inside of its requests.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from copy import copy
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
@@ -308,9 +309,14 @@ class ClusterAdmin:
             topic.name.removeprefix(self._prefix): topic for topic in response.topics if topic.name and topic.partitions
         }
 
-    def _metadata(self, broker: int, real_names: Iterable[str]) -> Any:
+    def _metadata(self, broker: int, real_names: Sequence[str]) -> Any:
+        """A broker may describe more topics than these. They are dropped, or the run could delete one by its id."""
         wanted = [MetadataRequestTopic(ZERO_UUID, name) for name in real_names]
-        return self._ask(self.brokers[broker], MetadataRequest(wanted, allow_auto_topic_creation=False))
+        response = self._ask(self.brokers[broker], MetadataRequest(wanted, allow_auto_topic_creation=False))
+        if response is not None:
+            response = copy(response)  # a report quotes the original
+            response.topics = [topic for topic in response.topics if topic.name in real_names]
+        return response
 
     def unsettled(self, names: Iterable[str]) -> str:
         """Why the cluster is not whole. An empty text means that all brokers agree on the leaders, and that all replicas are in sync."""

@@ -208,6 +208,7 @@ class ScriptedFeature(Feature, ABC):
         found = {
             (str(topic.name).removeprefix(self._name_prefix), partition.partition_index): partition
             for topic in (response.topics if response else ())
+            if str(topic.name).startswith(self._name_prefix)
             for partition in topic.partitions
         }
         if response is None or not found.keys() >= {*self._background.places}:
