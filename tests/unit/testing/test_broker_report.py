@@ -207,3 +207,8 @@ def test_wrong_option_is_refused(arguments, problem, tmp_path, monkeypatch):
     )
     code, message = command("test-broker", *arguments.split())
     assert (code, problem in message) == (64, True), message
+
+
+def test_secret_with_the_node_id_is_hidden_in_the_output_of_its_line():
+    with pytest.raises(ConnectionError, match=r"exit code 3: \*\*\* is refused$"):
+        shell.ShellLine("TOKEN=s3cret-{id}; echo $TOKEN is refused; exit 3")(1)

@@ -42,7 +42,8 @@ class ShellLine:
     def __call__(self, node_id: int) -> None:
         """Run the line for one broker."""
         line = self.line.replace(NODE_ID, str(node_id))
-        shown = self.without_secrets(line)
+        hide = ShellLine(line).without_secrets  # a password may contain the node id
+        shown = hide(line)
         # A broker in the background would keep a pipe open. In a session of its own, it also survives Ctrl-C.
         with (
             tempfile.TemporaryFile() as output,
@@ -66,7 +67,5 @@ class ShellLine:
                 self._running_lines.remove(shell.pid)
             if code:
                 output.seek(0)
-                said = " ".join(self.without_secrets(output.read().decode(errors="replace")).split())[
-                    -_QUOTED_CHARACTERS:
-                ]
+                said = " ".join(hide(output.read().decode(errors="replace")).split())[-_QUOTED_CHARACTERS:]
                 raise UnusableKafkaError(f"`{shown}` has ended with exit code {code}" + f": {said}" * bool(said))
