@@ -130,7 +130,9 @@ async def relaying(options: Options, store: Store, stopping: asyncio.Event) -> A
         yield
         return
     all_settings = settings.of(options, name_of())
-    relay = Relay(store, store.outbox, lambda topic: KnownCluster(options.bootstrap, all_settings, [topic]))
+    relay = Relay(
+        store, store.outbox, lambda topic: KnownCluster(options.bootstrap, all_settings, [topic], is_writer=True)
+    )
     async with relay.running(stopping.set):
         yield
 

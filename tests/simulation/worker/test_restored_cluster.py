@@ -6,12 +6,14 @@ import asyncio
 from itertools import product
 
 import pytest
+from aiokafka.admin import AIOKafkaAdminClient, NewPartitions
 
 from support.sizes import every, size
 from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.testing import simulated
 from tautolog.worker import Worker
+from tautolog.worker.connections.batches import partition_of_key
 
 pytestmark = pytest.mark.slow
 calm = simulated(seeds=1, faults=())
@@ -98,3 +100,32 @@ async def test_each_recovered_restore_of_one_backup_has_new_epochs_and_producer_
         await shop.restore(recovers=True)
         await shop.process(f"restore {count}", count)
         assert shop.last_producer_id() > used + 1_000_000
+
+
+@calm
+async def test_living_sender_forgets_the_changes_to_its_topics_that_a_restore_has_undone(world):
+    topics = ["grown", "recreated"]
+    cluster = await world.kafka(2, dict.fromkeys(topics, 1))
+    shop, web = Shop(world, cluster), Worker("web", bootstrap=cluster.bootstrap)
+    key = next(key for key in (b"a", b"b", b"c", b"d") if partition_of_key(key, 2))
+    await shop.back_up()
+    admin = AIOKafkaAdminClient(bootstrap_servers=cluster.bootstrap)
+    await admin.start()
+    for topic in topics:
+        await web.send(topic, "lost")
+        if topic == "grown":
+            await admin.create_partitions({topic: NewPartitions(2)})
+        else:
+            await admin.delete_topics([topic])
+            await cluster.create_topic(topic, 2)
+        await asyncio.sleep(1)
+        await web.send(topic, "lost", partition=1)
+    await admin.close()
+    await shop.restore(recovers=True)
+    calls = []
+    for topic in topics:
+        calls.append(web.send(topic, "new", key=key))
+        await asyncio.sleep(0.05)
+    await asyncio.gather(*calls)
+    for topic in topics:
+        assert cluster._cluster.serving(topic, 0).node.replicas.get(topic, 0).log.end_offset == 1

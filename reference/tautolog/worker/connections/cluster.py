@@ -2,6 +2,10 @@
 
 Only `is_created_for_producers` creates a topic. An error in an answer is never read as a fact: a topic is missing only if a broker says exactly
 that, and an offset exists only without an error. A broker that is behind the others cannot bring back an old leader or an old topic.
+
+If all brokers are behind, the cluster was restored from a backup. A writer then believes them, because it would
+otherwise wait for ever for a leader or a partition that is gone. A reader does not, because its positions depend on
+these ids and epochs.
 """
 
 from __future__ import annotations
@@ -83,7 +87,13 @@ class KnownCluster:
     """
 
     def __init__(
-        self, bootstrap: str, settings: Mapping[str, Any], names: Iterable[str], ask_seconds: float = ASK_SECONDS
+        self,
+        bootstrap: str,
+        settings: Mapping[str, Any],
+        names: Iterable[str],
+        ask_seconds: float = ASK_SECONDS,
+        *,
+        is_writer: bool = False,
     ) -> None:
         self.settings = settings
         self._ask_seconds = ask_seconds
@@ -103,6 +113,8 @@ class KnownCluster:
         self._bootstrap = [Address(host.strip("[]"), int(port)) for host, _, port in parts]
         self.answering: list[Address] = []
         self._deleted: set[bytes] = set()
+        self._is_writer = is_writer
+        self._behind: dict[str, set[Address]] = {}  # the brokers that have described a topic's older state, in a row
         self._connections: dict[tuple[Address, int], BrokerConnection] = {}
         self._occupied: set[tuple[Address, int]] = set()  # by a request that waits at the broker
         self._warned: dict[str, float] = {}
@@ -181,6 +193,8 @@ class KnownCluster:
                 names = self._lookups.pop(kind).names
                 if may_create:  # its errors are about the creation, and do not say whether a topic exists
                     await self.ask_any(self.answering, METADATA, _metadata_request(names, may_create=True))
+                if is_retry:  # or else topics that retry in turn could each reach the same broker every time
+                    names |= dict.fromkeys(self._behind)
                 await self._describe(names)
 
         if kind not in self._lookups or self._lookups[kind].task.done():  # `close` cancels it
@@ -246,7 +260,7 @@ class KnownCluster:
 
     async def _describe(self, names: Collection[str]) -> Address:
         address, response = await self.ask_any(self.answering, METADATA, _metadata_request(names))
-        self._learn(names, *response)
+        self._learn(names, *response, address)
         self.answering = [address]
         return address
 
@@ -311,13 +325,14 @@ class KnownCluster:
                     found[TopicPartition(topic.name, partition.partition_index)] = partition.offset
         return {topic_partition: found[topic_partition] for topic_partition in partitions if topic_partition in found}
 
-    def _learn(self, names: Iterable[str], version: int, answer: Any) -> None:
+    def _learn(self, names: Iterable[str], version: int, answer: Any, source: Address | None = None) -> None:
         _check_brokers(answer)
         self.id, self.controller = answer.cluster_id or "", answer.controller_id
         self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
         described = {topic.name: topic for topic in answer.topics}
         for name in names:
             self.errors.pop(name, None)
+            behind = self._behind.pop(name, set())
             code = described[name].error_code if name in described else ErrorCode.UNKNOWN_SERVER_ERROR
             if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 self.topics.pop(name, None)
@@ -326,23 +341,32 @@ class KnownCluster:
                 log.info("the broker returned %s for topic %s", name_of_code(code), name)
                 self.errors[name] = code
             else:
-                self._learn_topic(
-                    name, described[name], described[name].topic_id if version >= RELIABLE_IDS else ZERO_UUID
-                )
+                uuid = described[name].topic_id if version >= RELIABLE_IDS else ZERO_UUID
+                if self._learn_topic(name, described[name], uuid) or not self._is_writer or source is None:
+                    continue
+                behind.add(source)
+                if behind.issuperset(self.brokers.values()):
+                    self._deleted.discard(uuid)
+                    self.topics.pop(name, None)
+                    self._learn_topic(name, described[name], uuid)
+                else:
+                    self._behind[name] = behind
 
-    def _learn_topic(self, name: str, topic: MetadataResponseTopic, uuid: bytes) -> None:
+    def _learn_topic(self, name: str, topic: MetadataResponseTopic, uuid: bytes) -> bool:
+        """Return False if a part of this description is older than the known one, and was ignored."""
         if uuid in self._deleted:
-            return
+            return False
         leaders = {one.partition_index: Leader(one.leader_id, one.leader_epoch) for one in topic.partitions}
-        old = self.topics.get(name)
+        old, newer = self.topics.get(name), {}
         if old and ZERO_UUID not in {old.uuid, uuid}:  # without ids, a lower epoch may belong to a new topic
             if old.uuid == uuid:
-                leaders |= {n: one for n, one in old.leaders.items() if one.epoch > leaders.get(n, Leader()).epoch}
+                newer = {n: one for n, one in old.leaders.items() if one.epoch > leaders.get(n, Leader()).epoch}
             else:
                 self._deleted.add(old.uuid)
         printed = name if uuid == ZERO_UUID else base64.urlsafe_b64encode(uuid).decode().rstrip("=")
-        self.topics[name] = Topic(printed, uuid, leaders)
+        self.topics[name] = Topic(printed, uuid, leaders | newer)
         self.missing.discard(name)
+        return not newer
 
 
 async def _result(task: asyncio.Task[Item]) -> Item:

@@ -89,7 +89,7 @@ class Producer:
         self.bootstrap = bootstrap
         self.problem = NO_ANSWER
         self._settings = settings
-        self._cluster = KnownCluster(bootstrap, settings, (), ask_seconds=math.inf)
+        self._cluster = KnownCluster(bootstrap, settings, (), ask_seconds=math.inf, is_writer=True)
         self._codec = Codec[settings["compression_type"] or "uncompressed"]
         self._loop = asyncio.get_running_loop()
         self._id: ProducerId | None = None  # for the partitions that have none
