@@ -28,13 +28,18 @@ def test_only_an_accepted_recovery_of_a_stopped_node_changes_its_directory(tmp_p
         assert command("topic", "create", "orders", "--bootstrap", cluster.bootstrap)[0] == 0
         assert "is in use" in command("recover", root, "--lost", 1, "--accept-data-loss")[1]
     before = files(root)
-    assert command("recover", root.parent, "--lost", 1)[0] == 64
+    code, text = command("recover", root.parent, "--lost", 1)
+    assert (code, f"such as {root.parent / '1'}" in text) == (64, True)
     assert command("recover", root, "--lost", 5, "--accept-data-loss")[0] == 1
     shown = json.loads(command("recover", root, "--lost", 1, "--json")[1])
     assert (shown["recovered"], shown["node"], shown["voters"], shown["gone"]) == (False, 2, [1, 2], [])
     assert shown["in_sync"] + shown["behind"] == [{"topic": "orders", "partition": 0}]
     assert "add --restored" in command("recover", root)[1]
     assert json.loads(command("recover", root, "--restored", "--json")[1])["restored"]
+    for _ in range(2):
+        assert command("recover", root.parent / "1", "--restored", "--accept-data-loss")[0] == 0
+    code, text = command("recover", root, "--restored", "--accept-data-loss")
+    assert (code, "would create two clusters" in text) == (1, True)
     assert files(root) == before
     assert command("recover", root, "--lost", 1, "--accept-data-loss")[0] == 0
     assert command("fsck", root)[0] == 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -53,6 +53,8 @@ def recover(directory: Path, *, lost: str | None, restored: bool, accepted: bool
     try:
         recovery = _recovery(directory, nodes, restored=restored, write=False)  # so a refusal changes no file
         if accepted:
+            if restored:
+                _refuse_second_node(directory, recovery)
             recovery = _recovery(directory, nodes, restored=restored, write=True)
     except Refused as refusal:
         raise Usage(str(refusal)) from None
@@ -77,6 +79,8 @@ def _recovery(root: Path, lost: list[int], *, restored: bool, write: bool) -> Cl
     from tautolog.net.disk.overlay import Overlay
     from tautolog.net.disk.storage import FileStorage
 
+    if not (root / MARKER).exists() and (nodes := _node_directories(root)):  # `check` would advise to start them
+        raise Usage(f"{root} holds the directories of several brokers: name exactly one of them, such as {nodes[0]}")
     identity = check(root)
     if identity is None:
         raise Usage(f"{root} is not the data directory of a node: it has no {MARKER}; name the directory of one node")
@@ -97,6 +101,33 @@ def _recovery(root: Path, lost: list[int], *, restored: bool, write: bool) -> Cl
         if write:
             recovery.write()
     return recovery
+
+
+def _node_directories(parent: Path) -> list[Path]:
+    """The data directories that `serve --brokers` has created in this one."""
+    from tautolog.net.disk.directory import MARKER
+
+    return sorted(marker.parent for marker in parent.glob(f"[0-9]*/{MARKER}") if marker.parent.name.isdecimal())
+
+
+def _refuse_second_node(root: Path, recovery: ClusterRecovery) -> None:
+    """Two recovered nodes would each lead a cluster. Only the directories of `serve --brokers` can be compared."""
+    from tautolog.core.controller.recovery import NotRecoverable
+    from tautolog.core.runtime.ports import StorageError
+    from tautolog.net.disk.directory import Refused, check
+
+    own = check(root)
+    for directory in _node_directories(root.absolute().parent):
+        with suppress(Refused, NotRecoverable, StorageError, OSError):  # a damaged node must not prevent the recovery
+            identity = check(directory)
+            if not own or not identity or identity.cluster_id != own.cluster_id or identity.node_id == own.node_id:
+                continue
+            other = _recovery(directory, [], restored=True, write=False)
+            if list(other.before.ids) == [identity.node_id] and other.position.epoch > recovery.position.epoch:
+                raise Problem(
+                    f"{directory} is already the sole voter, with newer metadata: "
+                    f"recovering {root} as well would create two clusters, so nothing was changed"
+                )
 
 
 def _document(recovery: ClusterRecovery, lost: list[int], *, accepted: bool) -> dict[str, object]:
