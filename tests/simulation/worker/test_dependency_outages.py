@@ -183,3 +183,30 @@ async def test_probes_of_dependencies_that_hang_share_half_of_the_handlers(world
     assert await world.until(lambda: len(done) == 61, 20)
     worker.stop()
     await running
+
+
+@simulated(seeds=1, faults=())
+async def test_long_probes_of_one_topic_leave_room_for_those_of_another(world):
+    cluster = await world.kafka(1, {"videos": 1, "mails": 1})
+    worker, down, sent = Worker("shop", bootstrap=cluster.bootstrap, concurrency=6), {"videos", "mails"}, []
+
+    @worker.on("videos", wait_on=ConnectionError)
+    async def convert(video):
+        if "videos" in down:
+            raise ConnectionError
+        await world.until(lambda: sent, 60)
+
+    @worker.on("mails", wait_on=ConnectionError)
+    async def send(mail):
+        if "mails" in down:
+            raise ConnectionError
+        sent.append(mail)
+
+    await asyncio.gather(*(worker.send(topic, number) for topic in sorted(down) for number in range(20)))
+    running = asyncio.create_task(worker.run())
+    for topic in ("videos", "mails"):
+        await asyncio.sleep(8)
+        down.remove(topic)
+    assert await world.until(lambda: sent, 3)
+    worker.stop()
+    await running

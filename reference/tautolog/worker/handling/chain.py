@@ -34,7 +34,8 @@ async def composed(options: Options, stopping: asyncio.Event) -> AsyncIterator[O
     note_default_threads()
     async with contextlib.AsyncExitStack() as resources:
         state = await resources.enter_async_context(living(options.lifespan, stopping))
-        probes = Probes(options.concurrency)
+        waiting = [topic for topic, subscription in options.subscriptions.items() if subscription.policy.wait_on]
+        probes = Probes(options.concurrency, len(waiting))
         subscriptions = {
             topic: await _compose(one, options, resources, state, probes)
             for topic, one in options.subscriptions.items()

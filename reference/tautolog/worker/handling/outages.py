@@ -42,10 +42,15 @@ FLOOD_LETTERS, FLOOD_SECONDS = 20, 60.0
 
 
 class Probes:
-    """The probes of all topics of a worker. They take at most half of its tasks, and half of a topic's processes."""
+    """The probes of all topics of a worker. They take at most half of its tasks, and half of a topic's processes.
 
-    def __init__(self, concurrency: int) -> None:
-        self._concurrency = concurrency
+    If several `topics` have `wait_on`, the last place is kept for one without a probe. Otherwise the long probes of one
+    topic would keep another from noticing that its dependency is back.
+    """
+
+    def __init__(self, concurrency: int, topics: int) -> None:
+        self._places = _half(concurrency)
+        self._kept_places = 1 if topics > 1 else 0
         self._has_begun: dict[Job, bool] = {}
         self._turns: list[str] = []  # the topics that wait for room, or else one that hangs could always come first
 
@@ -60,10 +65,11 @@ class Probes:
             self._turns.append(topic)
         processes = job.partition.subscription.processes if job else None
         waits_for_task = not all(self._has_begun[probe] for probe in own)
-        if job is None or waits_for_task or (processes and len(own) >= _half(processes)):
+        has_its_share = own and len(active) >= self._places - self._kept_places
+        if job is None or waits_for_task or has_its_share or (processes and len(own) >= _half(processes)):
             self._turns.remove(topic)
             return False
-        if len(active) + self._turns.index(topic) >= _half(self._concurrency):
+        if len(active) + self._turns.index(topic) >= self._places:
             return False
         self._turns.remove(topic)
         self._has_begun[job] = False
