@@ -215,3 +215,9 @@ def test_foreign_topic_survives_a_broker_that_describes_all_topics(broker, other
     grade(other, defect, "--test", "seek", "--prefix", "all-")
     assert "orders" in command("topic", "list", "--bootstrap", broker.bootstrap)[1].split()
     wait_for(lambda: is_clean(broker, "all-"))
+
+
+def test_handover_is_not_tested_if_a_group_may_have_only_one_member():
+    with Kafka(config={"group.max.size": 1}) as kafka:
+        example = run_test(TESTS["classic-handover"], ExternalKafka(kafka.bootstrap))
+    assert (example.problem, example.not_tested) == ("", "JoinGroup gets GROUP_MAX_SIZE_REACHED")
