@@ -17,6 +17,8 @@ Retention and compaction:
 
 * the controller's confirmation: `core/partition/storage/permits.py`, `core/confirmed_metadata.py`
 * old segments: `core/partition/storage/maintenance.py`, `core/log/retention/start_offset.py`
+* a follower's log that ends before its leader's start, or whose epochs prove that it has deleted other records than
+  the leader's, once `TruncationGuard` agrees: `core/partition/follower/restarts.py`
 * a follower's records below its leader's log start offset: `core/partition/follower/fetcher.py`,
   `core/partition/losses/truncation_guard.py`
 * the files of these segments, once the new log start offset is synced: `core/log/retention/deletion.py`, `core/log/segments/segment.py`
