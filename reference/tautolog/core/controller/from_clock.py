@@ -10,6 +10,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from tautolog.core.runtime.reloading import Part
+
+CHANGES = Part.QUORUM
+
 PRODUCER_IDS_PER_MS: Final = 1000
 FIRST_PRODUCER_IDS: Final = 2**52
 """As many ids again remain below 2^53, above which JavaScript and many parsers of JSON round numbers."""

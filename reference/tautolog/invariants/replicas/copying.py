@@ -21,6 +21,7 @@ from tautolog.core.runtime.timers import Action
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.fetch import FetchRequest, FetchTopic, PartitionData
 from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.batch import parse
 from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
@@ -125,8 +126,9 @@ class FollowerFetches(Rule):
             replica.fail(text, Guarantee.REPLICAS_AGREE)
         result = take(partition, data)
         position.offset = log.end_offset
-        if data.records and log.end_offset < end:
-            return result  # the log begins again at an earlier batch, and takes this answer after a sync
+        if data.records and partition.truncating and (base_offset := parse(data.records).base_offset) < end:
+            position.offset = base_offset
+            return result  # the log begins again at an earlier batch, and takes this answer after its syncs
         if (
             data.records
             or data.high_watermark < 0

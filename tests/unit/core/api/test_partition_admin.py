@@ -49,7 +49,7 @@ class TestDeleteRecords:
         assert delete(broker, 0, "__consumer_offsets") == (ErrorCode.INVALID_TOPIC_EXCEPTION, -1)
 
     def test_disk_error_gives_storage_error(self, broker, monkeypatch):
-        def fails(_):
+        def fails(_offset, **_options):
             raise StorageError("no such luck")
 
         monkeypatch.setattr(broker.replicas.get("orders", 0).log.retention, "delete_before", fails)

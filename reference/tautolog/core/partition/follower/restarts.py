@@ -25,9 +25,12 @@ from tautolog.core.log.log import Log
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.records.errors import RecordsError
+
+CHANGES = Part.REPLICATION
 
 
 def decoding(snapshot: bytes) -> Steps[ProducerStates]:
