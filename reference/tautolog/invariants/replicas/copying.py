@@ -21,7 +21,6 @@ from tautolog.core.runtime.timers import Action
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.fetch import FetchRequest, FetchTopic, PartitionData
 from tautolog.protocol.records.batch import parse
-from tautolog.protocol.records.batch import parse
 from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
