@@ -24,6 +24,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from support.wire.wire_messages import OWN_FIELDS
 from tautolog.protocol import codec, schema
 from tautolog.protocol.messages import create_topics, list_offsets, metadata
 from tautolog.protocol.messages._base import ZERO_UUID, Message
@@ -225,7 +226,9 @@ class Talk:
     def normal(self, value: Any, field: str = "") -> Any:
         """A value as JSON. Symbols replace the values that differ between two correct runs."""
         if isinstance(value, Message):
-            return {name: self.normal(getattr(value, name), name) for name in value.__slots__ if name not in SKIPPED}
+            # An empty field of our own is not on the wire. With a content, it would be a difference.
+            names = [name for name in value.__slots__ if name not in OWN_FIELDS or getattr(value, name)]
+            return {name: self.normal(getattr(value, name), name) for name in names if name not in SKIPPED}
         if isinstance(value, list):
             items = sorted(value, key=_order) if field in UNORDERED else value
             if field == "topic_partitions":

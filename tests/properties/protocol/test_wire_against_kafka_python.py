@@ -27,6 +27,10 @@ def descendants(cls):
 THEIRS = {(cls.API_KEY, cls.type): cls for cls in descendants(ApiMessage)}
 
 
+def without_own_fields(field: schema.Field, _random: Random):
+    return b"" if field.name in wire_messages.OWN_FIELDS else NotImplemented
+
+
 def only_success(field: schema.Field, _random: Random):
     """kafka-python reads an ApiVersions answer with an error always as version 0."""
     return 0 if field.name == "error_code" else NotImplemented
@@ -37,7 +41,7 @@ def only_success(field: schema.Field, _random: Random):
 def test_encoded_messages_equal_those_of_kafka_python(name):
     random = Random(name)
     api = schema.load(name)
-    veto = only_success if name == "api_versions" else None
+    veto = only_success if name == "api_versions" else without_own_fields
     compared = 0
     for kind, ours in (("request", codec.request_codec), ("response", codec.response_codec)):
         theirs = THEIRS[api.key, kind]

@@ -33,6 +33,10 @@ RENAMED = {
 ERROR_CODES = sorted(code.value for code in ErrorCode)
 
 
+def fields_of_kafka(field_list, version):
+    return [field for field in field_list if version in field.versions and field.name not in wire_messages.OWN_FIELDS]
+
+
 class Vetoes:
     """Replaces values that kio's types do not allow: unknown error codes, and times outside of datetime and timedelta."""
 
@@ -41,8 +45,7 @@ class Vetoes:
         self.walk(mine, theirs)
 
     def walk(self, mine, theirs):
-        version = theirs.__version__
-        present = [field for field in mine if version in field.versions]
+        present = fields_of_kafka(mine, theirs.__version__)
         for field, other in zip(present, fields(theirs), strict=True):
             assert field.name in {other.name, other.name + "_ms", other.name.rstrip("_"), RENAMED.get(other.name)}
             self.kinds[field] = other.metadata.get("kafka_type"), "None" in str(other.type)
@@ -50,6 +53,8 @@ class Vetoes:
                 self.walk(field.fields, inner_class(other.type))
 
     def __call__(self, field: schema.Field, random: Random):
+        if field.name in wire_messages.OWN_FIELDS:
+            return b""
         kind, optional = self.kinds[field]
         if kind == "error_code":
             return random.choice(ERROR_CODES)
@@ -84,7 +89,7 @@ def plain(value, other):
 
 
 def assert_same(mine: Message, theirs, field_list):
-    present = [field for field in field_list if theirs.__version__ in field.versions]
+    present = fields_of_kafka(field_list, theirs.__version__)
     for field, other in zip(present, fields(theirs), strict=True):
         ours, found = getattr(mine, field.name), getattr(theirs, other.name)
         if ours is None and (field.array or field.is_struct):

@@ -18,6 +18,8 @@ RANGES = {
 }
 LETTERS = "abcxyz-_.0189 äß€漢字🙂\x00\n"
 SIZES = [0, 1, 2, 3, 126, 127, 128, 129, 300, 16_384]
+OWN_FIELDS = {"producer_snapshot"}
+"""The tagged fields that we have added to the messages of Kafka."""
 
 Veto = Callable[[schema.Field, Random], Any]
 """Returns a value for a field that an oracle restricts, or `NotImplemented`."""
