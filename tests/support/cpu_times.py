@@ -15,7 +15,7 @@ import pytest
 
 START = "(start and collection)"
 SCAN_AFTER_S = 0.1
-"""The search for descendants costs more than most tests, so after quick ones it waits until this much time has passed."""
+"""The search for descendants costs more than most tests, so after quick ones it waits for this long."""
 
 
 def descendants_s():

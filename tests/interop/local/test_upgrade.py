@@ -148,7 +148,7 @@ def transactions(bootstrap):
 
 
 class OldTopics:
-    """`expiring` loses all but its last segment to retention. `purged` is compacted, and loses its start inside a batch."""
+    """`expiring` loses all but its last segment to retention. `purged` is compacted, and starts inside a batch."""
 
     CONFIGS = (("expiring", "retention.bytes=1"), ("purged", "cleanup.policy=compact,delete"))
 
@@ -246,7 +246,7 @@ def test_brokers_of_the_last_release_are_killed_and_upgraded_under_transactions_
         wait_for_commits()
         old_topics = OldTopics(bootstrap)
         old_topics.age()
-        # The last broker also returns once with the old release, so that each release restarts its logs behind the other.
+        # The last broker also returns once with the old release, so each release restarts its logs behind the other.
         for broker, program in [
             (brokers[0], TAUTOLOG),
             (brokers[2], brokers[2].program),

@@ -98,7 +98,7 @@ class Retention(Rule):
         self._highest_starts: dict[tuple[bytes, int], int] = {}
         """For each partition, the highest start that this rule has accepted of some replica."""
         self._timed_out: dict[tuple[tuple[bytes, int], int], int] = {}
-        """For a partition and a leader epoch, the highest offset of a request that may take effect after its timeout."""
+        """For a partition and a leader epoch, the highest offset of a request that may apply after its timeout."""
         self._ended: defaultdict[tuple[int, str], list[tuple[int, int]]] = defaultdict(list)
         """For a node and a folder, the offsets at which its segments have ended, each with the time of day."""
 

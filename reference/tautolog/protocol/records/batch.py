@@ -201,7 +201,7 @@ def has_records(buffer: Buffer) -> bool:
 def without_empty_batches(buffer: Buffer) -> Buffer:
     """Remove the batches without records from these whole batches, except the last batch.
 
-    It reads only the lengths, and copies nothing unless it removes a batch, because it sees the records of most fetches.
+    It reads only the lengths, and copies nothing unless it removes a batch, because most fetches call it.
     """
     view = memoryview(buffer)
     parts: list[Buffer] = []

@@ -84,7 +84,7 @@ class Absences(Operator):
 
 
 def draw_absences(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> Iterator[Fault]:
-    """One broker leaves, and returns without a link to a second one. Then that one leaves, so a majority always runs."""
+    """A broker leaves, and returns without a link to a second one. Then that one leaves, so a majority always runs."""
     first = stream.pick(brokers)
     second = stream.pick([broker for broker in brokers if broker != first])
     tenth_ms = 100 * mix.seconds

@@ -449,7 +449,7 @@ class Fetcher:
         return True
 
     def _store_leading_gap(self, key: TopicIdPartition, state: FetchState, data: PartitionData) -> None:
-        """In a log without a start epoch: write the epoch of a `leading_gap`, and append the records when it is durable.
+        """Without a start epoch: write the epoch of a `leading_gap`, and append the records when it is durable.
 
         A recovery cannot find this epoch in the batches, and the leader does not repeat it once this log has passed the gap.
         """

@@ -21,7 +21,7 @@ MOST_WORDINGS: Final = 3
 
 @attrs.define
 class Finding:
-    """The first failure of a kind, and the `examples` or fixed `tests` that have shown it. Its files have the `name`."""
+    """The first failure of a kind, and the `examples` or fixed `tests` that show it. Its files have the `name`."""
 
     name: str
     failure: Failure
