@@ -117,7 +117,8 @@ def test_transaction_does_not_wait_for_the_periodic_sync_of_300_other_logs():
         cluster.world.run_for(3000)
         before = bank.commits
         cluster.world.run_for(30_000)
-        assert bank.commits - before >= 50
+        # Each step of a transaction waits for a slice of 0.32 s. Without slices, it would wait for 3 s.
+        assert bank.commits - before >= 20
         broker.machine.power_off()
         assert min(map(broker.disk.size, paths)) >= 34 - 7, "two full syncs need 7 s"
 

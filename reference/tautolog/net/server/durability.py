@@ -15,9 +15,8 @@ effect that needs all data waits for the last slice of a full sync that began af
 The node continues between two slices. A slice takes its folders as they are then, so it covers a later truncation, replacement or removal
 in place of the write that this has superseded. It also covers the folders into which files were moved (`tautolog.net.disk.unsynced`).
 With more than 32 dirty folders there are up to 32 slices of 32 or more, and a step of a transaction waits for
-one or two of them.
-Smaller slices would shorten that wait, but leave threads idle, so
-that a power cut would take more records of other topics.
+one or two of them. Smaller slices would shorten that wait, but leave threads idle, so that a power cut would take
+more records of other topics.
 With `--fsync always` there are no slices, because nearly all effects need all data.
 
 The server runs these syncs in threads (`tautolog.net.server.syncs`). The harnesses of the tests run them in virtual time.
