@@ -2,6 +2,7 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
+DEMO_READY := $(VENV)/.demo-ready
 READY := $(VENV)/.ready
 SLOW_READY := $(VENV)/.slow-ready
 LOCK := requirements.lock
@@ -15,7 +16,7 @@ MINUTES ?= 60
 
 .PHONY: run test test-slow test-installs test-newest drivers check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
 
-run: $(READY)
+run: $(DEMO_READY)
 	@$(BIN)/tautolog demo
 
 # ARGS="..." gives more options to pytest, for example --junitxml=FILE for the duration of each test.
@@ -131,15 +132,23 @@ update: $(READY)
 		--custom-compile-command "make update" --all-extras \
 		--group setup --group test --group dev --group docs --group test-slow --group peers
 
-$(READY): pyproject.toml $(LOCK)
+# Each of these three steps adds to the one before, so that the first command waits only for what the demo needs.
+$(DEMO_READY): pyproject.toml $(LOCK)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "tautolog needs Python 3.11 or newer; this is " + sys.version.split()[0] + " (set PYTHON=...)")'
-	@echo "setting up $(VENV) (once)"
+	@echo "setting up a virtual environment in $(VENV) (once)"
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@$(INSTALL) pip
+	@echo "installing Tautolog and the libraries of the demo (once, about 100 MB)"
+	@$(INSTALL) --build-constraint $(LOCK) --editable ".[worker]"
+	@touch $(DEMO_READY)
+
+$(READY): $(DEMO_READY)
+	@echo "installing the libraries and tools of the tests (once, about 500 MB; this can take a few minutes)"
 	@$(INSTALL) --build-constraint $(LOCK) --editable ".[fast,redis,codecs,regex,oauth,schemas,prove,worker,rabbitmq,postgresql,remote]" --group test --group dev
 	@touch $(READY)
 
 $(SLOW_READY): $(READY)
+	@echo "installing the libraries of the slow tests (once)"
 	@$(INSTALL) --group test-slow
 	@touch $(SLOW_READY)
 

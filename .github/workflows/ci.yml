@@ -33,17 +33,22 @@ jobs:
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
 
-  macos: # what a laptop needs: the broker for development, its processes and its registry
+  macos: # what a laptop needs: the README's two commands, and the broker for development with its registry
     runs-on: macos-15
     timeout-minutes: 30
+    env:
+      PIP_ONLY_BINARY: ":all:" # a laptop may have no compiler
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # as in a user's clone
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
-      - run: make .venv/.ready
+      - run: make run
+      - run: make test
       - run: >-
-          ulimit -n 4096 && .venv/bin/python -m pytest
+          .venv/bin/python -m pytest
           tests/interop/local/test_process.py
           tests/interop/net/test_development.py
           tests/interop/net/test_listening.py
