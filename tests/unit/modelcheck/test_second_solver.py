@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 
 def answer_of_cvc5(script, *, finite_model):
-    solver = cvc5.Solver()
+    solver = cvc5.Solver(cvc5.TermManager())
     solver.setOption("tlimit-per", LIMIT_MS)
     solver.setOption("finite-model-find", "true" if finite_model else "false")
     parser = cvc5.InputParser(solver)
