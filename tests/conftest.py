@@ -1,15 +1,18 @@
 """The settings of all tests, and fixtures that start brokers. `support/sizes.py` says what is different at night."""
 
+import fcntl
 import gc
 import itertools
 import os
 import re
+import sys
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
 from support import early_failures, reports
 from support.sizes import FIRST_SEED, size
+from tautolog.common.descriptors import raise_limit
 from tautolog.core import api
 from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.runtime import Runtime
@@ -25,6 +28,9 @@ PORT_IS_TAKEN = r"(?is)^(StartError|Refused|OSError): .*address already in use"
 os.environ["TAUTOLOG_STOP_ON_BUG"] = "1"
 gc.set_threshold(10_000)  # with Python's 700, a simulation spends a twentieth of its time on collections
 api.import_all()  # otherwise the count of the calls for a request would depend on the earlier tests
+if sys.platform == "darwin":
+    raise_limit()  # a terminal allows only 256 files
+    vars(fcntl).pop("F_FULLFSYNC", None)  # tests watch and break `os.fsync`, which this command would replace
 
 settings.register_profile(
     "default", derandomize=True, max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow]

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import resource
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -30,14 +31,20 @@ def storage(tmp_path):
     made.close()
 
 
+def paths_by_inode(folder):
+    yield folder.stat().st_ino, str(folder)
+    for entry in list(os.scandir(folder)):
+        yield from paths_by_inode(Path(entry)) if entry.is_dir() else [(entry.inode(), entry.path)]
+
+
 @pytest.fixture
-def synced(monkeypatch):
+def synced(monkeypatch, tmp_path):
     """The paths that were synced, in order."""
     paths = []
     real = os.fsync
 
     def fsync(descriptor):
-        paths.append(str(Path(f"/proc/self/fd/{descriptor}").readlink()))
+        paths.append(dict(paths_by_inode(tmp_path)).get(os.fstat(descriptor).st_ino, "a removed or foreign file"))
         real(descriptor)
 
     monkeypatch.setattr(storage_module.os, "fsync", fsync)
@@ -296,6 +303,7 @@ def test_failure_of_one_of_many_files_fails_the_sync(storage, monkeypatch):
         storage.sync_all()
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="it counts the descriptors in /proc")
 def test_running_sync_does_not_raise_the_number_of_descriptors(tmp_path):
     def used():
         return len(list(Path("/proc/self/fd").iterdir()))
@@ -476,6 +484,7 @@ def test_file_instead_of_a_directory_is_refused(tmp_path):
         claim(tmp_path / "file")
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the power cut reads synced files through /proc")
 def test_crash_and_power_cut_do_not_look_like_a_clean_stop(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", os.fsync)  # given back after the test
     power.remember(tmp_path / "shadow")
@@ -501,7 +510,9 @@ def test_crash_and_power_cut_do_not_look_like_a_clean_stop(tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize(("at", "is_torn"), [(20, False), (-3, True)])
-def test_damaged_manifest_counts_as_a_power_cut_until_it_is_written_again(tmp_path, at, is_torn):
+def test_damaged_manifest_counts_as_a_power_cut_until_it_is_written_again(tmp_path, monkeypatch, at, is_torn):
+    monkeypatch.setattr(REAL, "boot_id", lambda: "one boot")
+
     def run():
         kept_data(tmp_path)
         joined(tmp_path)
