@@ -32,7 +32,7 @@ def chart(name: str) -> None:
 
 def replay() -> None:
     """Draw the stored run of a known bug."""
-    _screenshot(REPLAYED, "replay.png", height=1900)
+    _screenshot(REPLAYED, "replay.png", height=1530)
 
 
 def unclean_election() -> None:

@@ -7,7 +7,13 @@
   const view = { log: scene.focus, all: false, open: new Set() };
   const seconds = (time) => (time / 1e6).toFixed(3) + " s";
   const escape = (text) => String(text).replace(/&/g, "&amp;").replace(/</g, "&lt;").replace(/"/g, "&quot;");
-  const colour = (epoch) => `var(--e${epoch % EPOCHS})`;
+  // The leaders of a log take the colours in turn. The number of an epoch cannot choose, because elections skip some.
+  const epochsOf = scene.logs.map(() => new Set());
+  for (const [, , log, leads, epoch, , , , epochs] of scene.states) {
+    if (leads) epochsOf[log].add(epoch);
+    for (const [written] of epochs) epochsOf[log].add(written);
+  }
+  const colour = (epoch) => `var(--e${[...epochsOf[view.log]].filter((other) => other < epoch).length % EPOCHS})`;
 
   // ---- the state of a log at a broker
   const statesOf = () => {
@@ -99,7 +105,7 @@
     }
     if (cell < 15) out += `<text x="${x0}" y="${y + 41}" style="fill:var(--soft)">${from}</text><text x="${x0 + (to - from) * cell}" y="${y + 41}" text-anchor="end" style="fill:var(--soft)">${to - 1}</text>`;
     if (state.end === 0 && !violated) out += `<text x="${x0}" y="${y + 26}" style="fill:var(--soft)">empty</text>`;
-    return label + `<g style="opacity:${down ? 0.35 : 1}">${out}</g>`;
+    return label + out;
   };
 
   // ---- the picture

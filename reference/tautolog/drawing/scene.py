@@ -9,6 +9,8 @@ from typing import Any, Final, Protocol
 
 import attrs
 
+from tautolog.core.controller import recovery
+from tautolog.core.replication import elections_by_logs
 from tautolog.drawing.messages import DATA, NOTABLE, ROUTINE, Said, api_of, said
 from tautolog.drawing.watching import METADATA, LogState, Message, Watch
 from tautolog.sim.faults import FAULTS, Fault
@@ -191,6 +193,7 @@ def _faults(faults: Iterable[Fault], end_ns: int) -> Iterator[Moment]:
 def _changes(states: Iterable[LogState], started: Sequence[tuple[int, str]]) -> Iterator[Moment]:
     """New leaders, and records that a broker no longer has."""
     known: dict[tuple[str, str], LogState] = {}
+    last_epochs: dict[str, int] = {}
     for state in states:
         place = state.broker, state.log
         before = known.get(place)
@@ -204,12 +207,24 @@ def _changes(states: Iterable[LogState], started: Sequence[tuple[int, str]]) -> 
                 yield Moment(state.time_ns, "leader", text, (state.broker,))
             else:
                 text = f"{state.broker} leads {state.log} in epoch {state.epoch}"
-                yield Moment(state.time_ns, "leader", text, (state.broker,), log=state.log)
+                last_epoch = last_epochs.get(state.log, state.epoch)
+                last_epochs[state.log] = max(last_epoch, state.epoch)
+                note = _explain_jump(state.epoch - last_epoch)
+                yield Moment(state.time_ns, "leader", text, (state.broker,), note, log=state.log)
         if before is not None and state.end < before.end:
             first, last = state.end, before.end - 1
             what = f"offset {first}" if first == last else f"offsets {first}–{last}"
             text = f"{state.broker} no longer has {what} of {state.log}"
             yield Moment(state.time_ns, "lost", text, (state.broker,), log=state.log)
+
+
+def _explain_jump(epochs: int) -> str:
+    """Say why the epoch of a leader is so far above that of the last one. Ordinary elections need no explanation."""
+    if epochs >= recovery.SKIPPED_EPOCHS:
+        return "the recovery skips epochs, because the lost metadata may have used them"
+    if epochs > (skipped := elections_by_logs.SKIPPED_EPOCHS):
+        return f"the election skips {skipped} epochs, because an absent replica may have used them"
+    return ""
 
 
 def _operations(history: History, result: Result, clients: Sequence[str]) -> Iterator[Moment]:

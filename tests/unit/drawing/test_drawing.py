@@ -7,16 +7,19 @@ import attrs
 import pytest
 
 from support.browser import in_browser
+from support.command import command
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.tries import reproduce
 from tautolog.drawing.messages import api_of, said
-from tautolog.drawing.page import render_page
-from tautolog.drawing.scene import build_scene
-from tautolog.drawing.watching import Watch
+from tautolog.drawing.page import render_page, render_scene
+from tautolog.drawing.scene import build_scene, watched_scene
+from tautolog.drawing.watching import LogState, Watch
 from tautolog.protocol.codec import decode_request
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog.sim.scheduler import MILLISECOND
+from tautolog.testing import Cluster, SimulatedKafka
+from tautolog_checkers import Outcome
 
 
 @pytest.fixture(scope="module")
@@ -131,3 +134,51 @@ def test_every_control_works_in_a_browser(run, tmp_path):
     shown = in_browser(tmp_path, page.replace("</body>", act))
     first, opened, everything = map(int, re.search(r"<title>(\d+) (\d+) (\d+)</title>", shown).groups())
     assert 0 < first < opened < everything == len(scene["messages"])
+
+
+def failover(epoch):
+    """Broker 1 commits a record in epoch 1, and dies. Broker 2 then leads in `epoch`, and commits another one."""
+    watch = Watch()
+    watch.started, watch.ended = [(0, "broker-1"), (0, "broker-2")], [(100 * MILLISECOND, "broker-1")]
+    watch.logs = [
+        LogState(MILLISECOND, "broker-1", "t-0", True, 1, 0, 1, 1, ((1, 0),)),
+        LogState(200 * MILLISECOND, "broker-2", "t-0", True, epoch, 0, 1, 1, ((epoch, 0),)),
+    ]
+    return watched_scene(watch, [], 300 * MILLISECOND, [])
+
+
+@pytest.mark.parametrize(
+    ("epoch", "note"), [(3, ""), (103, "the election skips 100 epochs"), (10_001, "the recovery skips epochs")]
+)
+def test_jump_of_the_epoch_is_explained(epoch, note):
+    assert [moment.note.partition(",")[0] for moment in failover(epoch).moments] == ["", note]
+
+
+@pytest.mark.slow
+def test_committed_record_of_a_dead_broker_keeps_its_colour_and_the_next_leader_gets_another(tmp_path):
+    act = """<script>
+    const look = (box) => `${box.style.fill}:${box.style.fillOpacity * getComputedStyle(box.parentNode).opacity}`;
+    document.title = [...document.querySelectorAll('rect[rx="2"]')].map(look).join(" ");
+    </script></body>"""
+    shown = in_browser(tmp_path, render_scene(failover(103), "a run", Outcome.HOLDS, "").replace("</body>", act))
+    assert re.search("<title>(.*?)</title>", shown)[1] == "var(--e0):1 var(--e0):1 var(--e1):1"
+
+
+@pytest.mark.slow
+def test_summary_of_a_replay_tells_isolate_from_cut_off(tmp_path, monkeypatch):
+    def fail():
+        with Cluster(SimulatedKafka(without=["KIP_106_CLEAN_ELECTION"])) as cluster:
+            cluster.create_topic("orders", replicas=2, config={"min.insync.replicas": 1})
+            cluster.start_producer("shop")
+            cluster.fault("kill", cluster.leader("orders").value, for_ms=2000)
+            cluster.wait(1500)
+            cluster.send("shop", "orders")
+            cluster.fault("kill", cluster.leader("orders").value, for_ms=2000)
+            for fault in ("isolate", "cut-off"):
+                cluster.fault(fault, 3, for_ms=1)
+            cluster.wait(1500)
+
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(AssertionError, match="lost-record"):
+        fail()
+    assert "cut-off 1, isolate 1, kill 2)" in command("replay", *tmp_path.glob("*/*.json"))[1]

@@ -94,7 +94,9 @@ def print_result(result: Result, files: dict[str, Path]) -> None:
     from tautolog.sim.faults import NAMES
     from tautolog_checkers.guarantees import broken_guarantee
 
-    faults = ", ".join(f"{NAMES.name(kind)} {number}" for kind, number in result.faults.items()) or "no faults"
+    # Steps have the faults of a `Cluster`, where `isolate` and `cut-off` differ. Other plans store older names.
+    name = str if "steps" in result.plan.workload else NAMES.name
+    faults = ", ".join(f"{name(kind)} {number}" for kind, number in result.faults.items()) or "no faults"
     size = f"{count(result.verdict.operations, 'operation')} in {result.virtual_ms / 1000:.1f} simulated seconds"
     printing.line(f"seed {result.seed}: {result.outcome} {result.digest} ({size}; {faults})")
     if result.outcome:
