@@ -114,7 +114,7 @@ class PowerCutsAreSurvived(Check):
             if (
                 live.start_offset == live.end_offset
                 and not live.segments
-                and text.endswith(("rebuilt", "scanned again"))
+                and (text.endswith("rebuilt") or ": scanned again" in text)
             ):
                 return
             # A warning may say that unsynced records are removed. But all files that a checkpoint refers to were synced before it.

@@ -316,7 +316,9 @@ class TestLostSyncedData:
         tried.disk.remove(tried.path(0))
         tried.reopen()
         assert (tried.log.start_offset, tried.log.end_offset) == (10, 10)
-        assert tried.reports[0] == ("error", f"{FOLDER}: everything below offset 10 is lost")
+        level, text = tried.reports[0]
+        assert level == "error"
+        assert text.startswith(f"{FOLDER}: everything below offset 10 is lost; check the disk")
         tried.append(b"next", epoch=1)
         assert [record.offset for _, _, record in everything(tried.reopen())] == [10]
 

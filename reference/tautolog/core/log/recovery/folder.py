@@ -20,6 +20,7 @@ from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
+from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.segments.segment import (
     LOG,
     Report,
@@ -98,6 +99,17 @@ class LogFolder:
         if not self._has_synced:
             self.storage.sync_all()
             self._has_synced = True
+
+
+def advice(facts: LogFacts) -> str:
+    """Return what an operator should do about missing or corrupt records.
+
+    Recovery does not know whether another copy exists, so it advises nothing that removes or replaces records.
+    """
+    first = "check the disk, delete no files, and start any node that is down"
+    if facts.restorable:
+        return f"{first}; if no replica can restore the records, `tautolog cluster health` names the next step"
+    return f"{first}, because only another node or a backup can have the records"
 
 
 def containing(bases: Sequence[int], offset: int) -> int:

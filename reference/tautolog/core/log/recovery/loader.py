@@ -18,7 +18,7 @@ from tautolog.core.log.recovery import interrupted, verdicts
 from tautolog.core.log.recovery.corrupt import lost_checkpoint, lost_segments
 from tautolog.core.log.recovery.epochs import restore_start
 from tautolog.core.log.recovery.facts import LogFacts
-from tautolog.core.log.recovery.folder import LogFolder, containing
+from tautolog.core.log.recovery.folder import LogFolder, advice, containing
 from tautolog.core.log.recovery.producers import producers_at_end, read_producers
 from tautolog.core.log.recovery.restored import foreign
 from tautolog.core.log.recovery.scanner import TailScanner
@@ -171,7 +171,7 @@ def _load_segments(folder: LogFolder, facts: LogFacts, missing: list[int]) -> St
     bases = interrupted.remove_obsolete_files(folder, facts, bases)
     verdict = verdicts.head(facts, bases)
     if verdict is HeadVerdict.ADVANCE_START:
-        folder.report("error", f"{folder.path}: everything below offset {bases[0]} is lost")
+        folder.report("error", f"{folder.path}: everything below offset {bases[0]} is lost; {advice(facts)}")
         facts = facts._replace(start_offset=bases[0])
     elif verdict is HeadVerdict.DISCARD_ALL:
         yield from discard_segments(folder, facts, bases)
@@ -221,7 +221,7 @@ def _update_manifest(folder: LogFolder, facts: LogFacts, end_offset: int) -> Non
         folder.report(
             "error",
             f"{path} ends at offset {end_offset}, but was {how} up to {facts.committed_end}: this replica has lost records; "
-            "see `tautolog cluster health`",
+            f"{advice(facts)}",
         )
     result = {"synced_end": min(facts.synced_end, end_offset), "lost_end": lost_end, "committed_end": 0}
     if facts.synced_end > end_offset:  # or after the next crash, new records at these offsets would count as committed

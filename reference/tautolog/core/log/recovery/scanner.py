@@ -19,7 +19,7 @@ from tautolog.core.log.recovery.corrupt import lost_segments
 from tautolog.core.log.recovery.corrupt.headers import HeaderCheck
 from tautolog.core.log.recovery.epochs import read_epochs
 from tautolog.core.log.recovery.facts import InvalidTail, LogFacts, SegmentFile
-from tautolog.core.log.recovery.folder import LogFolder, batch_cost
+from tautolog.core.log.recovery.folder import LogFolder, advice, batch_cost
 from tautolog.core.log.recovery.restored import foreign
 from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import (
@@ -91,13 +91,14 @@ class TailScanner:
             resumed = segment.resume_scan(
                 checkpoint.position, checkpoint.index_entries, checkpoint.time_entries, largest
             )
-            if resumed or (yield from lost_segments.skip_corrupt_batches(folder, segment)):
+            if resumed or (yield from lost_segments.skip_corrupt_batches(folder, self._facts, segment)):
                 return checkpoint.recovery_point
         elif checkpoint.recovery_point > segment.base_offset:
-            missing = f"synced data up to offset {checkpoint.recovery_point} is missing"
-            # A high watermark that lags proves no loss, because release 0.1 also left one in an intact log.
-            level, why = ("error", missing) if is_current else ("warning", "its checkpoint may be stale")
-            folder.report(level, f"{segment.log_path}: {why}: scanned again")
+            if is_current:
+                missing = f"synced data up to offset {checkpoint.recovery_point} is missing"
+                folder.report("error", f"{segment.log_path}: {missing}: scanned again; {advice(self._facts)}")
+            else:  # A high watermark that lags proves no loss, because release 0.1 also left one in an intact log.
+                folder.report("warning", f"{segment.log_path}: its checkpoint may be stale: scanned again")
             self.missed_recovery_point = True
         segment.begin_scan()
         return segment.base_offset

@@ -18,7 +18,7 @@ from tautolog.core.log.corruption import aside
 from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.corrupt import salvage
 from tautolog.core.log.recovery.facts import InvalidTail, LogFacts
-from tautolog.core.log.recovery.folder import INVALID, LogFolder
+from tautolog.core.log.recovery.folder import INVALID, LogFolder, advice
 from tautolog.core.log.recovery.verdicts import BatchVerdict
 from tautolog.core.log.segments.segment import (
     LOG,
@@ -68,7 +68,9 @@ def remove_all(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -> i
     """Remove `segments`, which have no record from the start offset on. Return the next offset of the empty log."""
     offset = verdicts.start_of_empty_log(facts)
     if facts.recovery_point > facts.start_offset:
-        folder.report("error", f"{folder.path}: everything below offset {facts.recovery_point} is lost")
+        folder.report(
+            "error", f"{folder.path}: everything below offset {facts.recovery_point} is lost; {advice(facts)}"
+        )
     if offset < facts.recovery_point:
         lost_end = folder.watch.manifest.of(folder.path).lost_end
         require(lost_end >= facts.recovery_point, "a loss is noted before its evidence is removed", folder.path)

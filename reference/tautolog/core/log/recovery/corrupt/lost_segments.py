@@ -16,7 +16,7 @@ from math import inf
 from tautolog.common.steps import Steps
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery.facts import LogFacts
-from tautolog.core.log.recovery.folder import LogFolder, batch_cost, containing
+from tautolog.core.log.recovery.folder import LogFolder, advice, batch_cost, containing
 from tautolog.core.log.recovery.producers import producers_at_end
 from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import (
@@ -36,18 +36,22 @@ def add_placeholders(folder: LogFolder, facts: LogFacts, missing: list[int]) -> 
     if facts.restorable and bases and start < bases[0] <= folder.checkpoint.segment:
         # A later start offset would look like retention. If this replica led, its followers would delete the same records.
         first = max((base for base in folder.offsets(INDEX) if base <= start), default=start)
-        _add_placeholder(folder, first, start, bases[0])
+        _add_placeholder(folder, facts, first, start, bases[0])
         bases.insert(0, first)
     for base in missing:
-        _add_placeholder(folder, base, base, bases[bisect_right(bases, base)])
+        _add_placeholder(folder, facts, base, base, bases[bisect_right(bases, base)])
     return sorted([*bases, *missing])
 
 
-def _add_placeholder(folder: LogFolder, base: int, first_offset: int, end_offset: int) -> None:
+def _add_placeholder(folder: LogFolder, facts: LogFacts, base: int, first_offset: int, end_offset: int) -> None:
     folder.storage.append(folder.file(base), b"")
     folder.remove(base, INDEX)
     folder.remove(base, TIMEINDEX)
-    folder.report("error", f"{folder.path}: the files with the offsets {first_offset} to {end_offset - 1} are missing")
+    folder.report(
+        "error",
+        f"{folder.path}: the files with the offsets {first_offset} to {end_offset - 1} are missing; "
+        f"if they were moved, stop the broker and put only these files back; otherwise {advice(facts)}",
+    )
     folder.suspicions.append(first_offset)
 
 
@@ -66,11 +70,14 @@ def compare_sizes(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -
                 folder.checkpoint = checkpoint._replace(cleaned_to=min(folder.checkpoint.cleaned_to, base))
             is_reported = max(base, facts.start_offset) in folder.suspicions
             if segment.size < segment.listed_size and following.base_offset > facts.start_offset and not is_reported:
-                folder.report("warning", f"{segment.log_path} has {segment.size} bytes, but had {segment.listed_size}")
+                folder.report(
+                    "warning",
+                    f"{segment.log_path} has {segment.size} bytes, but had {segment.listed_size}; {advice(facts)}",
+                )
                 folder.suspicions.append(following.base_offset - 1)
 
 
-def skip_corrupt_batches(folder: LogFolder, segment: Segment) -> Steps[bool]:
+def skip_corrupt_batches(folder: LogFolder, facts: LogFacts, segment: Segment) -> Steps[bool]:
     """Check the segment of the recovery point, whose indexes are lost. Return whether it is corrupt before that point.
 
     A scan from the start of the segment would then truncate committed records, so the segment skips to the recovery point.
@@ -89,7 +96,9 @@ def skip_corrupt_batches(folder: LogFolder, segment: Segment) -> Steps[bool]:
             yield batch_cost(batch)
     if segment.size == checkpoint.position:
         return False
-    folder.report("error", f"{segment.log_path} is damaged at position {segment.size}, and is kept for a repair")
+    folder.report(
+        "error", f"{segment.log_path} is damaged at position {segment.size}, and is kept for a repair; {advice(facts)}"
+    )
     folder.suspicions.append(end_offset)
     segment.skip_to(checkpoint.position, (checkpoint.max_timestamp, checkpoint.max_offset))
     return True
