@@ -68,8 +68,10 @@ def test_systemd_unit(tmp_path):
     command = shlex.split(service["ExecStart"].replace("/opt/tautolog/bin/", "").replace("/etc/tautolog/", ""))
     file = tmp_path / "server.properties"
     with Site(tmp_path, {"host": []}) as site:
-        file.write_text("no.such.config=1\n", "utf-8")
-        assert str(site.start("host", command, {}).wait()) in service["RestartPreventExitStatus"].split()
+        file.write_text("listeners=PLAINTEXT://10.0.0.99:9092\n", "utf-8")  # an address that the host does not have yet
+        assert site.start("host", command, {}).wait() == 64
+        assert (service["Restart"], service["RestartPreventExitStatus"]) == ("on-failure", "74")
+        assert (service["RestartSec"], unit["Unit"]["StartLimitIntervalSec"]) == ("10", "0")
         file.write_text(f"log.dirs=/var/lib/{service['StateDirectory']}\n", "utf-8")
         process = site.start("host", command, {})
         site.await_ready({"host": process})
