@@ -1,9 +1,13 @@
 """`requirements.lock` has an exact version of each requirement in pyproject.toml."""
 
+import shlex
+import sys
 import tomllib
 from pathlib import Path
 
 from packaging.requirements import Requirement
+
+from tautolog.common.extras import how_to_install
 
 ROOT = Path(__file__).parents[2]
 
@@ -38,3 +42,11 @@ def test_locked_versions_satisfy_pyproject():
         if want.name not in versions or not all(map(want.specifier.contains, versions[want.name]))
     ]
     assert stale == [], "run make update"
+
+
+def test_advice_installs_the_requirements_of_each_extra_without_a_clone():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    for extra, requirements in project["optional-dependencies"].items():
+        command = shlex.split(how_to_install(extra).split("`")[1])
+        assert command[:4] == [sys.executable, "-m", "pip", "install"]
+        assert set(map(Requirement, command[4:])) == set(map(Requirement, requirements))

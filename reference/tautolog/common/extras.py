@@ -1,5 +1,9 @@
 """Tells users how to install an optional part. This module imports nothing of Tautolog, so each package can use it."""
 
+import re
+import shlex
+import sys
+
 EXTRAS = {
     "aiokafka": "worker",
     "coverage": "coverage",
@@ -26,19 +30,33 @@ EXTRAS = {
 
 
 def how_to_install(extra: str) -> str:
-    """The advice for a missing extra. It installs from a clone, because the name `tautolog` on PyPI is not this project's.
+    """The advice for a missing extra: a command that works in any directory.
 
-    >>> how_to_install("worker")
-    "run pip install '.[worker]' in your clone of Tautolog"
+    It names the libraries, because the user may have no clone, and the name `tautolog` on PyPI is not this project's.
+    It names the interpreter, because the `pip` on the path may belong to another environment.
     """
-    return f"run pip install '.[{extra}]' in your clone of Tautolog"
+    if libraries := _requirements(extra):
+        return f"run `{shlex.quote(sys.executable)} -m pip install {' '.join(libraries)}` for the {extra} extra"
+    return f"run `pip install '.[{extra}]'` in the source directory of Tautolog"
+
+
+def _requirements(extra: str) -> list[str]:
+    """Return the requirements of an extra, quoted for a shell. There are none if Tautolog is not installed."""
+    from importlib import metadata  # noqa: PLC0415  # it would slow down each start
+
+    try:
+        lines = metadata.requires("tautolog") or []
+    except metadata.PackageNotFoundError:
+        return []
+    matches = (re.fullmatch(rf"(.*)(?:;| and) extra == '{extra}'", line.replace('"', "'")) for line in lines)
+    return [f'"{match[1]}"' for match in matches if match]
 
 
 def missing_extra(error: BaseException | None) -> str | None:
     """Return the sentence for the user if the cause of this error is a library that an extra installs.
 
     >>> missing_extra(ModuleNotFoundError(name="z3"))
-    "this command needs z3: run pip install '.[prove]' in your clone of Tautolog"
+    'this command needs z3: run `... -m pip install "z3-solver>=..."` for the prove extra'
     """
     while error is not None:
         library = (error.name or "").partition(".")[0] if isinstance(error, ModuleNotFoundError) else ""

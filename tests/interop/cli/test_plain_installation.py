@@ -8,14 +8,16 @@ import pytest
 
 from support.servers import s3_server
 from tautolog.cli.main import COMMANDS
-from tautolog.common.extras import EXTRAS
+from tautolog.common.extras import EXTRAS, how_to_install
 from tautolog.local.ports import free_port
 
 HIDDEN = [*EXTRAS, "crc32c", "cryptography", "dask", "lz4", "uvloop", "confluent_kafka"]
 PROGRAM = f"""
-import io, json, sys
+import importlib.machinery, io, json, sys
 
 class Hidden:
+    find_distributions = staticmethod(importlib.machinery.PathFinder.find_distributions)
+
     def find_spec(self, name, *_):
         if name.partition(".")[0] in {HIDDEN}:
             return None
@@ -95,7 +97,7 @@ def run_all(expected, broker, folder):
         code, _, rest = rest.partition("]\n")
         if isinstance(result, str):
             assert (code, said.count("\n")) == ("64", 1), (line, said)
-            assert f"pip install '.[{result}]'" in said, line
+            assert how_to_install(result) in said, line
         else:
             assert code == str(result), (line, said)
             assert "pip install" not in said, line

@@ -11,6 +11,7 @@ from tautolog.campaign import coverage, preconditions
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.cli.evidence.simulate import simulate
+from tautolog.common.extras import how_to_install
 from tautolog.core import api
 from tautolog.invariants.cluster.quorum import Elections
 
@@ -33,7 +34,7 @@ def test_handlers_and_faults_are_named_without_the_extra(short, monkeypatch):
     assert {"end_txn", "vote", "delete_topics"} <= set(missed)
     assert not {"produce", "create_topics", "broker_heartbeat"} & set(missed)
     assert "features:" not in said
-    assert said.endswith("needs coverage.py; run pip install '.[coverage]' in your clone of Tautolog\n")
+    assert said.endswith(f"needs coverage.py; {how_to_install('coverage')}\n")
     assert api.for_clients() == handlers
 
 

@@ -156,7 +156,7 @@ def test_body_of_unknown_or_huge_size_is_refused(registry):
 
 def test_protobuf_text_without_protoc_names_the_extra(registry, monkeypatch):
     monkeypatch.setattr("tautolog.client.schemas.protobuf.find_spec", lambda _: None)
-    with pytest.raises(ValueError, match=r"needs grpc_tools: run pip install '.\[schemas\]'"):
+    with pytest.raises(ValueError, match=r"needs grpc_tools: run .* pip install .*grpcio-tools"):
         registry.register("a", "message A {}", "PROTOBUF")
 
 
