@@ -9,11 +9,15 @@ from __future__ import annotations
 import math
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
+
+if sys.platform == "darwin":
+    import resource
 
 TICK = 0.02
 """The timer checks the limits after this many seconds."""
@@ -97,7 +101,9 @@ class Budget:
 
 
 def resident_megabytes() -> float:
-    """The resident memory of this process; 0 if the system does not provide it."""
+    """The resident memory of this process; 0 if the system does not provide it. macOS provides only the peak."""
+    if sys.platform == "darwin":
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1e6  # in bytes, unlike on Linux
     try:
         file = os.open("/proc/self/statm", os.O_RDONLY)  # no file object: the timer of `enforced` could leave it open
         try:

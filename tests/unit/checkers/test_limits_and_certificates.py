@@ -4,6 +4,7 @@ import itertools
 import json
 import signal
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
@@ -201,3 +202,12 @@ def test_mutable_objects_behave_like_their_models(model):
             if not allowed:
                 break
             state = after
+
+
+def test_memory_limit_uses_the_peak_on_macos(monkeypatch):
+    usage = SimpleNamespace(RUSAGE_SELF=0, getrusage=lambda _: SimpleNamespace(ru_maxrss=5_000_000))
+    monkeypatch.setattr(limits, "sys", SimpleNamespace(platform="darwin"))
+    monkeypatch.setattr(limits, "resource", usage, raising=False)
+    Budget(megabytes=6).check()
+    with pytest.raises(LimitReached):
+        Budget(megabytes=4).check()
