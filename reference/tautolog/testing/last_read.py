@@ -1,5 +1,5 @@
 """What `kafka.records()` returns, under the name that tests import."""
 
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.fixtures.record import Record
 
 __all__ = ["Record"]

@@ -18,7 +18,7 @@ from tautolog.testing.application.history import CheckSettings, Earlier, PartBeg
 from tautolog.testing.application.ids.reading import Reading, check_of
 from tautolog.testing.application.ids.rules import IdCheck
 from tautolog.testing.application.progress import Progress
-from tautolog.testing.fixtures.last_read import as_record
+from tautolog.testing.fixtures.record import as_record
 
 
 def topic(*keys, values="abcdef"):

@@ -26,7 +26,7 @@ from tautolog.testing.application.load import Load
 from tautolog.testing.application.real import Deadline
 from tautolog.testing.application.schedule import runs_of
 from tautolog.testing.application.shell import Shell
-from tautolog.testing.fixtures.last_read import as_record
+from tautolog.testing.fixtures.record import as_record
 
 MOMENTS = ["after_fetch", "before_commit", "after_commit"]
 RUNS = count(1)

@@ -20,7 +20,7 @@ from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.testing.application.forecast import Forecast, Speed
 from tautolog.testing.application.schedule import outages, plan
 from tautolog.testing.application.story import MOST_STEPS, tell, tell_run
-from tautolog.testing.fixtures.last_read import as_record
+from tautolog.testing.fixtures.record import as_record
 
 COMMANDS = {
     "api": CommandState(requests={"db": 0}),

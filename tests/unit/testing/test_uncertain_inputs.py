@@ -12,11 +12,12 @@ from tautolog.testing.application.check import Different, Unfinished
 from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.equality.effects import Effects
 from tautolog.testing.application.equality.experiment import Experiment
+from tautolog.testing.application.equality.items import origins
 from tautolog.testing.application.equality.lines import View, lines_of
 from tautolog.testing.application.equality.rules import EqualityCheck, Runner
 from tautolog.testing.application.equality.task import Baseline, Outcome
 from tautolog.testing.application.real import Deadline
-from tautolog.testing.fixtures.last_read import as_record
+from tautolog.testing.fixtures.record import as_record
 
 MOMENTS = ["before_produce", "after_produce"]
 STATE = ProgramState(commands={"shop": CommandState(seen=MOMENTS)})
@@ -160,5 +161,5 @@ def test_dead_letter_names_its_request_by_the_number_or_by_the_id_of_its_row(let
     items = inputs.requests().first(2)
     rows = lines_of("rows", [{"id": "generated-a", "n": 1001}, {"id": "generated-b", "n": 1002}])
     generated = Effects.learn(items, VIEW.of(rows), {1001}, VIEW.of(rows[1:])).generated_ids(VIEW, rows)
-    found, strangers = inputs.origins([as_record("dead", 0, 0, 0, 0, 0, None, letter, [])], items, generated)
+    found, strangers = origins([as_record("dead", 0, 0, 0, 0, 0, None, letter, [])], items, generated)
     assert (found, len(strangers)) == (numbers, 1 - len(numbers))

@@ -8,7 +8,7 @@ import pytest
 
 from tautolog.testing.application import dead_letters
 from tautolog.testing.application.dead_letters import Unnamed, lines_in
-from tautolog.testing.fixtures.last_read import as_record
+from tautolog.testing.fixtures.record import as_record
 
 VALUE = b'{"id": 921, "amount": 10}'
 ORDER = as_record("orders", 0, -1, 307, -1, 0, b"alice", VALUE, [])

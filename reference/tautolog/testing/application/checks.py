@@ -18,6 +18,7 @@ from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.driver import BegunTooEarly, Driver
 from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.equality.experiment import Experiment
+from tautolog.testing.application.equality.items import Source
 from tautolog.testing.application.equality.lines import View
 from tautolog.testing.application.equality.probe import Probe
 from tautolog.testing.application.equality.rules import EqualityCheck, Runner
@@ -35,7 +36,8 @@ from tautolog.testing.application.load import Load, produce
 from tautolog.testing.application.places import Places, reader
 from tautolog.testing.application.real import Check, Deadline
 from tautolog.testing.application.shell import CommandFailed, Shell
-from tautolog.testing.fixtures.last_read import Reader, Record, as_record
+from tautolog.testing.fixtures.last_read import Reader
+from tautolog.testing.fixtures.record import Record, as_record
 
 OWN_KEY: Final = "key-{n}"
 
@@ -281,7 +283,7 @@ def _experiment(setup: Setup, setting: Setting, announce: Callable[[ProgramState
     return experiment
 
 
-def _source(setting: Setting) -> tuple[inputs.Source, dict[str, int]]:
+def _source(setting: Setting) -> tuple[Source, dict[str, int]]:
     """Return the input, and the partitions of its topics."""
     __tracebackhide__ = True
     arguments = setting.arguments

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, NamedTuple, Protocol
 
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.fixtures.record import Record
 
 Id = Callable[[Record], object] | str | None
 """A function that returns the id of a record, or the path of a field in its JSON value. None means the whole value."""

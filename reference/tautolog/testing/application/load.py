@@ -12,7 +12,7 @@ from typing import Any, Final
 from tautolog.sim.clients.batches import murmur2
 from tautolog.testing.application import placeholders
 from tautolog.testing.application.comparison import Id, id_of
-from tautolog.testing.fixtures.last_read import Record, as_record
+from tautolog.testing.fixtures.record import Record, as_record
 
 Part = Callable[[int], object] | str
 """A function of the number of a record, or a text with `placeholders` for it."""

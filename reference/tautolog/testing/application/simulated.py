@@ -22,7 +22,7 @@ from tautolog.testing.application.check import require_function
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.history import Excused, Position
 from tautolog.testing.application.ids.reading import Reading, check_of
-from tautolog.testing.fixtures.last_read import Record, as_record
+from tautolog.testing.fixtures.record import Record, as_record
 from tautolog.testing.simulation.blocking import pause
 
 SETTLE_S: Final = 15.0

@@ -6,5 +6,5 @@
   and `effects` infers from them which results each input causes. `links` follows generated ids from one place to another.
 * `experiment` chooses the runs with faults, and shrinks a difference.
 * The runner records the history. `trial` is one run of the program from a fresh state, as a `task` describes it, and `probe` is the
-  first one, which measures the program. `inputs` has the records or the requests that each run gets.
+  first one, which measures the program. `inputs` makes the `items` that each run gets: records or requests.
 """

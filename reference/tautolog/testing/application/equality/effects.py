@@ -19,7 +19,7 @@ from typing import NamedTuple
 import attrs
 
 from tautolog.testing.application.equality.difference import words_of
-from tautolog.testing.application.equality.inputs import DISTINCTIVE, Item, marks
+from tautolog.testing.application.equality.items import DISTINCTIVE, Item, marks
 from tautolog.testing.application.equality.lines import Field, Line, Lines, View, name_of
 from tautolog.testing.application.equality.links import Links
 

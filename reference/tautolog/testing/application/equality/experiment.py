@@ -10,7 +10,7 @@ from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
 from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.application.equality.finding import Found
-from tautolog.testing.application.equality.inputs import Item
+from tautolog.testing.application.equality.items import Item
 from tautolog.testing.application.equality.rules import EqualityCheck, halves
 from tautolog.testing.application.equality.task import CHUNK, RESERVE, TIMER_S, Task
 from tautolog.testing.application.real import Deadline

@@ -14,7 +14,7 @@ from tautolog.testing.application.equality.difference import (
     variation,
     words_of,
 )
-from tautolog.testing.application.equality.inputs import Item, Source, marks
+from tautolog.testing.application.equality.items import Item, Source, marks
 from tautolog.testing.application.equality.lines import KEY, Line, View
 from tautolog.testing.application.equality.task import Outcome, Task
 from tautolog.testing.application.progress import late_start, waited_in_vain

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from tautolog.testing.application.comparison import as_text
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.fixtures.record import Record
 
 KEY, VALUE = "@key", "@value"
 SEPARATORS: Final = "\t|,;"

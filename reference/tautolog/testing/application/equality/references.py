@@ -18,7 +18,7 @@ import attrs
 
 from tautolog.testing.application.equality.difference import Difference, between
 from tautolog.testing.application.equality.effects import Effects, Fates
-from tautolog.testing.application.equality.inputs import Item, Source
+from tautolog.testing.application.equality.items import Item, Source
 from tautolog.testing.application.equality.lines import Line, Lines, View
 from tautolog.testing.application.equality.task import Baseline, Outcome, Task
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from tautolog.testing.application.check import NotProcessed, Unfinished
 from tautolog.testing.application.equality.finding import Found
-from tautolog.testing.application.equality.inputs import Item, Source
+from tautolog.testing.application.equality.items import Item, Source
 from tautolog.testing.application.equality.lines import View
 from tautolog.testing.application.equality.rules import EqualityCheck, Runner
 from tautolog.testing.application.equality.run import Run, Runs

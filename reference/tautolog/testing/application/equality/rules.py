@@ -36,7 +36,7 @@ from tautolog.testing.application.equality.difference import (
 )
 from tautolog.testing.application.equality.effects import Effects
 from tautolog.testing.application.equality.finding import Found, failure, field_words
-from tautolog.testing.application.equality.inputs import DISTINCTIVE, Item, Source, marks
+from tautolog.testing.application.equality.items import DISTINCTIVE, Item, Source, marks
 from tautolog.testing.application.equality.lines import Field, Line, Lines, View
 from tautolog.testing.application.equality.links import Links
 from tautolog.testing.application.equality.references import References

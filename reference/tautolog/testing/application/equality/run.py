@@ -8,7 +8,7 @@ from collections import Counter
 from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.testing.application import blocked
-from tautolog.testing.application.equality.inputs import Item
+from tautolog.testing.application.equality.items import Item
 from tautolog.testing.application.equality.lines import Line, View
 from tautolog.testing.application.equality.task import Outcome
 from tautolog.testing.application.history import (
@@ -29,7 +29,7 @@ from tautolog.testing.application.history import (
 )
 from tautolog.testing.application.progress import Progress
 from tautolog.testing.application.recovery import Hangs, Setback, dead_letters_after
-from tautolog.testing.fixtures.last_read import as_record
+from tautolog.testing.fixtures.record import as_record
 
 
 class Run:

@@ -13,7 +13,7 @@ from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import ProgramState, Skip
 from tautolog.testing.application.equality.effects import Effects
-from tautolog.testing.application.equality.inputs import Item
+from tautolog.testing.application.equality.items import Item
 from tautolog.testing.application.equality.lines import Line, Lines
 from tautolog.testing.application.history import Letter
 from tautolog.testing.application.recovery import Setback

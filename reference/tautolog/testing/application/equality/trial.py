@@ -15,7 +15,7 @@ from tautolog.testing.application import giving_up
 from tautolog.testing.application.check import LATE_START, MISTAKES, ROUNDS, Interrupted, NotProcessed
 from tautolog.testing.application.dead_letters import Unnamed, lines_in
 from tautolog.testing.application.driver import Driver, Feed
-from tautolog.testing.application.equality.inputs import Item, Source, marks, origins
+from tautolog.testing.application.equality.items import Item, Source, marks, origins
 from tautolog.testing.application.equality.lines import Line, View, lines_of
 from tautolog.testing.application.equality.run import Runs
 from tautolog.testing.application.equality.task import CHUNK, QUIET_S, RESERVE, STEP_S, TIMER_S, Baseline, Outcome, Task
@@ -35,7 +35,8 @@ from tautolog.testing.application.load import produce
 from tautolog.testing.application.places import Places
 from tautolog.testing.application.real import IDLE, POLL_S
 from tautolog.testing.application.schedule import COMMITS, MOST_REQUESTS, needs_a_batch, requests_for
-from tautolog.testing.fixtures.last_read import Record, noting_hidden
+from tautolog.testing.fixtures.last_read import noting_hidden
+from tautolog.testing.fixtures.record import Record
 
 DELAY_S: Final = 0.01
 LONG_CHUNK: Final = 15

@@ -16,7 +16,7 @@ from tautolog.testing.application.dead_letters import given_up
 from tautolog.testing.application.history import Change, CheckSettings, Copies, FoundId, IdsRead, Sent, Vanished
 from tautolog.testing.application.ids.explanation import NAMED
 from tautolog.testing.application.ids.rules import IdCheck
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.fixtures.record import Record
 
 
 def check_of(topic: str, allow: str | Iterable[str], timeout_s: float, settle_s: float) -> IdCheck:

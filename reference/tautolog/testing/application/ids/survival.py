@@ -24,7 +24,7 @@ from tautolog.testing.application.ids.sequence import FaultSequence, Strike, exp
 from tautolog.testing.application.ids.watcher import Watcher
 from tautolog.testing.application.real import POLL_S
 from tautolog.testing.application.schedule import needs_a_batch
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.fixtures.record import Record
 
 SINGLE_ROUNDS: Final = 2
 """The number of rounds of the load for which a fault that strikes a single record waits."""

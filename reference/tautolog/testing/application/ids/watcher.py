@@ -15,7 +15,8 @@ from tautolog.testing.application.ids.reading import Reading, check_of
 from tautolog.testing.application.passwords import Passwords
 from tautolog.testing.application.places import Results, reader
 from tautolog.testing.application.real import IDLE, POLL_S, Monitor
-from tautolog.testing.fixtures.last_read import Hidden, Record, noting_hidden, read_all, until_visible
+from tautolog.testing.fixtures.last_read import Hidden, noting_hidden, read_all, until_visible
+from tautolog.testing.fixtures.record import Record
 
 
 class Watcher:

@@ -13,7 +13,7 @@ from tautolog.testing.application.equality.difference import variation
 from tautolog.testing.application.equality.lines import KEY, Line, View, lines_of, name_of
 from tautolog.testing.application.setup.sampling import COMMAND, Output, Sample, Sampled
 from tautolog.testing.application.setup.service import Service
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.fixtures.record import Record
 
 
 class Ids(NamedTuple):

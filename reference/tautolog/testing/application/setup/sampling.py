@@ -23,7 +23,7 @@ from tautolog.testing.application.places import lines_of, reader
 from tautolog.testing.application.setup.service import Service
 from tautolog.testing.application.setup.watching import Watch
 from tautolog.testing.application.shell import REGISTRY, CommandFailed, Shell
-from tautolog.testing.fixtures.last_read import Record
+from tautolog.testing.fixtures.record import Record
 from tautolog_files import UnreadableError
 
 RECORDS: Final = 24
