@@ -2,6 +2,7 @@
 
 A model wrote the services (services/) from the guide alone, without the code of the tool. Each has one file of options (configs/),
 which names the public report that its bug is modelled on. They need Go, Node, Java, Maven, Redis and PostgreSQL.
+The six consumers with a dependency also run with a commit timer of 5 s, as NAME-timer.
 
 The output of each test is kept in build/applications/. The exit code is 1 unless each bug is "violated" and each correct version "holds".
 Options after `--` go to `tautolog test`.

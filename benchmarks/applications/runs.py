@@ -21,7 +21,12 @@ HERE = Path(__file__).parent
 SERVICES = HERE / "services"
 BUILD = HERE.parents[1] / "build" / "applications"
 KAFKAJS = HERE.parents[1] / "examples" / "node_kafkajs"
-CONFIGS = {path.stem: path for path in sorted((HERE / "configs").glob("*.toml"))}
+TIMER = "-timer"
+"""A consumer with a dependency also runs under this suffix, with the commit timer of 5 s that most real ones have."""
+FILES = sorted((HERE / "configs").glob("*.toml"))
+CONFIGS = {path.stem: path for path in FILES} | {
+    path.stem + TIMER: path for path in FILES if tomllib.loads(path.read_text()).keys() >= {"dependency", "topic"}
+}
 VERDICTS = {0: "holds", 1: "violated", 2: "unknown"}
 
 
@@ -82,6 +87,7 @@ def run(
         programs = [str(Path(sys.executable).parent)]
         env = {
             "BUG": str(int(version == "bug")),
+            "COMMIT_TIMER": str(int(name.endswith(TIMER))),
             "HTTP_PORT": str(free_port()),
             "NODE_PATH": str(KAFKAJS / "node_modules"),
         }

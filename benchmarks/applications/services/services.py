@@ -20,13 +20,15 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 BUG = os.environ.get("BUG") == "1"
 KAFKA: dict[str, Any] = {"bootstrap.servers": os.environ.get("KAFKA_BOOTSTRAP_SERVERS")}
 MANUAL = {"enable.auto.commit": False}
+TIMER = os.environ.get("COMMIT_TIMER") == "1"
+WHEN_FINISHED = {"enable.auto.offset.store": False} if TIMER else MANUAL
 
 
 def set_nx() -> None:
     """The bug sets the deduplication key before the work."""
     import redis
 
-    seen, consumer = redis.Redis.from_url(os.environ["REDIS_URL"]), subscribe(MANUAL)
+    seen, consumer = redis.Redis.from_url(os.environ["REDIS_URL"]), subscribe(WHEN_FINISHED)
     for record in records(consumer):
         number = json.loads(record.value())["id"]
         if BUG:
@@ -35,7 +37,7 @@ def set_nx() -> None:
         elif not seen.exists(f"seen:{number}"):
             note(number)
             seen.set(f"seen:{number}", 1)
-        consumer.commit(record, asynchronous=False)
+        finish(consumer, message=record)
 
 
 def auto_commit() -> None:
@@ -110,7 +112,7 @@ def retried_count() -> None:
 
     store = redis.Redis.from_url(os.environ["REDIS_URL"], retry=Retry(NoBackoff(), 3))
     script = "if redis.call('SADD', 'seen', ARGV[1]) == 1 then redis.call('HINCRBY', 'counts', ARGV[2], 1) end"
-    consumer = subscribe(MANUAL)
+    consumer = subscribe(WHEN_FINISHED)
     for record in records(consumer):
         number = json.loads(record.value())["id"]
         if not BUG:
@@ -120,7 +122,7 @@ def retried_count() -> None:
             transaction.sadd("seen", number)
             transaction.hincrby("counts", record.key(), 1)
             transaction.execute()
-        consumer.commit(record, asynchronous=False)
+        finish(consumer, message=record)
 
 
 def join() -> None:
@@ -143,7 +145,7 @@ def swallowed() -> None:
     import psycopg2
 
     logging.basicConfig(filename="service.log", level=logging.INFO)
-    log, consumer, database = logging.getLogger("sink"), subscribe(MANUAL), None
+    log, consumer, database = logging.getLogger("sink"), subscribe(WHEN_FINISHED), None
     while True:
         batch = [record for record in consumer.consume(20, 0.2) if not record.error()]
         if not batch:
@@ -160,13 +162,21 @@ def swallowed() -> None:
             if not BUG:
                 raise
         ends = {record.partition() or 0: (record.offset() or 0) + 1 for record in batch}
-        consumer.commit(offsets=[TopicPartition("orders", *end) for end in ends.items()], asynchronous=False)
+        finish(consumer, offsets=[TopicPartition("orders", *end) for end in ends.items()])
 
 
 def subscribe(config: dict[str, Any], *other_topics: str) -> Consumer:
     consumer = Consumer(KAFKA | {"group.id": "shop", "auto.offset.reset": "earliest"} | config)
     consumer.subscribe(["orders", *other_topics])
     return consumer
+
+
+def finish(consumer: Consumer, **done: Any) -> None:
+    """Commit now, or leave that to the timer of librdkafka, which fires every 5 s."""
+    if TIMER:
+        consumer.store_offsets(**done)
+    else:
+        consumer.commit(**done, asynchronous=False)
 
 
 def records(consumer: Consumer) -> Iterator[Any]:

@@ -1,4 +1,5 @@
 // Nine services in one binary. The argument chooses the service, and BUG=1 switches its bug on.
+// With COMMIT_TIMER=1, the consumers with a database commit their finished records every 5 s.
 package main
 
 import (
@@ -20,6 +21,7 @@ import (
 
 var (
 	bug       = os.Getenv("BUG") == "1"
+	timer     = os.Getenv("COMMIT_TIMER") == "1"
 	bootstrap = os.Getenv("KAFKA_BOOTSTRAP_SERVERS")
 	ctx       = context.Background()
 )
@@ -110,7 +112,7 @@ const (
 // The bug changes the balance and notes the order in two transactions.
 func balance() {
 	db := database()
-	each(consumer(kgo.DisableAutoCommit()), func(record *kgo.Record) {
+	each(consumer(commits()), func(record *kgo.Record) {
 		one := parse(record.Value)
 		if !bug {
 			creditOnce(db, string(record.Key), one)
@@ -124,7 +126,7 @@ func balance() {
 // The bug checks before its transaction, so two instances can both find that an order is new.
 func twoInstances() {
 	db := database()
-	each(consumer(kgo.DisableAutoCommit(), kgo.HeartbeatInterval(500*time.Millisecond)), func(record *kgo.Record) {
+	each(consumer(commits(), kgo.HeartbeatInterval(500*time.Millisecond)), func(record *kgo.Record) {
 		one := parse(record.Value)
 		if !bug {
 			creditOnce(db, string(record.Key), one)
@@ -241,7 +243,18 @@ func serve(place func(id int) error) {
 }
 
 func newReader() *kafka.Reader {
-	return kafka.NewReader(kafka.ReaderConfig{Brokers: []string{bootstrap}, GroupID: "shop", Topic: "orders", MaxWait: time.Second})
+	config := kafka.ReaderConfig{Brokers: []string{bootstrap}, GroupID: "shop", Topic: "orders", MaxWait: time.Second}
+	if timer {
+		config.CommitInterval = 5 * time.Second
+	}
+	return kafka.NewReader(config)
+}
+
+func commits() kgo.Opt {
+	if timer {
+		return kgo.AutoCommitMarks()
+	}
+	return kgo.DisableAutoCommit()
 }
 
 func consumer(options ...kgo.Opt) *kgo.Client {
@@ -254,7 +267,11 @@ func each(client *kgo.Client, handle func(*kgo.Record)) {
 		for _, record := range records {
 			handle(record)
 		}
-		check(client.CommitRecords(ctx, records...))
+		if timer {
+			client.MarkCommitRecords(records...)
+		} else {
+			check(client.CommitRecords(ctx, records...))
+		}
 	}
 }
 
