@@ -172,7 +172,7 @@ class Conversation:
                 while (exchange := self.waiting.popleft()).correlation_id != number:
                     pass  # answers keep the order of the requests, so this one gets none
                 with suppress(*_UNREADABLE):
-                    if exchange.key in DECODED or exchange.key == api_keys.SHARE_ACKNOWLEDGE:
+                    if exchange.key in DECODED or exchange.key in {api_keys.SHARE_ACKNOWLEDGE, api_keys.LIST_OFFSETS}:
                         exchange.answer = decode_response(exchange.key, exchange.version, frame)[1]
                         self._learn_acknowledgements(exchange)
                         self._learn(exchange)

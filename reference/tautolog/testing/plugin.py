@@ -193,3 +193,10 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         for kafka in vars(item).get(USED, []):
             report.sections.append(("Kafka", kafka.report()))
             report.sections += [(f"Output of {program.name}", program.report()) for program in kafka.programs]
+        if programs := [program for kafka in vars(item).get(USED, []) for program in kafka.programs]:
+            from tautolog.testing.application.program import passwords_of  # noqa: PLC0415  # other tests need not load it
+
+            passwords = passwords_of(programs)
+            report.sections = [(passwords.hide(title), passwords.hide(text)) for title, text in report.sections]
+            if passwords.occur_in(report.longreprtext):  # a traceback shows source lines and arguments
+                report.longrepr = passwords.hide(report.longreprtext)

@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tautolog.testing.application.check import Different, Lost
+from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
+from support.sizes import size
+from tautolog.testing.application.check import Different, Lost, NotRecovered
 
 pytestmark = pytest.mark.slow
 
@@ -24,14 +26,16 @@ class Ledger(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def billing(kafka):
+def billing(kafka, monkeypatch):
     """Run a mode of the program under faults."""
+    monkeypatch.setattr("tautolog.testing.application.equality.experiment.SHRINK_S", -1)
     with ThreadingHTTPServer(("127.0.0.1", 0), Ledger) as server:
         server.orders = orders = []
         threading.Thread(target=server.serve_forever, args=[0.02]).start()
 
         def survive(mode, **options):
-            kafka.topic("orders", exact=True)
+            for topic in ("orders", "dead"):
+                kafka.topic(topic, exact=True)
             program = kafka.run([*BILLING, mode], dependencies={"ledger": f"127.0.0.1:{server.server_port}"})
             usual = {"allow": "duplicates", "dead_letters": "none", "seeds": 1, "timeout": 4, "reset": orders.clear}
             return program.assert_survives("orders", orders.copy, **usual | options)
@@ -40,20 +44,35 @@ def billing(kafka):
         server.shutdown()
 
 
-def test_503_that_is_taken_for_success_loses_a_record(billing):
-    with pytest.raises(Lost, match=r"(?s)gets 503 Service Unavailable from ledger.*which is past it"):
-        billing("careless", faults="fail-request")
+COMPARE = {"compare": True, "records": 12}
 
 
-def test_record_that_is_dropped_after_six_tries_is_lost_in_an_outage(billing):
-    with pytest.raises(Lost, match=r"(?s)cannot reach ledger for 1.5 s.*which is past it"):
-        billing("impatient", faults="outage", outage=1.5)
+@pytest.mark.parametrize("check", size([COMPARE], [COMPARE, {}]))
+def test_crash_at_the_next_fault_does_not_hide_a_503_that_was_taken_for_success(billing, check):
+    with pytest.raises(Different if check else Lost, match="gets 503 Service Unavailable from ledger"):
+        billing("careless", faults=["fail-request", "reset"], moments="before_request", **check)
 
 
-def test_comparison_has_error_responses_and_an_outage(billing, kafka):
-    with pytest.raises(Different, match="cannot reach ledger"):
-        billing("impatient", compare=True, records=12, faults=["fail-request", "outage"], outage=1.5)
-    assert "fail-request: " in kafka.programs[0].output
+@pytest.mark.parametrize("check", size([{}], [{}, COMPARE]))
+@pytest.mark.parametrize(
+    ("faults", "words"), [("outage", "cannot reach"), (["fail-request", "outage"], "gets error responses from")]
+)
+def test_record_that_is_dropped_after_six_tries_is_lost(billing, check, faults, words):
+    with pytest.raises(Different if check else Lost, match=rf"(?s){words} ledger for 1.5 s.*never drop a record"):
+        billing("impatient", faults=faults, outage=1.5, **check)
+
+
+@pytest.mark.parametrize("check", size([{}], [{}, COMPARE]))
+def test_dead_letter_that_kafka_rejects_must_not_be_committed(billing, check):
+    with pytest.raises(Different if check else Lost, match=r"(?s)tries to produce to dead.*the record in dead"):
+        billing("unawaited", faults=["fail-request", "reject-produce"], dead_letters="dead", **check)
+
+
+@pytest.mark.kafka(partitions=2)
+@pytest.mark.parametrize("check", size([{}], [{}, COMPARE]))
+def test_partition_that_is_never_resumed_hangs(billing, check):
+    with pytest.raises(NotRecovered, match=r"hung after fail-request.*stopped working on partition \d of orders"):
+        billing("pauses", faults="fail-request", require="recovery", **check)
 
 
 def test_backoff_after_an_outage_does_not_count_against_the_timeout(billing, kafka):

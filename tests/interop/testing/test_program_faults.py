@@ -80,9 +80,10 @@ def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
         shipping("drops-rare", results=results, faults="reject_produce", **SHORT)
 
 
-def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping):
+def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping, kafka):
     with pytest.warns(UserWarning, match="taken for dead letters, because the topic dead has them"):
         shipping("dead-topic", faults="reject_produce")
+    assert kafka.programs[0]._state().rejected_topics == ["dead"]
 
 
 def test_program_that_leaves_its_group_after_an_error_fails_if_recovery_is_required(shipping, kafka):

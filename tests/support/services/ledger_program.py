@@ -1,9 +1,11 @@
 """A consumer that posts each order to the HTTP server at $LEDGER_ADDRESS: `python ledger_program.py MODE`.
 
-* `careless` retries a broken connection for ever, but takes any response for success.
+* `careless` takes any response for success, and ends at a broken connection. A timer commits.
 * `impatient` drops an order after six tries.
 * `backs-off` retries for ever, after a pause of 10 s.
 * `crashes` ends at each error.
+* `pauses` never resumes the partition of an error.
+* `unawaited` sends a failed order to the topic `dead`, and does not read the delivery report.
 """
 
 import itertools
@@ -12,11 +14,14 @@ import socket
 import sys
 import time
 
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 mode = sys.argv[1]
 own = {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False, "fetch.wait.max.ms": 20}
-consumer = Consumer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]} | own)
+if mode == "careless":
+    own |= {"enable.auto.commit": True, "enable.auto.offset.store": False, "auto.commit.interval.ms": 1500}
+kafka = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
+consumer, producer = Consumer(kafka | own), Producer(kafka) if mode == "unawaited" else None
 consumer.subscribe(["orders"])
 
 
@@ -30,13 +35,29 @@ def post(value):
     return b" 204 " in response or (mode == "careless" and bool(response))
 
 
-while True:
-    if (order := consumer.poll(0.05)) is None or order.error():
-        continue
+def handle(order):
+    """Return whether the order may be committed."""
     for _ in range(6) if mode == "impatient" else itertools.count():
         if post(order.value()):
             break
-        if mode == "crashes":
-            sys.exit("the ledger has failed")
+        if mode in {"crashes", "careless"}:
+            os.write(2, b"the ledger has failed\n")
+            os._exit(1)
+        if mode == "pauses":
+            consumer.pause([TopicPartition("orders", order.partition())])
+            return False
+        if mode == "unawaited":
+            producer.produce("dead", order.value())
+            producer.flush()
+            break
         time.sleep(10 if mode == "backs-off" else 0.1)
-    consumer.commit(order, asynchronous=False)
+    return True
+
+
+while True:
+    if (order := consumer.poll(0.05)) is None or order.error() or not handle(order):
+        continue
+    if mode == "careless":
+        consumer.store_offsets(order)
+    else:
+        consumer.commit(order, asynchronous=False)

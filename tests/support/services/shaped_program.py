@@ -14,7 +14,7 @@ import sqlite3
 import sys
 import time
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 mode, has_bug = sys.argv[1].rstrip("!"), sys.argv[1].endswith("!")
 kafka = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "reconnect.backoff.max.ms": 200}
@@ -65,6 +65,9 @@ if mode == "late":
     time.sleep(3)
     own["auto.offset.reset"] = "latest"
 consumer = Consumer(kafka | own)
+if mode == "late" and not sys.argv[2:]:  # it asks for both ends, as Sarama does
+    for partition in range(2):
+        consumer.get_watermark_offsets(TopicPartition("events", partition))
 consumer.subscribe(sys.argv[2:] or ["events" if mode == "late" else "orders"])
 while True:
     order = consumer.poll(0.05)

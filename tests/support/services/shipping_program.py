@@ -59,8 +59,10 @@ def forward(order):
     if errors[0] is None or topic == "rare":
         return
     if mode == "dead-topic":
-        producer.produce("dead", order.value())
+        producer.produce("dead", order.value(), on_delivery=lambda error, _: errors.append(error))
         producer.flush()
+        if errors[1] is not None:
+            raise KafkaException(errors[1])
     elif mode == "dead-file":
         append("dead", order)
     elif mode == "gives-up":

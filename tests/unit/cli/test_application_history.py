@@ -34,7 +34,7 @@ def test_check_gives_the_verdict_of_the_test_again(tmp_path):
         2,
         "unknown: no start\n",
     )
-    assert command("check", saved(ById(), tmp_path / "whole.jsonl"))[0] == 0
+    assert command("check", saved(ById().fault(KILL).process(2), tmp_path / "whole.jsonl"))[0] == 0
     code, text = command("check", tmp_path, "--json")
     assert (code, [file["verdict"] for file in json.loads(text)["files"]]) == (1, ["violated", "unknown", "holds"])
     assert command("check", tmp_path)[1].count("\n") == 4
@@ -76,6 +76,16 @@ def test_masks_keep_different_passwords_different(tmp_path, line):
     script.results.append(4)
     assert "s3cret" not in saved(losing(script).confirm(), tmp_path / "history.jsonl").read_text()
     assert isinstance(stored(script.check.history), Different)
+
+
+def test_message_picture_and_history_of_a_failure_are_masked_together(tmp_path):
+    script = ById()
+    script.fault(KILL, lambda: script.process(1, skip=[3]).event("noted", "calls a<b&s3cret")).process(5).wait(3)
+    failure = script.failure()
+    assert "s3cret" in failure.story.picture()
+    history_file.add_files(failure, script.check.history, Passwords([], {"DB_PASSWORD": "a<b&s3cret"}), tmp_path)
+    texts = [str(failure), str(failure.story), *(path.read_text(encoding="utf-8") for path in tmp_path.iterdir())]
+    assert [("s3cret" in text, "calls ***" in text) for text in texts] == [(False, True)] * 4
 
 
 def test_password_that_is_a_word_of_the_history_changes_no_verdict():

@@ -103,7 +103,7 @@ def test_announcements_go_to_standard_error_at_once_and_without_passwords(capsys
     def assert_survives(*_, **__):
         say = program.report_to.call_args.args[-1]
         say("about 2 minutes")
-        say("violated: s3cret\n  is lost")
+        say(program._passwords.hide("violated: s3cret\n  is lost"))
         assert capsys.readouterr() == ("", "about 2 minutes\nviolated: ***\n  is lost\n")
         return {}
 

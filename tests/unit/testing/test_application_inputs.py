@@ -67,6 +67,14 @@ def test_dependency_without_an_error_response_and_an_excluded_fault_are_named():
     assert [text.partition(":")[0] for text in texts if "TLS" in text] == ["error responses of search"]
 
 
+def test_what_was_not_tried_knows_lasting_errors_and_rejected_dead_letters():
+    struck = [Fault("fail_request", "before_request", "db"), Fault("fail_request", "before_request", "mail", lasts_s=3)]
+    text = "\n".join(arguments(outage_s=3).not_tried(struck, 1, ["db", "mail"], rejected={"dead": True, "rare": False}))
+    for words in ("lasting error responses of db:", "for more than 3 s: --outage 10", "a rejected produce to rare:"):
+        assert words in text
+    assert "reject-produce" not in text
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 def test_file_of_results_may_have_any_encoding_and_a_mark_for_each_start(tmp_path, encoding, pack):

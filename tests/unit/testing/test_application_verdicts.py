@@ -8,12 +8,26 @@ import re
 import pytest
 
 from support.application_histories import SETTLE, TIMEOUT, ById, Compared, standing
+from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import Skip
 from tautolog.testing.application.check import Circling, Different, Duplicated, Lost, Unfinished
-from tautolog.testing.application.equality.lines import Field, View
-from tautolog.testing.application.equality.task import QUIET_S
-from tautolog.testing.application.equality.waiting import first_run_needs_s
-from tautolog.testing.application.history import Copies, LoadEnded, PartBegan, Requested, Searched, SeedEnded, Skipped
+from tautolog.testing.application.equality.effects import Effects
+from tautolog.testing.application.equality.items import Item
+from tautolog.testing.application.equality.lines import Field, View, lines_of
+from tautolog.testing.application.equality.task import QUIET_S, Baseline, Task
+from tautolog.testing.application.equality.waiting import Waiting, first_run_needs_s
+from tautolog.testing.application.history import (
+    Copies,
+    FaultArmed,
+    LoadEnded,
+    PartBegan,
+    Requested,
+    Searched,
+    SeedEnded,
+    Skipped,
+    Started,
+    Supervised,
+)
 
 KILL, REJECT = "kill@after_commit", "reject_produce@before_produce"
 
@@ -40,6 +54,8 @@ def losing(script, fault):
         (REJECT, "check the result of each produce"),
         ("abort_transaction@in_transaction", "seek back"),
         ("reset@before_request:db#1", "after an error of db, retry"),
+        ("fail_request@before_request:db#1 for 1 s", "never drop a record after a few tries"),
+        ("reset@before_request:db#1 rejecting dead", "Kafka has acknowledged the record in dead"),
     ],
 )
 def test_loss_names_the_usual_fix_for_its_fault(fault, fix):
@@ -58,6 +74,57 @@ def test_redelivery_that_is_skipped_or_repeated_has_its_own_fix(skip, kind, fix)
 
     fails(redelivered(ById()), kind, f"Usual fix: {fix}")
     fails(redelivered(Compared("kill@before_commit")).confirm(), Different, f"Usual fix: {fix}")
+
+
+@pytest.mark.parametrize(
+    ("cause", "has_gone_on", "fix"),
+    [
+        ("kill@before_response:db#1", True, "mark a record as done only"),
+        ("fail_request@before_request:db#1", True, "check each response of db"),
+        ("kill@before_response:db#1", False, None),
+        ("fail_request@before_request:db#1", False, None),
+    ],
+)
+def test_advice_is_not_that_of_the_fault_during_which_a_timer_commits(cause, has_gone_on, fix):
+    """Unless the service has gone on to later records before the second fault, either fault may be the cause."""
+    script = ById()
+    script.fault(cause, lambda: script.send(2).fetch())
+    if cause.startswith("kill"):
+        script.fetch()
+    script.results.append(4)
+    if has_gone_on:
+        script.look()
+    script.fault("kill@before_produce", script.commit).process(2).wait(SETTLE + 1)
+    advice = fails(script, Lost, "'3' is lost").partition("Usual fix: ")[2]
+    assert advice.startswith(fix) if fix else not advice
+
+
+@pytest.mark.parametrize("check", [ById, lambda **settings: Compared(KILL, **settings)])
+@pytest.mark.parametrize(
+    ("settings", "steps", "words"),
+    [
+        ({"seeds": [0]}, lambda script: script.add(SeedEnded, 0), None),
+        ({"seeds": [0, 1]}, lambda script: script.add(SeedEnded, 0), "ends before seed 1 is over"),
+        ({}, lambda script: script.add(SeedEnded, 0).add(SeedEnded, 1), "no fault was injected in seed 1"),
+        ({}, lambda script: script.add(FaultArmed, Fault.parse(KILL)), "before its last fault is over"),
+        ({}, lambda script: script.add(Supervised, unused=["my-db"]), "nothing to the proxy of my-db.*MY_DB_ADDRESS"),
+        ({"results_topics": ["orders"]}, lambda script: script, "the test cannot fail.*are its own input"),
+    ],
+)
+def test_history_holds_only_with_its_evidence(check, settings, steps, words):
+    script = steps(check(**settings).fault(KILL).process(6).wait(3))
+    assert fails(script, Unfinished, words) if words else script.failure() is None
+
+
+def test_history_without_a_fault_does_not_hold():
+    for script in (ById(), Compared(KILL)):
+        fails(script.process(6).wait(3), Unfinished, "no fault was injected")
+
+
+def test_history_of_0_8_names_no_seeds_but_needs_the_end_of_its_last_one():
+    script = ById().add(Started).fault(KILL).process(6)
+    fails(script, Unfinished, "before its last seed is over")
+    assert script.add(SeedEnded, 0).failure() is None
 
 
 def test_difference_names_its_fault_in_words_and_as_the_options_do():
@@ -191,3 +258,22 @@ def test_record_is_postponed_while_it_is_committed_without_a_result_after_an_err
     script.dead_letters.append(3)
     assert not script.look().check.has_postponed_record
     assert not losing(ById(allow=["reordering"]), KILL).check.has_postponed_record
+
+
+@pytest.mark.parametrize("end", ["commit", "result", "dead letter"])
+def test_record_of_an_error_is_settled_by_its_commit_its_result_or_its_dead_letter(end):
+    error = "fail_request@before_request:db#1"
+    by_id, compared = ById(), Compared(error)
+    items, expected = list(map(Item, range(1, 9))), View().of(lines_of("out", range(1, 9)))
+    task = Task("", items, expected=expected, effects=Effects(fields=[Field("out", "1")]))
+    waiting = Waiting(compared.check.runs[-1], task, Baseline())
+    for script in (by_id, compared):
+        script.fault(error, script.send).fetch().look()
+    assert (by_id.check.unsettled_ids, waiting.is_settled()) == ({"3"}, False)
+    for script in (by_id, compared):
+        if end == "commit":
+            script.commit()
+        else:
+            (script.results if end == "result" else script.dead_letters).append(3)
+        script.look()
+    assert (by_id.check.unsettled_ids, waiting.is_settled()) == (set(), True)

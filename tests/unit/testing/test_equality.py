@@ -24,6 +24,7 @@ from tautolog.testing.application.equality.rules import EqualityCheck, Runner
 from tautolog.testing.application.equality.task import Baseline, Outcome
 from tautolog.testing.application.load import Load
 from tautolog.testing.application.real import Deadline
+from tautolog.testing.application.repeats import Repeats
 from tautolog.testing.application.schedule import runs_of
 from tautolog.testing.application.shell import Shell
 from tautolog.testing.fixtures.record import as_record
@@ -176,6 +177,20 @@ def test_kill_after_an_error_stays_in_its_run_although_a_timer_commits():
     experiment.run(0, ["kill", "reset"], ["after_commit", "from_request"])
     kinds = [[fault.kind for fault in task.faults] for task in program.tasks if task.faults]
     assert kinds == [["kill"] * 3, ["reset"], ["reset", "kill"]]
+
+
+def test_error_that_has_caused_a_dead_letter_is_repeated_in_a_run_of_its_own():
+    program, repeats = Imitated(total), Repeats(is_chosen=True)
+
+    def run(task):
+        repeats.note(ProgramState(topics_after_error=["dead"]), next(iter(task.faults), None))
+        return program.run(task)
+
+    check = EqualityCheck(Runner(Baseline(state(requests={"db": 2})), run, run), program.source, View(), 30, ())
+    experiment = Experiment(check, None, program.deadline, repeats=repeats)
+    experiment.begin(["out"])
+    experiment.run(0, ["reset"], ["before_request"])
+    assert list(map(str, program.tasks[-1].faults)) == ["reset@before_request:db#1 rejecting dead"]
 
 
 def at(moment, times):

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
 from tautolog.client.traffic import Exchange
 from tautolog.history.consumption import Event
+from tautolog.local.programs.activity import EARLIEST, LATEST, Activity
 from tautolog.local.programs.faults import Fault, choose, read_dependencies
 from tautolog.local.programs.injector import FaultInjector
 from tautolog.local.programs.names import KINDS, MOMENTS
@@ -49,6 +51,12 @@ def test_error_responses_and_outages_join_only_the_default_faults(choice, expect
     kinds, moments = choose(*choice)
     errors = plan(0, kinds, moments, ProgramState(commands=COMMANDS)).dependency_errors
     assert {fault.kind for fault in errors + outages(kinds, moments, ["db"], 30)} - {"kill"} == expected
+
+
+def test_no_fault_waits_for_a_produce_of_a_command_that_produces_only_dead_letters():
+    commands = {"billing": CommandState(seen=["before_produce", "after_fetch"])}
+    planned = plan(0, *choose(None, None), ProgramState(commands=commands, rejected_topics=["dead"]))
+    assert [fault[:2] for fault in planned.kafka_errors] == [("restart_broker", "after_fetch")]
 
 
 def test_each_command_gets_the_faults_of_its_own_moments():
@@ -146,6 +154,37 @@ def test_forecast_names_what_makes_the_test_slow(speed, advice):
     state = ProgramState(commands={"billing": CommandState(seen=moments, commit_interval_s=5)})
     text = Forecast([0, 1], ["kill", "stop"], moments).words(state, speed)
     assert [words for words in ("commit interval", "startup", "linger") if words in text] == advice
+
+
+@pytest.mark.parametrize(
+    ("deadline_s", "run_s", "warns"), [(900, 0, True), (9000, 0, False), (900, 1, False), (400, 1, True)]
+)
+def test_forecast_says_if_a_run_may_reach_the_deadline(deadline_s, run_s, warns):
+    """The comparison divides the same faults among several runs, each with its own deadline."""
+    moments = ["after_fetch", "before_commit", "after_commit"]
+    state = ProgramState(commands={"billing": CommandState(seen=moments)})
+    text = Forecast([0, 1], ["kill", "stop"], moments, (), deadline_s).words(state, Speed(70, 0, False, run_s))
+    assert ("Give --deadline" in text) == warns
+
+
+@pytest.mark.parametrize(
+    ("listed", "fetched", "starts_at_end", "may_start_at_end"),
+    [
+        ({LATEST: 0}, 0, True, False),
+        ({EARLIEST: 0}, 0, False, False),
+        ({LATEST: 4, EARLIEST: 0}, 4, True, False),
+        ({LATEST: 4, EARLIEST: 0}, 0, False, False),
+        ({LATEST: 0, EARLIEST: 0}, 0, False, True),
+    ],
+)
+def test_first_fetch_shows_whether_a_consumer_starts_at_the_end(listed, fetched, starts_at_end, may_start_at_end):
+    activity, run, place = Activity(), Mock(commits=0, has_commit=lambda _: False), ("orders", 0)
+    for timestamp, offset in listed.items():
+        partition = SimpleNamespace(partition_index=0, timestamp=timestamp, offset=offset, error_code=0)
+        message = SimpleNamespace(topics=[SimpleNamespace(name="orders", partitions=[partition])])
+        activity.note_response(run, Exchange(api_keys.LIST_OFFSETS, 7, 0, message, message), None)
+    activity.note_request(run, Exchange(api_keys.FETCH, 12, 0, places=[place], offsets={place: fetched}), None)
+    assert (activity.starts_at_end, activity.may_start_at_end) == (starts_at_end, may_start_at_end)
 
 
 RECORD = as_record("orders", 0, 0, 40, 0, 0, None, b"a", [])

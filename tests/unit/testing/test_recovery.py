@@ -99,6 +99,52 @@ def test_service_that_has_results_without_commits_does_not_hang():
     assert script.event("hung", HUNG).restart().process().failure() is None
 
 
+def with_waiting_partition(script):
+    """Send a record to partition 1, which the service fetches but never finishes."""
+    script.others = [standing("orders", 1, "fetched")._replace(partition=1)]
+    return script.add(Sent, "orders", 1, 0, id="waits")
+
+
+def test_partition_hangs_although_the_others_go_on():
+    script = with_waiting_partition(ById(require=["recovery"]).fault(RESET)).look()
+    hangs = script.check.hangs
+    script.wait(TIMEOUT - 4, lambda: script.send().look().process())
+    assert hangs.to_kill(script.now) == []
+    script.wait(4, lambda: script.send().look().process())
+    assert hangs.to_kill(script.now) == [("orders", 1)]
+    assert isinstance(script.event("hung", "has stopped").look().failure(), NotRecovered)
+    assert hangs.to_kill(script.now) == []
+
+
+def test_partition_does_not_hang_while_a_slow_service_works_through_an_older_backlog():
+    script = with_waiting_partition(ById().fault(RESET).send(60).fetch()).look()
+    script.wait(TIMEOUT + 9, lambda: script.results.append(len(script.results) + 1))
+    assert script.check.hangs.to_kill(script.now) == []
+    assert sorted(script.check.hangs.to_kill(script.wait(TIMEOUT).now)) == [("orders", 0), ("orders", 1)]
+
+
+def test_commit_after_the_error_does_not_hide_a_later_hang(after):
+    script = after(RESET).process(2).send(4).fetch().wait(TIMEOUT + 1)
+    assert script.check.hangs.to_kill(script.now) == [("orders", 0)]
+
+
+def test_dead_letter_is_a_sign_of_life(after):
+    script = after(RESET).send(6).fetch().wait(18)
+    script.dead_letters.append(3)
+    assert script.wait(12).event("hung", HUNG).look().check.setbacks == []
+
+
+def test_partition_whose_records_all_have_results_does_not_hang():
+    script = ById().fault(RESET).send(2).fetch()
+    script.results += [3, 4]
+    assert script.wait(TIMEOUT + 1).event("hung", HUNG).check.setbacks == []
+
+
+def test_no_kill_repairs_a_partition_that_is_blocked(after):
+    script = after(RESET).send(6)
+    assert script.check.hangs.to_kill(script.wait(TIMEOUT + 2, script.fetch).now) == []
+
+
 def test_dead_letters_before_a_result_are_a_recovery(after):
     script = after(RESET, require=["recovery"])
     assert script.process(5, into=script.dead_letters).process(1).wait(3).failure() is None
@@ -117,8 +163,9 @@ def test_dead_letters_count_only_when_the_backoff_after_an_outage_is_over():
     assert isinstance(give_up(script.wait(40)).failure(), NotRecovered)
 
 
-def test_service_may_back_off_for_the_length_of_an_outage_and_the_timeout(after):
-    script = after(OUTAGE, require=["recovery"]).send(6).fetch().wait(40 + TIMEOUT - 3)
+@pytest.mark.parametrize("fault", [OUTAGE, "fail_request@before_request:db#1 for 40 s"])
+def test_service_may_back_off_for_the_length_of_an_outage_and_the_timeout(after, fault):
+    script = after(fault, require=["recovery"]).send(6).fetch().wait(40 + TIMEOUT - 3)
     assert "the history ends" in str(script.failure())
     assert "nothing for 30 s" in str(script.wait(4 + SETTLE).failure())
 

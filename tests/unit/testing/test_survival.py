@@ -69,10 +69,10 @@ class Member:
         return first
 
 
-def begin(monkeypatch, member, partitions=None, other_places=list, **settings):
+def begin(monkeypatch, member, partitions=None, other_places=list, deadline_s=math.inf, **settings):
     monkeypatch.setattr(real, "time", member)
     check = IdCheck(CheckSettings(topics=["orders"], timeout_s=30, start_timeout_s=60, **settings))
-    driving = Driver(member.ask, member.control, check, [], real.Deadline())
+    driving = Driver(member.ask, member.control, check, [], real.Deadline(deadline_s))
     driving.begin(partitions or {})
     watcher = Watcher(driving, Reading(check, None), lambda: member.done)
     load = Load(member.ask, "orders", 1, "{n}", None, {})
@@ -297,3 +297,16 @@ def test_kill_of_a_service_with_a_postponed_record_waits_for_its_commit_timer(mo
     monkeypatch.setattr(FaultSequence, "of_seed", lambda *_: steps)
     with pytest.raises(Lost):
         seeds.run(0, ["kill", "reset"], ["under_load"])
+
+
+def test_next_fault_waits_for_the_commit_of_a_record_that_an_error_has_left_behind(monkeypatch):
+    """That wait alone is longer than the deadline, against which it does not count."""
+    member = RetryingInMemory()
+    driving, seeds = begin(monkeypatch, member, deadline_s=8, allow=["reordering"])
+    seeds._begin_part("dependencies")
+    seeds._strike(Strike(Fault.parse("reset@before_request:db#1")))
+    assert member.now >= member.failed_at + 10
+    driving.deadline.note("")
+    member.now += 9
+    with pytest.raises(Unfinished, match="deadline of 8 s"):
+        driving.deadline.note("")

@@ -16,6 +16,8 @@ from tautolog.testing.application.equality.items import origins
 from tautolog.testing.application.equality.lines import View, lines_of
 from tautolog.testing.application.equality.rules import EqualityCheck, Runner
 from tautolog.testing.application.equality.task import Baseline, Outcome
+from tautolog.testing.application.load import Load
+from tautolog.testing.application.placeholders import in_text
 from tautolog.testing.application.real import Deadline
 from tautolog.testing.fixtures.record import as_record
 
@@ -163,3 +165,19 @@ def test_dead_letter_names_its_request_by_the_number_or_by_the_id_of_its_row(let
     generated = Effects.learn(items, VIEW.of(rows), {1001}, VIEW.of(rows[1:])).generated_ids(VIEW, rows)
     found, strangers = origins([as_record("dead", 0, 0, 0, 0, 0, None, letter, [])], items, generated)
     assert (found, len(strangers)) == (numbers, 1 - len(numbers))
+
+
+@pytest.mark.parametrize(
+    ("value", "letter", "expected"),
+    [
+        ('{"id":"{uuid}","amount":{n}}', '{"id": "{uuid}", "amount": {n}, "error": "down"}', {7}),
+        ('{"id":"{uuid}","amount":{n}}', '{"error": "order {uuid} has failed", "attempts": 3}', {7}),
+        ('{"id":{n}}', '{"order": {"id": {n}, "attempts": 3}}', {7}),
+        ('{"id":{n}}', '{"attempts": {n}}', set()),
+        ('{"id":{n},"customer":"{uuid%2}"}', '{"customer": "{uuid%2}"}', set()),
+    ],
+)
+def test_dead_letter_with_other_fields_stands_for_the_record_that_it_identifies(value, letter, expected):
+    items = inputs.generated({"orders": Load(None, "orders", 1, value, None, {})}).first(9)
+    found, strangers = origins([as_record("dead", 0, 0, 0, 0, 0, None, in_text(letter, 7).encode(), [])], items, {})
+    assert (found, bool(strangers)) == (expected, not expected)

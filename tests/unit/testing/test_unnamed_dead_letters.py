@@ -65,3 +65,8 @@ def test_server_and_long_file_may_have_anything(tmp_path, monkeypatch):
     assert lines_in(str(log)) == [b"one", b"two"]
     monkeypatch.setattr(dead_letters, "MOST_BYTES", 7)
     assert all(Unnamed(lines_in(place)).may_have(ORDER, ["921"]) for place in (str(log), "127.0.0.1:5432"))
+
+
+def test_record_with_an_added_field_is_a_dead_letter_without_any_id():
+    letters = [b'{"id": %d, "amount": 10, "error": "refused"}' % number for number in (921, 922)]
+    assert [Unnamed([letter]).has(ORDER, []) for letter in letters] == [True, False]

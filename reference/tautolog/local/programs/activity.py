@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 from tautolog.client.traffic import FETCHES, HEARTBEATS, Exchange, Place
 from tautolog.local.programs import moments
@@ -39,8 +39,10 @@ class Activity:
         self._positions: dict[Place, int] = {}
         """The offset of the last fetch from each partition, until that fetch brings records."""
         self._asked_for_end: set[tuple[Run, Place]] = set()
-        self._timestamps: set[int] = set()
-        """The timestamps that the command has sent in ListOffsets for partitions without a commit."""
+        self._listed: set[tuple[Place, int, int]] = set()
+        """The partition, the timestamp and the offset of each response to ListOffsets, until the first commit."""
+        self._began_at: set[Literal["end", "both ends", "earlier"]] = set()
+        """Where it has begun to fetch without a commit, after it had asked for the end."""
 
     @property
     def may_commit(self) -> bool:
@@ -59,8 +61,13 @@ class Activity:
 
     @property
     def starts_at_end(self) -> bool:
-        """Some clients ask for both ends of a partition, so for them only a skip tells."""
-        return bool(self.skips) or (LATEST in self._timestamps and EARLIEST not in self._timestamps)
+        """Only its fetches tell, because some clients always ask for both ends of a partition."""
+        return bool(self.skips) or "end" in self._began_at
+
+    @property
+    def may_start_at_end(self) -> bool:
+        """Whether it has asked for both ends, and has begun only in empty partitions, where they are the same."""
+        return self._began_at == {"both ends"}
 
     def uncommitted(self) -> list[Place]:
         """Return the partitions that it reads for a group, and in which it has no commit."""
@@ -76,8 +83,6 @@ class Activity:
                 self._note_fetch(run, place, exchange.offsets.get(place, 0))
         elif key == api_keys.OFFSET_FETCH:
             self._asks_for_commits = True
-        elif key == api_keys.LIST_OFFSETS:
-            self._note_question(run, exchange)
         elif key in {api_keys.JOIN_GROUP, api_keys.LEAVE_GROUP}:
             run.has_left = key == api_keys.LEAVE_GROUP
         elif key in HEARTBEATS:
@@ -96,23 +101,39 @@ class Activity:
             self.pace.fetched(run.name, time.monotonic())
             for place in exchange.places:
                 self._positions.pop(place, None)
+        elif exchange.key == api_keys.LIST_OFFSETS:
+            self._note_offsets(run, exchange)
         run.commits += moments.is_stored_commit(exchange)
 
-    def _note_question(self, run: Run, exchange: Exchange) -> None:
-        for topic in exchange.request.topics:
+    def _note_offsets(self, run: Run, exchange: Exchange) -> None:
+        timestamps = {
+            (topic.name, part.partition_index): part.timestamp
+            for topic in exchange.request.topics
+            for part in topic.partitions
+        }
+        for topic in exchange.answer.topics:
             for part in topic.partitions:
                 place = topic.name, part.partition_index
-                if not run.has_commit(place):
-                    self._timestamps.add(part.timestamp)
-                    if part.timestamp == LATEST:
+                if not part.error_code and not run.has_commit(place):
+                    self._listed.add((place, timestamps[place], part.offset))
+                    if timestamps[place] == LATEST:
                         self._asked_for_end.add((run, place))
+
+    def _note_start(self, place: Place, offset: int) -> None:
+        if (place, LATEST, offset) not in self._listed:
+            self._began_at.add("earlier")
+        else:
+            self._began_at.add("both ends" if (place, EARLIEST, offset) in self._listed else "end")
 
     def _note_fetch(self, run: Run, place: Place, offset: int) -> None:
         """A client also asks for the end to compute its lag. But then its next fetch does not jump."""
         first = self._first_starts.setdefault(place, offset)
         is_new = self.readers.get(place) is not run
         jumps = offset > (first if is_new else self._positions.get(place, offset))
-        if jumps and (run, place) in self._asked_for_end and not run.has_commit(place):
+        knows_end = (run, place) in self._asked_for_end and not run.has_commit(place)
+        if knows_end and (is_new or offset == self.starts[place]):
+            self._note_start(place, offset)
+        if knows_end and jumps:
             self.skips.append(Skip(run.name, *place, first, offset, self.may_commit or self._asks_for_commits))
             run.note("fault", f"has no commit in partition {place[1]} of {place[0]}, and begins at its end")
         self._asked_for_end.discard((run, place))

@@ -79,7 +79,7 @@ class DependencyConnection:
         if parser is None or self._server.is_closing():
             return data
         data = parser.request(data)
-        if not (parser.can_refuse and await self._injector.refuses(run, self.dependency, parser.error)):
+        if not (parser.can_refuse and await self._injector.refuses(run, self.dependency, parser)):
             return data
         if parser.last_response:  # closing the socket now would reset a client that still sends its request
             self._client.write(parser.last_response)

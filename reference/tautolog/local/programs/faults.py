@@ -10,6 +10,7 @@ from tautolog.local.programs.names import (
     ALL_MOMENTS,
     DEPENDENCY_ERRORS,
     DEPENDENCY_MOMENTS,
+    ERRORS,
     FAULTS,
     KINDS,
     MOMENTS_OF_ERRORS,
@@ -21,7 +22,7 @@ DEPENDENCY: Final = r"[A-Za-z][A-Za-z0-9_-]*"
 LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 _TEXT: Final = re.compile(
     rf"(\w+)@(\w+)(?::({DEPENDENCY}))?(?:#([1-9]\d*))?(?:~(0\.\d+))?(?:>([\w.-]+))?(?: of ({DEPENDENCY}))?( alone)?"
-    r"(?: for (\d+(?:\.\d+)?) s)?"
+    r"(?: for (\d+(?:\.\d+)?) s)?(?: rejecting ([\w.-]+))?"
 )
 
 
@@ -30,7 +31,8 @@ class Fault(NamedTuple):
 
     `share` is from 0 to below 1. It chooses the time after a fetch, and the instance that causes a rebalance. With a
     `topic`, only the produces to it count, and with a `command` only its runs. If it `is_alone`, the test sends one record at a time.
-    An outage `lasts_s`. For `fail_request`, only the requests count to which the server could respond with an error.
+    An outage `lasts_s`, and so may `fail_request`, for which only the requests count to which the server could respond
+    with an error. An error with a topic of `dead_letters` also rejects the produces to that topic.
 
     >>> fault = Fault("reset", "before_response", "db", 3)
     >>> str(fault), Fault.parse(str(fault)) == fault
@@ -48,6 +50,7 @@ class Fault(NamedTuple):
     command: str = ""
     is_alone: bool = False
     lasts_s: float = 0.0
+    dead_letters: str = ""
 
     def __str__(self) -> str:
         dependency = f":{self.dependency}" if self.dependency else ""
@@ -56,7 +59,9 @@ class Fault(NamedTuple):
         topic = f">{self.topic}" if self.topic else ""
         command = f" of {self.command}" if self.command else ""
         length = f" for {self.lasts_s:g} s" if self.lasts_s else ""
-        return f"{self.kind}@{self.moment}{dependency}{number}{share}{topic}{command}{' alone' * self.is_alone}{length}"
+        alone = " alone" if self.is_alone else ""
+        letters = f" rejecting {self.dead_letters}" if self.dead_letters else ""
+        return f"{self.kind}@{self.moment}{dependency}{number}{share}{topic}{command}{alone}{length}{letters}"
 
     @classmethod
     def parse(cls, text: str) -> Fault:
@@ -64,21 +69,37 @@ class Fault(NamedTuple):
         found = _TEXT.fullmatch(text)
         if found is None:
             raise ValueError(f"{text!r} is not a fault: write it like kill@after_commit or reset@before_request:db#2")
-        kind, moment, dependency, number, share, topic, command, alone, length = found.groups("")
+        kind, moment, dependency, number, share, topic, command, alone, length, letters = found.groups("")
         _chosen(kind, KINDS, text)
         _chosen(moment, moments_of(kind), text)
         if bool(dependency) != (moment in DEPENDENCY_MOMENTS):
             raise ValueError(f"{text}: {', '.join(DEPENDENCY_MOMENTS)} need a dependency, and no other moment has one")
         if topic and moment != "before_produce":
             raise ValueError(f"{text}: only before_produce has a topic")
-        if bool(length) != (kind == "outage"):
-            raise ValueError(f"{text}: an outage needs a length, such as `for 30 s`, and no other fault has one")
+        if kind != "fail_request" and bool(length) != (kind == "outage"):
+            raise ValueError(
+                f"{text}: an outage needs a length, such as `for 30 s`; only fail_request may have one too"
+            )
+        if letters and kind not in ERRORS:
+            raise ValueError(f"{text}: only an error rejects dead letters")
         lasts_s = float(length or 0)
-        return cls(kind, moment, dependency, int(number or 1), float(share or 0), topic, command, bool(alone), lasts_s)
+        return cls(
+            kind, moment, dependency, int(number or 1), float(share or 0), topic, command, bool(alone), lasts_s, letters
+        )
 
     def is_for(self, command: str) -> bool:
         """Whether it may strike the runs of a command."""
         return self.command in {"", command}
+
+    @property
+    def is_lasting_error(self) -> bool:
+        """Whether a dependency responds with errors for a while."""
+        return self.kind == "fail_request" and bool(self.lasts_s)
+
+    @property
+    def is_follow_up(self) -> bool:
+        """Whether a test adds it only if the program's traffic calls for it, so that no deadline can plan for it."""
+        return self.is_lasting_error or bool(self.dead_letters)
 
     @property
     def when(self) -> str:
@@ -92,7 +113,11 @@ class Fault(NamedTuple):
         If the kind of fault has only one moment, the sentence leaves the moment out.
         """
         what = KINDS[self.kind].format_map(self._asdict())
-        return f"{what} {self.when}" if len(moments_of(self.kind)) > 1 else what
+        if self.is_lasting_error:
+            what = f"gets error responses from {self.dependency} for {self.lasts_s:g} s"
+        if len(moments_of(self.kind)) > 1:
+            what += f" {self.when}"
+        return f"{what}, and has its produces to {self.dead_letters} rejected" if self.dead_letters else what
 
 
 def listed(faults: Iterable[Fault]) -> str:

@@ -8,6 +8,7 @@ has moved:
 * A refused produce counts as a fault until the next commit, and a test sends nothing during a fault. Otherwise the next record
   could crash the program before it commits, and so repair the loss.
 * An outage has its whole length, whatever the program does, because a commit meanwhile may be that of an earlier record.
+  So have lasting error responses. But an error that is repeated for its dead letter ends with that dead letter.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from tautolog.client.traffic import Exchange
+from tautolog.client.traffic import Exchange, Place
 from tautolog.local.programs import moments
 from tautolog.local.programs.activity import Activity
 from tautolog.local.programs.faults import Fault
@@ -36,6 +37,7 @@ from tautolog.protocol.frames import SIZE_BYTES
 from tautolog.protocol.messages import api_keys
 
 if TYPE_CHECKING:
+    from tautolog.local.programs.protocols.parser import Parser
     from tautolog.local.programs.run import Run
 
 UNDER_WAY_S: Final = 0.25
@@ -116,6 +118,13 @@ class FaultInjector:
         """The dependency that resets each request of a run."""
         self.down: str | None = None
         """The dependency that has an outage."""
+        self._failing: str | None = None
+        """The dependency whose error responses last."""
+        self.with_lasting_errors: set[str] = set()
+        self.rejected_topics: set[str] = set()
+        self._dead_letters = ""
+        """The topic in which the present error waits for a dead letter."""
+        self._has_rejected = asyncio.Event()
         self.brokers_are_away = self.hurries = False
         self._freezer = Freezer()
         self._thawing: asyncio.Task[None] | None = None
@@ -201,6 +210,8 @@ class FaultInjector:
             return None
         moment = moments.of_request(exchange)
         self._note_request(run, exchange, moment)
+        if moment == "before_produce" and self._dead_letters and self._dead_letters in _topics(exchange):
+            self._reject_dead_letters(run)
         if fault := self._take(run, partial(_begins_at_request, exchange, moment)):
             if fault.kind in REFUSALS:
                 self._launch(run, fault, exchange=exchange)
@@ -256,14 +267,17 @@ class FaultInjector:
             self._launch(run, fault, self._expect(connection), connection=connection)
         run.note("requested", name)
 
-    async def refuses(self, run: Run, dependency: str, error: str) -> bool:
+    async def refuses(self, run: Run, dependency: str, parser: Parser) -> bool:
         """Look at a request to which a dependency could respond with an error. Return whether it must."""
         self.activities[run.command].refusable[dependency] += 1
-        fault = self._take(run, lambda fault: fault.dependency == dependency and fault.kind == "fail_request")
-        if fault is not None:
+        if parser.can_last:
+            self.with_lasting_errors.add(dependency)
+        if fault := self._take(run, lambda fault: fault.dependency == dependency and fault.kind == "fail_request"):
             await self._launch(run, fault).wait()
-            run.note("noted", f"gets {error} from {dependency}, which has not executed the request")
-        return fault is not None
+        elif dependency != self._failing:
+            return False
+        run.note("noted", f"gets {parser.error} from {dependency}, which has not executed the request")
+        return True
 
     async def hold_response(self, request: object) -> None:
         """If a fault waits for this response, let it strike first."""
@@ -351,6 +365,7 @@ class FaultInjector:
         """Let a fault strike after the step `first`. The event says that it has begun."""
         self._striking += 1
         self._begun = asyncio.Event()
+        self._dead_letters, self._has_rejected = fault.dead_letters, asyncio.Event()
         self._end_freezing()
         if fault.kind in ERRORS:
             self._note_error()
@@ -375,18 +390,16 @@ class FaultInjector:
                 connection.reset()
             elif fault.kind == "outage":
                 self.down = fault.dependency
-                self._end_watches()
                 self._program.disconnect(fault.dependency)
+            elif fault.is_lasting_error:
+                self._failing = fault.dependency
             elif fault.kind == "restart_broker":
                 self.brokers_are_away = True
                 for one in self._program.runs.values():
                     one.break_connections()
         finally:
             begun.set()
-        if fault.kind == "outage":
-            await self._outlast_outage(run, fault)
-        else:
-            await (self._outlast_error(run) if fault.kind in ERRORS else self._outlast(run))
+        await (self._outlast_error(run, fault) if fault.kind in ERRORS else self._outlast(run))
         struck.append(str(fault))
         self._striking -= 1
         self._prepare()
@@ -435,8 +448,23 @@ class FaultInjector:
             run.resume()
         self._program.forget_failures(run.command)
 
-    async def _outlast_error(self, run: Run) -> None:
-        runs = list(self._program.runs.values()) if self.brokers_are_away else [run]
+    async def _outlast_error(self, run: Run, fault: Fault) -> None:
+        if fault.lasts_s or fault.dead_letters:
+            self._end_watches()
+        if fault.lasts_s:
+            await self._outlast_outage(run, fault)
+            runs = list(self._program.runs.values())
+        else:
+            runs = list(self._program.runs.values()) if self.brokers_are_away else [run]
+            await self._outlast_refusals(run)
+        if self._dead_letters:  # a producer that nobody waits for may send it after the commit
+            await self._until_dead_letter(max(REFUSE_S, self.activities[run.command].hold_s))
+            self._dead_letters = ""
+        if self._refused is not None:
+            await self._outlast_refusals(self._refused[0])
+        self._watch(runs, backoff_s=fault.lasts_s)  # a backoff that doubles is at most as long as all waits before it
+
+    async def _outlast_refusals(self, run: Run) -> None:
         commits, was_refused = run.commits, self._refused is not None
         if self.brokers_are_away:
             await asyncio.sleep(RESTART_S)
@@ -446,17 +474,30 @@ class FaultInjector:
         activity = self.activities[run.command]
         if was_refused and activity.may_commit and run.commits == commits:
             await self._until_commit(run, activity.hold_s)
-        self._watch(runs)
 
     async def _outlast_outage(self, run: Run, fault: Fault) -> None:
-        await asyncio.sleep(fault.lasts_s)
-        self.down = None
+        await self._until_dead_letter(fault.lasts_s)
+        self.down = self._failing = None
         runs = list(self._program.runs.values())
         successor = run if run in runs else next(other for other in runs if other.command == run.command)
-        successor.note("fault", f"can reach {fault.dependency} again")
-        self._watch(runs, backoff_s=fault.lasts_s)  # a backoff that doubles is at most as long as all waits before it
+        words = "gets no more errors from {}" if fault.is_lasting_error else "can reach {} again"
+        successor.note("fault", words.format(fault.dependency))
 
-    def _watch(self, runs: Iterable[Run], backoff_s: float = 0.0) -> None:
+    async def _until_dead_letter(self, limit_s: float) -> None:
+        """An error that rejects no dead letters waits for the whole time."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._has_rejected.wait(), limit_s)
+
+    def _reject_dead_letters(self, run: Run) -> None:
+        """From now on, the error goes on as `reject_produce` does."""
+        self._refused = run, {self._dead_letters}, REFUSALS["reject_produce"][1]
+        self.rejected_topics.add(self._dead_letters)
+        self._dead_letters = ""
+        self._has_rejected.set()
+
+    # runs that hang
+
+    def _watch(self, runs: Iterable[Run], backoff_s: float) -> None:
         """An error is over, so the program must get back to its work."""
         self._program.forget_failures()
         consumers = [run for run in runs if self.activities[run.command].may_commit]
@@ -467,16 +508,21 @@ class FaultInjector:
         commits = run.commits
         wait_s = backoff_s + max(self._health_check_s, self.activities[run.command].hold_s)
         await asyncio.sleep(wait_s)
-        if run.has_ended or run.fault is not None:
-            return
         if run.commits == commits:
-            sign = f"has committed nothing for {wait_s:.0f} s after an error"
+            self._kill_hung(run, f"has committed nothing for {wait_s:.0f} s after an error")
         elif run.has_left:  # a consumer that closes may commit a last time
-            sign = "has left its group after an error"
-        else:
-            return
-        run.note("hung", sign)
-        self._program.strike(run, "kill", f"because it {sign}")
+            self._kill_hung(run, "has left its group after an error")
+
+    def kill_readers(self, place: Place) -> None:
+        """Kill the runs that read a partition which hangs. Only the test can know that, because it sees the results."""
+        for activity in self.activities.values():
+            if run := activity.readers.get(place):
+                self._kill_hung(run, f"has stopped working on partition {place[1]} of {place[0]} after an error")
+
+    def _kill_hung(self, run: Run, sign: str) -> None:
+        if not run.has_ended and run.fault is None:
+            run.note("hung", sign)
+            self._program.strike(run, "kill", f"because it {sign}")
 
 
 def _topics(exchange: Exchange) -> set[str]:

@@ -60,3 +60,7 @@ MOMENTS_OF_ERRORS: Final = {
 DEPENDENCY_ERRORS: Final = ("reset", "fail_request", "outage")
 OUTAGE_S: Final = 30
 """The default length of an outage. It outlasts a few retries, also with an exponential backoff."""
+ERRORS_S: Final = 10
+"""How long error responses last, unless the outage is shorter."""
+MOST_REQUESTS: Final = 20
+"""How many requests of a record to one dependency get their own faults."""

@@ -92,6 +92,8 @@ class Program:
             striking=injector.is_striking,
             struck=injector.struck,
             topics_after_error=sorted(injector.topics_after_error),
+            rejected_topics=sorted(injector.rejected_topics),
+            with_lasting_errors=sorted(injector.with_lasting_errors),
             reads=[(*place, offset) for activity in activities for place, offset in activity.starts.items()],
             starts_at_end=any(activity.starts_at_end for activity in activities),
             skips=[skip for activity in activities for skip in activity.skips],
@@ -109,6 +111,7 @@ class Program:
             uncommitted=activity.uncommitted(),
             has_fetched=bool(activity.readers),
             starts_at_end=activity.starts_at_end,
+            may_start_at_end=activity.may_start_at_end,
             is_starting=not any(
                 run.is_up() or instance in self._idle for instance, run in self.runs.items() if run.command == command
             ),

@@ -44,6 +44,8 @@ class CommandState:
     has_fetched: bool = False
     starts_at_end: bool = False
     """Whether the command seems to have `auto.offset.reset=latest`."""
+    may_start_at_end: bool = False
+    """Whether its fetches leave that open, because its partitions were empty."""
     is_starting: bool = False
     """Whether none of its instances has shown that it is up."""
     failures: int = 0
@@ -66,6 +68,10 @@ class ProgramState:
     """The faults that are over, of those that were last armed."""
     topics_after_error: list[str] = attrs.field(factory=list)
     """The topics that it has written since then, and never before its first error."""
+    rejected_topics: list[str] = attrs.field(factory=list)
+    """The topics in which a repeated error has rejected a dead letter."""
+    with_lasting_errors: list[str] = attrs.field(factory=list)
+    """The dependencies that have got a request whose error response can last."""
     reads: list[tuple[str, int, int]] = attrs.field(factory=list)
     """Each topic and partition that it has fetched, and the offset at which the present reader has begun."""
     starts_at_end: bool = False

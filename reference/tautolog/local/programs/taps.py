@@ -238,6 +238,12 @@ class Programs:
         """Drop the faults that wait for their moments. Unlike after `disarm`, a run that hangs after an earlier error is still killed."""
         self._get(log).injector.stop_waiting()
 
+    async def kill_readers(self, log: str, places: list[tuple[str, int]]) -> None:
+        """Kill the runs that read these partitions, because the partitions hang."""
+        injector = self._get(log).injector
+        for topic, partition in places:
+            injector.kill_readers((topic, partition))
+
     async def hurry(self, log: str) -> None:
         """Shorten the waits of a program that a check drives."""
         self._get(log).injector.hurry(self._paces.setdefault(log, {}))

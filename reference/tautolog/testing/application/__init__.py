@@ -6,8 +6,10 @@ A test has three parts:
   waits for the service and strikes it. `simulated` records in the simulator. `history_file` stores a history.
 * The *verdict* is a function of that history alone, and so is the decision to wait longer. `progress` says what ready, done and lost
   mean. The rules are in `ids` for the check by ids, and in `equality` for the comparison with a run without faults. `giving_up` ends
-  the wait for a service that does not start. `story` tells a timeline, and `verdicts` gives the verdict on a stored history.
-* The *schedule* chooses the faults: `schedule` plans a seed, and `coverage` has the warnings about what no fault has reached.
+  the wait for a service that does not start. `evidence` says what "holds" needs. `story` tells a timeline, `causes`
+  finds the advice for a loss, and `verdicts` gives the verdict on a stored history.
+* The *schedule* chooses the faults: `schedule` plans a seed, `repeats` adds the faults for dead letters, and
+  `coverage` has the warnings about what no fault has reached.
 
 `program` is what `kafka.run()` returns, and `checks` builds the check that its `arguments` ask for. `load` and `placeholders` make the
 records, and `shell` runs the user's lines. `setup` starts a service for the command, and has `--init`.

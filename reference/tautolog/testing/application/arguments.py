@@ -9,7 +9,7 @@ from typing import Any, Final
 import attrs
 
 from tautolog.local.programs.faults import Fault, choose
-from tautolog.local.programs.names import DEPENDENCY_ERRORS, KINDS, NAMES, OUTAGE_S
+from tautolog.local.programs.names import DEPENDENCY_ERRORS, ERRORS_S, KINDS, NAMES, OUTAGE_S
 from tautolog.testing.application import check
 from tautolog.testing.application.check import LATE_START, RECOVERY, chosen, require_seconds
 from tautolog.testing.application.comparison import Id
@@ -125,23 +125,40 @@ class Arguments:
         )
 
     def not_tried(
-        self, struck: Collection[Fault], instances: int, dependencies: Collection[str], *, starts_at_end: bool = False
+        self,
+        struck: Collection[Fault],
+        instances: int,
+        dependencies: Collection[str],
+        *,
+        starts_at_end: bool = False,
+        rejected: Mapping[str, bool] | None = None,
     ) -> list[str]:
-        """Say what a test that has passed leaves out, and how to try it."""
+        """Say what a test that has passed leaves out, and how to try it. `rejected` is `Repeats.topics`."""
         named, kinds = (choose(self.faults, self.moments, excluded)[0] for excluded in ((), self.exclude_faults))
         possible = [kind for kind in KINDS if dependencies or kind not in DEPENDENCY_ERRORS]
         seen = {fault.kind for fault in struck}
+        rejected = rejected or {}
+        if any(rejected.values()):
+            seen.add("reject_produce")
+        spared = [topic for topic, was_rejected in rejected.items() if not was_rejected]
         never = [kind for kind in kinds if kind in possible and kind not in {*seen, "fail_request"}]
         left_out = [kind for kind in possible if kind not in named]
         excluded = [kind for kind in named if kind in possible and kind not in kinds]
         refusing = {fault.dependency for fault in struck if fault.kind == "fail_request"}
         opaque = [name for name in dependencies if name not in refusing and "fail_request" in kinds]
+        lasting = {fault.dependency for fault in struck if fault.is_lasting_error}
+        brief = sorted(refusing - lasting) if "outage" in kinds else []
+        errors_s = min(self.outage_length_s, ERRORS_S)
+        longer = f"--outage {ERRORS_S}" if errors_s < ERRORS_S else "only the outage lasts longer"
         found = {
             "a second instance that takes over while the first still works: --instances 2": instances == 1,
             "faults at a database or another server: --dependency db=HOST:PORT": not dependencies,
             f"{NAMES.listed(left_out)}: leave out --faults and --moments": left_out,
             f"{NAMES.listed(excluded)}: leave out --exclude-faults": excluded,
             f"error responses of {', '.join(opaque)}: {KNOWN_ERRORS}": opaque,
+            f"lasting error responses of {', '.join(brief)}: the test has them only for HTTP and Redis": brief,
+            f"error responses for more than {errors_s:g} s: {longer}": lasting,
+            f"a rejected produce to {', '.join(spared)}: the repeated error has caused no produce there": spared,
             f"outages of more than {self.outage_length_s:g} s: --outage SECONDS": "outage" in seen,
             "the other moments: leave out --moments": self.moments is not None,
             f"{NAMES.listed(never)}: no moment has come at which they can strike": never,

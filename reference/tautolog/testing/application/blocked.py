@@ -113,6 +113,11 @@ def is_in_crash_loop(progress: Progress, now: float) -> bool:
     )
 
 
+def is_suspected(progress: Progress, now: float) -> bool:
+    """Whether the service repeats a fetch, so that a partition may turn out to be blocked."""
+    return bool(_refetches(progress, now)) or is_in_crash_loop(progress, now)
+
+
 def is_stuck(progress: Progress, now: float) -> bool:
     """Whether waiting is of no more use. The repetitions may have begun after the last progress, and get their whole timeout too."""
     if _has_lasted(_crash_loop(progress, now), progress):  # each start resets the timeout of `progress`

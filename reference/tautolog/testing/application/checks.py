@@ -35,6 +35,7 @@ from tautolog.testing.application.ids.watcher import Watcher
 from tautolog.testing.application.load import Load, produce
 from tautolog.testing.application.places import Places, reader
 from tautolog.testing.application.real import Check, Deadline
+from tautolog.testing.application.repeats import Repeats
 from tautolog.testing.application.shell import CommandFailed, Shell
 from tautolog.testing.fixtures.last_read import Reader
 from tautolog.testing.fixtures.record import Record, as_record
@@ -125,13 +126,16 @@ class Setting(NamedTuple):
             injects_faults=True,
             knows_dead_letters=bool(arguments.dead_letters),
             tolerates_doubts=arguments.faults is None and not has_dependencies,
+            seeds=self.forecast.seeds,
+            results_topics=list(map(self.kafka.real_name, arguments.deciding_topics)),
         )
 
     def driver(self, check: Check) -> Driver:
         """Return the driver. It follows all programs, because another program may be a later stage of this program."""
         programs = (program for program in self.kafka.programs if program.is_open)
         actors = [actor_prefix(name) for program in programs for name in program._commands]  # noqa: SLF001  # users need not see it
-        return Driver(self.ask, self.control, check, actors, self.deadline)
+        repeats = Repeats(is_chosen="reject_produce" in self.forecast.kinds)
+        return Driver(self.ask, self.control, check, actors, self.deadline, repeats)
 
     def partitions(self, topic: str) -> int:
         """Return how many partitions a topic has. It is created if it does not exist."""
@@ -275,7 +279,9 @@ def _experiment(setup: Setup, setting: Setting, announce: Callable[[ProgramState
 
     runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run())
     check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow, arguments.require)
-    experiment = Experiment(check, arguments.records, setup.driver.deadline, setting.forecast.outages)
+    experiment = Experiment(
+        check, arguments.records, setup.driver.deadline, setting.forecast.outages, setup.driver.repeats
+    )
     try:
         experiment.begin(setup.places)
     except BegunTooEarly:  # it comes at most once for each command

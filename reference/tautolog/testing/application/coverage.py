@@ -6,10 +6,9 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from tautolog.local.programs.faults import Fault
-from tautolog.local.programs.names import NAMES
+from tautolog.local.programs.names import MOST_REQUESTS, NAMES
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.check import Interrupted
-from tautolog.testing.application.schedule import MOST_REQUESTS
 
 
 class Coverage:

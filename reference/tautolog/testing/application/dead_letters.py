@@ -1,6 +1,7 @@
 """Finds the records that an application has given up, from its dead letters.
 
 A dead letter has the value of its record: as it is, or inside of a JSON document, as an object, a text or base64.
+An object may have got more fields, such as the error.
 
 A test may not name the place of the dead letters. Then each place that the program writes after an error could have them, but most
 such places are logs. So only a topic that has the record shows that it is not lost. A file that has it, and a place that cannot be read,
@@ -56,16 +57,41 @@ def _parts(value: bytes) -> Iterator[bytes]:
             yield json.dumps(node).encode()
 
 
+def _objects(parts: Iterable[bytes]) -> Iterator[dict[str, object]]:
+    """Yield the parts that are JSON objects with at least one field."""
+    for part in parts:
+        with suppress(ValueError, RecursionError):
+            if part.startswith(b'{"'):
+                yield json.loads(part)
+
+
+def _without_added_fields(parts: Iterable[bytes], shapes: Iterable[tuple[str, ...]]) -> list[bytes]:
+    """Reduce the objects among the parts to each of these lists of fields. The longest value comes first."""
+    reduced = (
+        json.dumps({name: document[name] for name in shape}, sort_keys=True).encode()
+        for document in _objects(parts)
+        for shape in shapes
+        if document.keys() > set(shape)
+    )
+    return sorted(reduced, key=len, reverse=True)
+
+
 def given_up(letters: Iterable[Record], values: Sequence[bytes | None]) -> tuple[set[int], list[Record]]:
     """Return the positions of the `values` that a dead letter may stand for, and the dead letters that have none of them."""
     positions: dict[bytes, list[int]] = {}
+    shapes: list[tuple[str, ...]] = []
     found: set[int] = set()
     strangers = []
     for letter in letters:
         if not positions:
             for position, value in enumerate(values):
                 positions.setdefault(_plain(value or b""), []).append(position)
-        matches = [position for part in _parts(letter.value or b"") for position in positions.get(part, ())]
+            shapes = sorted(set(map(tuple, _objects(positions))))
+        parts = list(_parts(letter.value or b""))
+        matches = [position for part in parts for position in positions.get(part, ())]
+        if not matches:
+            reduced = _without_added_fields(parts, shapes)
+            matches = next((positions[part] for part in reduced if part in positions), [])
         found.update(matches)
         if not matches:
             strangers.append(letter)
@@ -120,7 +146,13 @@ class Unnamed:
         names.add(_plain(value))
         if record.topic.encode() in self._fields:
             names.add(b"%d" % record.offset)
-        return bool(names & self._fields) or (not value.isalnum() and value in self._text)
+        if names & self._fields or (not value.isalnum() and value in self._text):
+            return True
+        return any(own.items() <= other.items() for own in _objects([_plain(value)]) for other in self._documents)
+
+    @cached_property
+    def _documents(self) -> list[dict[str, object]]:
+        return list(_objects(self._fields))
 
     @cached_property
     def _numbers(self) -> set[bytes]:

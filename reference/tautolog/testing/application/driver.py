@@ -5,10 +5,11 @@ Both checks use it. They only say which input comes while a fault waits, and rea
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
-from tautolog.local.programs.faults import Fault, variable_of
+from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import giving_up
 from tautolog.testing.application.check import Interrupted
@@ -18,10 +19,12 @@ from tautolog.testing.application.history import (
     FaultArmed,
     FaultBegan,
     FaultEnded,
+    History,
     Skipped,
     Supervised,
 )
 from tautolog.testing.application.real import POLL_S, QUICK_POLL_S, Check, Deadline, Monitor
+from tautolog.testing.application.repeats import Repeats
 
 Feed = Iterator[None]
 """Each step sends some input, or waits a little. It ends when more input is of no use."""
@@ -31,7 +34,7 @@ class BegunTooEarly(Exception):  # noqa: N818  # named after what happened
     """The input has begun before a consumer with `auto.offset.reset=latest`, so that input proves nothing."""
 
 
-def _supervised(now: float, state: ProgramState) -> Supervised:
+def _supervised(now: float, state: ProgramState, used: set[str]) -> Supervised:
     return Supervised(
         now,
         exits=state.exits,
@@ -39,6 +42,7 @@ def _supervised(now: float, state: ProgramState) -> Supervised:
         topics=sorted({topic for topic, *_ in state.reads}),
         moments=sorted(state.seen),
         uncommitted=sorted({place for command in state.commands.values() for place in command.uncommitted}),
+        unused=sorted(state.requests.keys() - used),
     )
 
 
@@ -51,6 +55,7 @@ class Driver(Monitor):
         check: gets the entries of the history.
         actors: how the names of the runs of the service begin.
         deadline: ends a run that moves for ever.
+        repeats: learns which errors cause dead letters.
 
     """
 
@@ -61,9 +66,11 @@ class Driver(Monitor):
         check: Check,
         actors: list[str],
         deadline: Deadline,
+        repeats: Repeats | None = None,
     ) -> None:
         super().__init__(ask, check, actors, deadline)
         self.control = control
+        self.repeats = repeats or Repeats()
         self.moment_s = giving_up.moment_s(self.settings)
         self.state = ProgramState()
         self.topics_after_error: set[str] = set()
@@ -75,6 +82,8 @@ class Driver(Monitor):
         """The commands whose start can be seen. A wait for the others would be in vain."""
         self._awaited: set[str] = set()
         """The commands that begin at the ends of their partitions, so that the input must wait for them."""
+        self._may_start_at_end: set[str] = set()
+        """The commands whose fetches have left that open. The input waits for them too, unless that was once in vain."""
         self._fetched_at_begin: set[str] = set()
         self._used: set[str] = set()
         """The dependencies that have got a request."""
@@ -96,11 +105,12 @@ class Driver(Monitor):
         self.topics_after_error.clear()
         while True:
             self.look()
-            is_up = not self._is_starting and self._awaited <= self._consumers
+            is_up = not self._is_starting and self._awaited | self._may_start_at_end <= self._consumers
             if not giving_up.unread(self.progress) and (is_up or giving_up.is_start_overdue(self.progress, self.now())):
                 break
             self.pause()
         self._has_begun, self._fetched_at_begin = True, self._consumers
+        self._may_start_at_end &= self._consumers
         if len(self.state.commands) > 1:
             self.ask("programs.forget_failures")
         self.record(Awaited(self.now()))
@@ -118,6 +128,7 @@ class Driver(Monitor):
         if not self.progress.is_calm:
             return
         at_end = {name for name in self._consumers if self.state.commands[name].starts_at_end}
+        self._may_start_at_end = {name for name in self._consumers if self.state.commands[name].may_start_at_end}
         late = at_end - self._awaited - self._fetched_at_begin
         self._awaited |= at_end
         if late:
@@ -162,9 +173,10 @@ class Driver(Monitor):
         self._used |= {name for name, count in state.requests.items() if count}
         self._written.update(state.usual_topics, state.topics_after_error)
         self.topics_after_error.update(state.topics_after_error)
+        self.repeats.note(state, self.progress.last_fault)
         for skip in state.skips[len(self.progress.skips) :]:
             self.record(Skipped(self.now(), skip))
-        if (supervised := _supervised(self.now(), state)) != self.progress.supervised:
+        if (supervised := _supervised(self.now(), state, self._used)) != self.progress.supervised:
             self.record(supervised)
         if reason := giving_up.reason(self.progress, self.now()):
             raise Interrupted(reason)
@@ -245,23 +257,30 @@ class Driver(Monitor):
             self.refresh()
         self._armed_at = self.now()
 
-    # what makes a verdict unknown
+    def outside_deadline(self, fault: Fault | None = None) -> AbstractContextManager[None]:
+        """Return the context for the wait after an error, or for a `fault`, which counts unless it is a follow-up."""
+        if fault is not None and not fault.is_follow_up:
+            return nullcontext()
+        back_off_s = max(0, self.progress.backs_off_until - self.now())
+        return self.deadline.not_counting(back_off_s + 2 * self.settings.timeout_s + self.settings.start_timeout_s)
 
-    def require_dependencies(self) -> None:
-        """Raise if the service has gone past the proxy of a dependency."""
-        __tracebackhide__ = True
-        if unused := sorted(self.refresh().requests.keys() - self._used):
-            raise Interrupted(
-                f"the program has sent nothing to the proxy of {unused[0]}. It must take that address from its arguments "
-                f"or its environment, such as {variable_of(unused[0])}_ADDRESS. If it reads the address from a file, give the "
-                "proxy a fixed port (NAME=LOCAL_PORT:HOST:PORT), and write 127.0.0.1:LOCAL_PORT in that file."
-            )
+    def end_hangs(self) -> bool:
+        """Kill the readers of the partitions that hang, and return whether there were any. Read the results first."""
+        hangs = self.check.hangs
+        if any(command.commit_interval_s > self.settings.timeout_s for command in self.state.commands.values()):
+            return False  # the next commit is not yet due
+        if not (places := hangs.to_kill(self.now())):
+            return False
+        self.control("kill_readers", places)
+        self.collect_events()
+        if hangs.to_kill(self.now()):  # the reader belongs to another program of the test
+            return False
+        self.record(Excused(self.now(), "a process that hung was killed"))
+        return True
 
-    def require_own_results(self, results_topics: Collection[str]) -> None:
-        """Raise if the test takes what it has sent for results."""
+    def require(self, lacking: Callable[[History], str]) -> None:
+        """Give up if the history lacks some `evidence`."""
         __tracebackhide__ = True
-        for topic in self.settings.topics:
-            if topic in results_topics and topic not in self._written:
-                raise Interrupted(
-                    f"the test cannot fail: its results in {topic} are its own input, and the program has written nothing there; name the topic that it writes"
-                )
+        self.refresh()
+        if reason := lacking(self.check.history):
+            raise Interrupted(reason)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -9,7 +10,7 @@ from tautolog.common.text import count
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
 from tautolog.local.programs.state import ProgramState
-from tautolog.testing.application.schedule import COMMITS, command_of, runs_of
+from tautolog.testing.application.schedule import COMMITS, command_of, possible, runs_of
 
 FAULT_S: Final = {
     "kill": 0.3,
@@ -25,6 +26,8 @@ RECORDS: Final = 6
 """The usual number of inputs for one fault."""
 WORTH_ADVICE_S: Final = 20.0
 """A cause is named if it costs this time in each seed, and a quarter of the total."""
+MARGIN: Final = 2
+"""The estimate is rough, so a deadline must leave room for this multiple of it."""
 
 
 class Speed(NamedTuple):
@@ -45,12 +48,16 @@ class Forecast(NamedTuple):
     kinds: Sequence[str]
     moments: Sequence[str]
     outages: Sequence[Fault] = ()
+    deadline_s: float = math.inf
 
     def words(self, state: ProgramState, speed: Speed) -> str:
         """Return the estimate. `state` has the requests of one input."""
-        first, later = (self._costs(state, speed, is_first=is_first) for is_first in (True, False))
+        runs, later_runs = (
+            runs_of(self.seeds[0], self.kinds, self.moments, state, is_first=is_first) for is_first in (True, False)
+        )
+        first, later = _costs([[], [], *runs], state, speed), _costs(later_runs, state, speed)  # two have no faults
         costs = {cause: first[cause] + (len(self.seeds) - 1) * later[cause] for cause in first}
-        total_s = sum(costs.values()) + sum(outage.lasts_s for outage in self.outages)
+        total_s = sum(costs.values()) + sum(outage.lasts_s for outage in possible(self.outages, state))
         text = (
             f"The test will take about {_rounded(total_s)} for {count(len(self.seeds), 'seed')}, unless it finds a bug."
         )
@@ -63,25 +70,37 @@ class Forecast(NamedTuple):
         for cause, words in advice.items():
             if costs[cause] > max(WORTH_ADVICE_S * len(self.seeds), total_s / 4):
                 text += f"\nAbout {_rounded(costs[cause])} will be spent {words}"
-        return text
+        return text + self._of_deadline(runs, state, speed)
 
-    def _costs(self, state: ProgramState, speed: Speed, *, is_first: bool) -> dict[str, float]:
-        runs = runs_of(self.seeds[0], self.kinds, self.moments, state, is_first=is_first)
-        faults = [fault for run in runs for fault in run]
-        ends = sum(fault.kind in {"kill", "stop"} for fault in faults)
-        crashes = (len(faults) - ends) / 2  # many services exit after an error
-        run_count = (len(runs) + 2 * is_first) * bool(speed.run_s)
-        commits_s = 0.0
-        for fault in faults if speed.has_timer else ():
-            is_held = fault.moment in {"before_produce", "before_request"} and fault.kind not in ERRORS
-            tries = 3 if fault[:2] == ("kill", "after_commit") else is_held or fault.moment in COMMITS
-            commits_s += tries * command_of(fault, state).commit_interval_s
-        return {
-            "faults": sum(FAULT_S.get(fault.kind, OTHER_FAULT_S) for fault in faults) + run_count * speed.run_s,
-            "commits": commits_s,
-            "starts": (ends + crashes + run_count) * speed.start_s,
-            "work": (run_count * speed.size or len(faults) * RECORDS) * speed.work_s,
-        }
+    def _of_deadline(self, runs: list[list[Fault]], state: ProgramState, speed: Speed) -> str:
+        """The deadline is for each run of the comparison, but for a whole seed of the check by ids."""
+        name, parts = ("The longest run", [[run] for run in runs]) if speed.run_s else ("The first seed", [runs])
+        longest_s = max((sum(_costs(part, state, speed).values()) for part in parts), default=0)
+        if MARGIN * longest_s <= self.deadline_s:
+            return ""
+        return (
+            f"\n{name} will take about {_rounded(longest_s)}, so it may reach the deadline of {self.deadline_s:g} s, "
+            f"and end without a verdict. Give --deadline {60 * math.ceil((MARGIN + 1) * longest_s / 60)}, "
+            "or choose fewer faults with --faults, --exclude-faults or --moments."
+        )
+
+
+def _costs(runs: list[list[Fault]], state: ProgramState, speed: Speed) -> dict[str, float]:
+    faults = [fault for run in runs for fault in run]
+    ends = sum(fault.kind in {"kill", "stop"} for fault in faults)
+    crashes = (len(faults) - ends) / 2  # many services exit after an error
+    run_count = len(runs) if speed.run_s else 0
+    commits_s = 0.0
+    for fault in faults if speed.has_timer else ():
+        is_held = fault.moment in {"before_produce", "before_request"} and fault.kind not in ERRORS
+        tries = 3 if fault[:2] == ("kill", "after_commit") else is_held or fault.moment in COMMITS
+        commits_s += tries * command_of(fault, state).commit_interval_s
+    return {
+        "faults": sum(FAULT_S.get(fault.kind, OTHER_FAULT_S) for fault in faults) + run_count * speed.run_s,
+        "commits": commits_s,
+        "starts": (ends + crashes + run_count) * speed.start_s,
+        "work": (run_count * speed.size or len(faults) * RECORDS) * speed.work_s,
+    }
 
 
 def _rounded(seconds: float) -> str:

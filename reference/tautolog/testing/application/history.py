@@ -49,6 +49,10 @@ class CheckSettings:
     tolerates_doubts: bool = False
     """Whether the test goes on without a record that such a place may have. A test that has neither chosen faults nor
     dependencies may have been written for 0.4, which had no errors, and it must still pass for a correct program."""
+    seeds: Sequence[int] = ()
+    """The seeds that must end. A history of 0.8 does not name them."""
+    results_topics: Sequence[str] = ()
+    """The topics of results that can let the test pass by themselves."""
 
 
 @attrs.frozen
@@ -253,6 +257,8 @@ class Supervised:
     """The moments that it has had."""
     uncommitted: Sequence[Place] = ()
     """The partitions that it reads for a group, and in which it has never committed."""
+    unused: Sequence[str] = ()
+    """The dependencies whose proxies have never got a request."""
 
 
 @attrs.frozen

@@ -172,16 +172,17 @@ def _entry(data: dict[str, Any]) -> Entry:
 
 
 def add_files(error: NotProcessed, history: History, passwords: Passwords, folder: Path | None, *more: str) -> None:
-    """Save the history and the picture of a failure in `folder`, and add their paths and `more` lines to its message."""
+    """Mask a failure, save its history and its picture in `folder`, and add their paths and `more` to its message."""
     found = []
     if error.story is not None:
+        error.story = error.story.masked(passwords.hide)
         picture = _new_file("story-", ".html", folder)
         picture.write_text(error.story.picture(), encoding="utf-8")
         found.append(f"Picture:       {picture}")
     error.history_path = _new_file("history-", ".jsonl", folder)
     write(error.history_path, history, passwords)
     found.append(f"History:       {error.history_path}")
-    error.args = ("\n".join([error.args[0], *found, *more]),)
+    error.args = ("\n".join([passwords.hide(error.args[0]), *found, *more]),)
 
 
 def _new_file(prefix: str, suffix: str, folder: Path | None) -> Path:

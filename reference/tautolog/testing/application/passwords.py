@@ -2,6 +2,9 @@
 
 A password is known by its place: after a name such as `DB_PASSWORD`, or in a URL. One that the options or the environment have in such a
 place is then hidden wherever it appears, because a program may print it without its name.
+
+The command and pytest get the same texts, because `history_file.add_files` masks the message, the picture and the
+history of a failure before either sees them. Files that a rerun reads, such as the options, keep their values.
 """
 
 from __future__ import annotations
@@ -70,6 +73,8 @@ class Passwords:
 
     def __init__(self, texts: Iterable[str], *variables: Mapping[str, str]) -> None:
         texts, pairs = list(texts), [pair for mapping in variables for pair in mapping.items()]
+        self._texts: list[str] = texts
+        self._variables = variables
         known = {value for name, value in pairs if re.search(rf"{_NAME}$", name, re.IGNORECASE)}
         for text in (*texts, *(value for _, value in pairs)):
             for found in (found for place in _PLACES for found in place.finditer(text)):
@@ -82,6 +87,13 @@ class Passwords:
             re.compile(re.escape(text) if len(text) > 2 * _SHORTEST else rf"(?<![^\W_]){re.escape(text)}(?![^\W_])")
             for text in reversed(secrets)
         ]
+
+    def __or__(self, other: Passwords) -> Passwords:
+        return Passwords([*self._texts, *other._texts], *self._variables, *other._variables)
+
+    def occur_in(self, text: str) -> bool:
+        """Whether a text has one of the passwords of the options or the variables."""
+        return any(secret.search(text) for secret in self._known)
 
     def hide(self, text: str, mask: Callable[[str], str] = lambda _: HIDDEN) -> str:
         """Return the text with stars, or another `mask`, in the place of each password."""

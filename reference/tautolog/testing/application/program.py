@@ -269,15 +269,17 @@ class Program:
             records: the number of records or requests per run with `compare`.
             start_timeout: the program's startup timeout, in seconds. By default 60, or `timeout` if that is longer.
             exclude_faults: the faults to leave out, such as `outage`.
-            outage: how long each dependency is down in its outage, in seconds. By default 30.
+            outage: how long each dependency is down in its outage, in seconds. By default 30. Its error responses last
+                as long, but at most 10 s.
             require: `recovery` fails the test if the program hangs after a fault, or gives up healthy inputs. Otherwise that is only
                 named, in `not_recovered`.
 
         """
         __tracebackhide__ = True
-        from tautolog.testing.application import checks, history_file  # noqa: PLC0415  # other tests need not load it
+        from tautolog.testing.application import checks, evidence, history_file  # noqa: PLC0415  # other tests need not load it
         from tautolog.testing.application.arguments import Arguments  # noqa: PLC0415  # same
         from tautolog.testing.application.forecast import Forecast  # noqa: PLC0415  # same
+        from tautolog.testing.application.history import SeedEnded  # noqa: PLC0415  # same
         from tautolog.testing.application.recovery import sentences  # noqa: PLC0415  # same
         from tautolog.testing.application.schedule import outages  # noqa: PLC0415  # same
         from tautolog.testing.application.servers import SHORT_CONNECTIONS  # noqa: PLC0415  # same
@@ -316,9 +318,11 @@ class Program:
             last_value=last_value,
             ignore=ignore,
         )
-        limit = Deadline(deadline, self._progress or _logging(), self._say or _log.info)
+        self._passwords |= Passwords(line for line in (reset, load_command) if isinstance(line, str))
+        hide, say = self._passwords.hide, self._say or _log.info
+        limit = Deadline(deadline, self._progress or _logging(), lambda text: say(hide(text)))
         planned_outages = outages(kinds, times, self._dependencies, arguments.outage_length_s)
-        forecast = Forecast(options.seeds(numbers), kinds, times, planned_outages)
+        forecast = Forecast(options.seeds(numbers), kinds, times, planned_outages, deadline)
         setting = checks.Setting(
             self._kafka,
             self._ask,
@@ -341,22 +345,29 @@ class Program:
                     limit.begin(f"seed {seed}")
                     try:
                         check.run(seed, kinds, times)
-                        driver.require_own_results(list(map(self._kafka.real_name, arguments.deciding_topics)))
+                        driver.require(evidence.of_results)
+                        if arguments.compares:  # the check by ids needs this entry for its own verdict
+                            driver.record(SeedEnded(driver.now(), seed))
                     except NotProcessed:
                         self._failed(seed, coverage.records, len(coverage.faults))
                         raise
                     self._passed(seed, coverage.records, len(coverage.faults))
+                driver.require(evidence.lacking)
         except NotProcessed as error:
             history_file.add_files(error, driver.check.history, self._passwords, self._folder, *again)
             raise
         finally:
-            self.not_recovered = sentences(driver.check.setbacks)
+            self.not_recovered = list(map(hide, sentences(driver.check.setbacks)))
         check.conclude()
         for text in coverage.warnings(driver.state):
-            warnings.warn(text, stacklevel=2)
+            warnings.warn(hide(text), stacklevel=2)
         self.not_tried = [server.not_tried for server in self._servers_without_faults()]
         self.not_tried += arguments.not_tried(
-            coverage.faults, self._instances, self._dependencies, starts_at_end=driver.state.starts_at_end
+            coverage.faults,
+            self._instances,
+            self._dependencies,
+            starts_at_end=driver.state.starts_at_end,
+            rejected=driver.repeats.topics,
         )
         self.not_tried += [SHORT_CONNECTIONS] * (not self._control("servers")[1]) + coverage.undecided
         options.note_passed(self.not_recovered, self.not_tried)
@@ -404,5 +415,13 @@ class Program:
             raise Interrupted(reason)
 
     def report(self) -> str:
-        """Return the end of the output."""
-        return "\n".join([f"the end of {self._log}:", *self.output.splitlines()[-OUTPUT_LINES:]])
+        """Return the end of the output, with its passwords masked."""
+        return f"the end of {self._log}:\n" + self._passwords.hide("\n".join(self.output.splitlines()[-OUTPUT_LINES:]))
+
+
+def passwords_of(programs: Iterable[Program]) -> Passwords:
+    """Return the passwords of the environment and of these programs."""
+    found = Passwords([], os.environ)
+    for program in programs:
+        found |= program._passwords  # noqa: SLF001  # users need not see it
+    return found

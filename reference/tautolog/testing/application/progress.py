@@ -77,6 +77,8 @@ class Progress:
         self.advanced_at = -math.inf
         """The time of the last progress. Unlike the timeout, it does not begin again when a process starts."""
         self.struck: list[Struck] = []
+        self.last_fault: Fault | None = None
+        """The last fault that has struck, unless the next one is armed."""
         self.armed_at: float | None = None
         """When the last fault was armed."""
         self._changelogs: Changelogs = earlier._changelogs if earlier else Changelogs(settings)  # noqa: SLF001  # same class
@@ -112,7 +114,7 @@ class Progress:
                 self.started_at = self._moved_at = entry.seconds
                 self._changelogs.wait_again()
             case FaultArmed():
-                self.armed_at = entry.seconds
+                self.armed_at, self.last_fault = entry.seconds, None
             case FaultBegan():
                 self._is_held_up = True
             case FaultEnded():
@@ -137,6 +139,7 @@ class Progress:
             self.struck.append(
                 Struck(entry.fault, entry.seconds if self.armed_at is None else self.armed_at, entry.seconds)
             )
+        self.last_fault = self.struck[-1].fault if self.struck else None
         self._is_held_up = False
         self._changelogs.wait_again()
 

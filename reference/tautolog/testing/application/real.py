@@ -16,7 +16,7 @@ from tautolog.history.consumption import Event
 from tautolog.testing.application.check import Interrupted
 from tautolog.testing.application.history import CheckSettings, Entry, GaveUp, History, Position
 from tautolog.testing.application.progress import Progress
-from tautolog.testing.application.recovery import Setback
+from tautolog.testing.application.recovery import Hangs, Setback
 
 POLL_S: Final = 0.08
 QUICK_POLL_S: Final = 0.01
@@ -37,6 +37,10 @@ class Check(Protocol):
     @property
     def progress(self) -> Progress:
         """How far the service is after them."""
+
+    @property
+    def hangs(self) -> Hangs:
+        """Which of its partitions wait."""
 
     @property
     def setbacks(self) -> list[Setback]:
@@ -88,6 +92,17 @@ class Deadline:
         """Give the present run more time."""
         self._extension_s += seconds
 
+    @contextmanager
+    def not_counting(self, waits_s: float) -> Iterator[None]:
+        """The time of the block does not count. It must still end, so it gets its `waits_s` and a deadline of its own."""
+        __tracebackhide__ = True
+        began, before_s = time.monotonic(), self._extension_s
+        self.extend(waits_s + self._seconds)
+        try:
+            yield
+        finally:
+            self._extension_s = before_s + time.monotonic() - began
+
     def note(self, progress: str) -> None:
         """Show the progress, or raise `Interrupted`."""
         __tracebackhide__ = True
@@ -95,7 +110,7 @@ class Deadline:
         if spent_s > self._seconds + self._extension_s:
             raise Interrupted(
                 f"{self._name} has not ended within the deadline of {self._seconds:g} s ({progress}). "
-                "Choose a longer deadline, or fewer faults."
+                "Raise --deadline, or choose fewer faults with --faults, --exclude-faults or --moments."
             )
         self._show(f"{self._name}: {spent_s:.0f} s, {progress}")
 

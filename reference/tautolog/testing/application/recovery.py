@@ -8,13 +8,13 @@ service that is stuck and repeats a refused commit; without that requirement, it
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 from tautolog.client.backlog import Place
 from tautolog.history.consumption import Event
 from tautolog.local.programs.names import ERRORS
-from tautolog.testing.application import fixes
+from tautolog.testing.application import blocked, fixes
 from tautolog.testing.application.check import RECOVERY, ROUNDS, NotRecovered
 from tautolog.testing.application.history import Entry, FaultEnded, Position
 from tautolog.testing.application.progress import Progress, Struck
@@ -77,48 +77,80 @@ def refused_commits(progress: Progress, now: float) -> NotRecovered | None:
     return Setback(text, fixes.REFUSED_COMMIT, cause, progress.events).failure()
 
 
-class Hangs:
-    """Finds the kills of a service that hung. It takes each entry after the `progress`.
+class _Wait(NamedTuple):
+    """A partition in which records wait. It `has_new` records if some have come after the last error."""
 
-    The test also kills a process that commits nothing because it has nothing to do. So a kill counts only if a partition has got
-    records since the error, and they have waited.
+    committed: int
+    has_new: bool
+    since: float
+
+
+class Hangs:
+    """Finds the partitions that hang after an error, and the kills of their readers. It takes each entry after `progress`.
+
+    A partition hangs if records wait in it, and for the timeout none of them gets a result, a dead letter or a commit.
+    Some must have come after the error, because a service may leave a failed commit to the next record. Work in another
+    partition excuses it only if that partition has waited at least as long, because a slow service takes them in turn.
+
+    The supervisor also kills a process that commits nothing because it has nothing to do. So a kill counts only if a
+    partition hangs. `finished` returns the partitions whose records are known to need no more work.
     """
 
-    def __init__(self, progress: Progress) -> None:
+    def __init__(self, progress: Progress, finished: Callable[[], Collection[Place]] = tuple) -> None:
         self.setbacks: list[Setback] = []
-        self._progress = progress
+        self._progress, self._finished = progress, finished
         self._ends: dict[Place, int] = {}
         """Where each partition has ended when the last error was over."""
-        self._waiting: dict[Place, tuple[int, float]] = {}
-        """The partitions with new records that are not done, each with its committed offset, and the time since which it stays."""
+        self._waiting: dict[Place, _Wait] = {}
+        self._may_kill = False
+        """Whether the last fault was an error, and no kill has followed. If one kill does not help, more will not."""
 
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
         progress = self._progress
         match entry:
-            case FaultEnded(has_struck=True) if entry.fault.kind in ERRORS:
-                self._ends = {standing[:2]: standing.end for standing in progress.backlog} | progress.ends
-                self._waiting = {}
+            case FaultEnded(has_struck=True):
+                self._may_kill = entry.fault.kind in ERRORS
+                if self._may_kill:
+                    self._ends = {standing[:2]: standing.end for standing in progress.backlog} | progress.ends
+                    self._waiting = {}
             case Position() if self._ends:
                 self._note_position(entry.seconds)
-            case Event(kind="hung") if self._has_waited(entry.seconds):
+            case Event(kind="hung") if self._hanging(entry.seconds, 1 - SLACK_SHARE):
+                self._may_kill = False
                 error = next(struck for struck in reversed(progress.struck) if struck.fault.kind in ERRORS)
                 text = f"the service hung after {named(error.fault)}: the test had to kill {entry.actor}, which {entry.text}"
                 self.setbacks.append(Setback(text, f"{ONLY_SLOW}\n{fixes.HANG}", error, progress.events))
 
-    def note_result(self) -> None:
-        """Note that the service has a new result, so it works although it does not commit."""
-        self._waiting = {}
+    def note_work(self, now: float, places: Collection[Place] | None = None) -> None:
+        """Note a result, a dead letter or a commit in these partitions. Without `places`, it may belong to any."""
+        waits = [wait for place, wait in self._waiting.items() if places is None or place in places]
+        oldest = min((wait.since for wait in waits), default=math.inf)
+        for place, wait in self._waiting.items():
+            if wait.since >= oldest:
+                self._waiting[place] = wait._replace(since=now)
+
+    def to_kill(self, now: float) -> list[Place]:
+        """Return the partitions whose readers the runner must kill, before it gives up on a silent service."""
+        progress = self._progress
+        is_due = self._may_kill and (self._hanging(now, 1) or progress.has_timed_out(now))
+        return self._hanging(now, 1 - SLACK_SHARE) if is_due and not blocked.is_suspected(progress, now) else []
 
     def _note_position(self, now: float) -> None:
-        before, self._waiting = self._waiting, {}
-        for standing in self._progress.backlog:
-            place, is_done = standing[:2], standing.is_done if self._progress.commits else standing.is_fetched
-            if not is_done and standing.end > self._ends.get(place, 0):
-                committed, since = before.get(place, (standing.committed, now))
-                self._waiting[place] = standing.committed, since if committed == standing.committed else now
+        progress, before, finished = self._progress, self._waiting, self._finished()
+        offsets = {standing[:2]: standing.committed for standing in progress.backlog}
+        self.note_work(now, [place for place, wait in before.items() if offsets.get(place) != wait.committed])
+        self._waiting = {}
+        for standing in progress.backlog:
+            place, is_done = standing[:2], standing.is_done if progress.commits else standing.is_fetched
+            if standing.is_read and not is_done and place not in finished:
+                has_new, last = standing.end > self._ends.get(place, 0), before.get(place)
+                since = last.since if last and last.has_new == has_new else now
+                self._waiting[place] = _Wait(standing.committed, has_new, since)
 
-    def _has_waited(self, now: float) -> bool:
-        progress = self._progress
-        latest = now - (1 - SLACK_SHARE) * progress.settings.timeout_s
-        return progress.undisturbed_since(now) <= latest and any(since <= latest for _, since in self._waiting.values())
+    def _hanging(self, now: float, share: float) -> list[Place]:
+        """Return the partitions that have waited for a share of the timeout."""
+        latest = now - share * self._progress.settings.timeout_s
+        if self._progress.undisturbed_since(now) > latest:
+            return []
+        return [place for place, wait in self._waiting.items() if wait.has_new and wait.since <= latest]

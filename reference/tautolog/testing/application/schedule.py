@@ -19,6 +19,9 @@ missing result, and a kill cannot. The comparison has a verdict only at the end 
 run takes as many faults as its input allows, because a program may need seconds to start. But no kill follows an error in the same run,
 because the records that are delivered again could repair what the error has lost. Only the last run of the first seed repeats an error
 with a kill after the next commit, to find a service that keeps a failed record in memory for a retry.
+
+The next error may crash a service, too. So after each error, both checks wait until its records are *settled*: they
+have their results, or are committed. An error that has caused a dead letter comes again; see `repeats`.
 """
 
 from __future__ import annotations
@@ -28,15 +31,13 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from tautolog.local.programs.faults import Fault, moments_of
-from tautolog.local.programs.names import ERRORS, FAULTS, MOMENTS, UNDER_LOAD
+from tautolog.local.programs.names import ERRORS, ERRORS_S, FAULTS, MOMENTS, MOST_REQUESTS, UNDER_LOAD
 from tautolog.local.programs.state import CommandState, ProgramState
 
 COMMITS: Final = frozenset({"before_commit", "after_commit"})
 PRODUCES: Final = frozenset({"before_produce", "after_produce"})
 MOST_TOPICS: Final = 4
 """How many of the topics that a command writes get faults of their own in one seed."""
-MOST_REQUESTS: Final = 20
-"""How many requests of a record to one dependency get their own faults."""
 
 
 class Plan(NamedTuple):
@@ -54,7 +55,9 @@ def plan(seed: int, kinds: Sequence[str], moments: Sequence[str], state: Program
     whole = Plan([], [], [], [], [])
     has_several = len(state.commands) > 1
     for name, command in state.commands.items():
-        own = _of_command(seed, kinds, moments, command, state.instances)
+        # A command that produces only dead letters has no produce for which a fault could wait.
+        absent = PRODUCES if state.rejected_topics and not command.usual_topics else ()
+        own = _of_command(seed, kinds, [moment for moment in moments if moment not in absent], command, state.instances)
         if has_several and not command.seen and UNDER_LOAD in moments:
             chance = random.Random(f"{seed} {name}")  # noqa: S311  # no secret
             own.first_kind.extend(
@@ -66,9 +69,20 @@ def plan(seed: int, kinds: Sequence[str], moments: Sequence[str], state: Program
 
 
 def outages(kinds: Sequence[str], moments: Sequence[str], dependencies: Iterable[str], lasts_s: float) -> list[Fault]:
-    """Return an outage of each dependency, for all commands. They come in turn, because a service that waits for one uses no other."""
-    is_chosen = "outage" in kinds and "from_request" in moments
-    return [Fault("outage", "from_request", name, lasts_s=lasts_s) for name in dependencies if is_chosen]
+    """Return the lasting error responses, and then the outage, of each dependency, for all commands.
+
+    They come in turn, because a service that waits for one dependency uses no other.
+    """
+    names = list(dependencies) if "outage" in kinds and "from_request" in moments else []
+    resets = [Fault("outage", "from_request", name, lasts_s=lasts_s) for name in names]
+    if "fail_request" not in kinds:
+        return resets
+    return [Fault("fail_request", "before_request", name, lasts_s=min(lasts_s, ERRORS_S)) for name in names] + resets
+
+
+def possible(faults: Iterable[Fault], state: ProgramState) -> list[Fault]:
+    """Leave out the lasting errors of each dependency whose protocol has none."""
+    return [fault for fault in faults if not fault.is_lasting_error or fault.dependency in state.with_lasting_errors]
 
 
 def _of_command(seed: int, kinds: Sequence[str], moments: Sequence[str], command: CommandState, instances: int) -> Plan:

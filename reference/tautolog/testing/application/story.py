@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -57,6 +57,14 @@ class Story(NamedTuple):
         lines = [f"  {self._time(event)}  {event.actor:{width}}  {words}" for event, words, _ in self.steps]
         return "\n".join([f"{self.headline} ({self.place})", *(lines or ["  No consumer was seen to fetch it."])])
 
+    def masked(self, hide: Callable[[str], str]) -> Story:
+        """Return a copy whose texts have passed through `hide`."""
+        steps = [
+            Step(event._replace(actor=hide(event.actor), text=hide(event.text)), hide(words), is_routine)
+            for event, words, is_routine in self.steps
+        ]
+        return Story(hide(self.headline), hide(self.place), steps, self.began)
+
     def _time(self, event: Event) -> str:
         return f"{event.seconds - self.began:7.3f} s"
 
@@ -105,7 +113,9 @@ def named(fault: Fault) -> str:
     ('cut-off at after_commit', 'reset at before_request of db')
     """
     target = f" of {fault.dependency}" if fault.dependency else f" to {fault.topic}" * bool(fault.topic)
-    return f"{NAMES.name(fault.kind)} at {fault.moment}{target}"
+    length = f" for {fault.lasts_s:g} s" if fault.is_lasting_error else ""
+    letters = f" with reject-produce to {fault.dead_letters}" if fault.dead_letters else ""
+    return f"{NAMES.name(fault.kind)} at {fault.moment}{target}{length}{letters}"
 
 
 def when(faults: Sequence[Fault]) -> str:

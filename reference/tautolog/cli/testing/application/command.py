@@ -25,7 +25,7 @@ from tautolog.cli.remote import pair, pairs
 from tautolog.cli.testing.application import option_file
 from tautolog.cli.testing.application.reports import Verdict, write_without_verdict
 from tautolog.cli.testing.application.schemas import PLACEHOLDER, with_schema_registry
-from tautolog.local.programs.names import ALL_MOMENTS, NAMES, OUTAGE_S
+from tautolog.local.programs.names import ALL_MOMENTS, ERRORS_S, NAMES, OUTAGE_S
 from tautolog.testing.application.passwords import Passwords
 from tautolog_files import expand
 
@@ -247,7 +247,8 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
 @click.option(
     "--outage",
     type=option_types.Amount("seconds", 1, 86_400),
-    help=f"Seconds for which each dependency is down in its outage.  [default: {OUTAGE_S}]",
+    help=f"Seconds for which each dependency is down in its outage. Its error responses last as long, but at most "
+    f"{ERRORS_S} s.  [default: {OUTAGE_S}]",
 )
 @click.option(
     "--moments",
@@ -532,7 +533,7 @@ def _run(
     try:
         with warnings.catch_warnings(record=True) as caught, printing.status() as progress:
             warnings.simplefilter("always", UserWarning)
-            program.report_to(passed, _repeat, ended, progress, partial(_say, _passwords(options)))
+            program.report_to(passed, _repeat, ended, progress, printing.above_status)
             program._passwords = _passwords(options)  # noqa: SLF001  # users need not see it
             struck = program.assert_survives(
                 options["topics"],
@@ -555,16 +556,12 @@ def _run(
             first, *rest = verdict.failure.split("\n")
             verdict.failure = "\n".join([first, *why_not_served(), *rest])
     except CommandFailed:  # the program may have failed before it has created its table
-        printing.lines(_passwords(options).hide(program.report()), err=True)
+        printing.lines(program.report(), err=True)
         raise
     verdict.warnings = [str(one.message) for one in caught]
     verdict.not_recovered = program.not_recovered
     verdict.not_tried, verdict.output, verdict.total_s = program.not_tried, program.output, time.monotonic() - began
     return verdict
-
-
-def _say(passwords: Passwords, text: str) -> None:
-    printing.above_status(passwords.hide(text))
 
 
 def _repeat(seed: int) -> str:

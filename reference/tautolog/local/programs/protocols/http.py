@@ -20,6 +20,7 @@ class HttpParser(Parser):
     """It gives up after a pipeline, and when the connection switches to another protocol."""
 
     error = "503 Service Unavailable"
+    can_last = True
     last_response = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 
     def __init__(self) -> None:

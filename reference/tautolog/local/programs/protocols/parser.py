@@ -10,6 +10,8 @@ class Parser:
 
     error: ClassVar[str] = ""
     """The error that the program gets, in the words of a story."""
+    can_last: ClassVar[bool] = False
+    """Whether a real server may respond to each request with this error for a while. A deadlock does not last."""
     last_response: ClassVar[bytes] = b""
     """If there is one, the proxy sends it after `refuse`, and ends its responses."""
 

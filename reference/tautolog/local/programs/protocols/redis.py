@@ -40,6 +40,7 @@ class RedisParser(Parser):
     """Only whole commands pass. It gives up at a command that is no array of strings."""
 
     error = "READONLY"
+    can_last = True
 
     def __init__(self) -> None:
         super().__init__()

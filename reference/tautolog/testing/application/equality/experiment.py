@@ -14,7 +14,8 @@ from tautolog.testing.application.equality.items import Item
 from tautolog.testing.application.equality.rules import EqualityCheck, halves
 from tautolog.testing.application.equality.task import CHUNK, RESERVE, TIMER_S, Task
 from tautolog.testing.application.real import Deadline
-from tautolog.testing.application.schedule import runs_of
+from tautolog.testing.application.repeats import Repeats
+from tautolog.testing.application.schedule import possible, runs_of
 
 SIZE: Final = 37
 """The default number of records, which is enough for the faults of a run. The number is prime, so that a program which
@@ -29,17 +30,22 @@ SHRINK_S: Final = 25.0
 class Experiment:
     """The seeds of one program. `size` is the number of records in a run, if the user has chosen it.
 
-    Each of the `outages` has a run of its own, at the end of the first seed.
+    Each of the `outages` has a run of its own, at the end of the first seed. So has each of the `repeats`.
     """
 
     def __init__(
-        self, check: EqualityCheck, size: int | None, deadline: Deadline, outages: Sequence[Fault] = ()
+        self,
+        check: EqualityCheck,
+        size: int | None,
+        deadline: Deadline,
+        outages: Sequence[Fault] = (),
+        repeats: Repeats | None = None,
     ) -> None:
         self.check = check
         self.coverage = check.coverage
         self._baseline, self._source, self._deadline = check.baseline, check.source, deadline
         self._size = size or check.source.size or SIZE + RESERVE * (not check.source.topics)
-        self._outages = outages
+        self._outages, self._repeats = outages, repeats or Repeats()
         self._seeds = 0
 
     def begin(self, places: Collection[str]) -> None:
@@ -54,7 +60,8 @@ class Experiment:
         """Run one seed, or raise `NotProcessed`."""
         __tracebackhide__ = True
         planned = runs_of(seed, kinds, moments, self._baseline.state, is_first=not self._seeds)
-        runs = list(self._tasks(planned + [[outage] for outage in self._outages if not self._seeds]))
+        outages = [] if self._seeds else possible(self._outages, self._baseline.state)
+        runs = [*self._tasks(planned), *(Task("", self.check.items, [outage]) for outage in outages)]
         self._seeds += 1
         before, number = len(self.coverage.faults), 0
         while runs:
@@ -69,6 +76,8 @@ class Experiment:
             if left:
                 runs.append(task._replace(faults=left))
             runs[:0] = self._decide(found)
+            if repeat := self._repeats.take():
+                runs.insert(0, Task("", self.check.items, [repeat]))
         self.check.require_no_doubts()
         self.coverage.require_faults(before, kinds, moments)
 

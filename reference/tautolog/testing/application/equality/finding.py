@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from tautolog.common.text import count
-from tautolog.testing.application import fixes
+from tautolog.testing.application import causes, fixes
 from tautolog.testing.application.check import Different
 from tautolog.testing.application.equality.difference import (
     SHOWN,
@@ -19,6 +19,9 @@ from tautolog.testing.application.equality.lines import KEY, Line, View
 from tautolog.testing.application.equality.task import Outcome, Task
 from tautolog.testing.application.progress import late_start, waited_in_vain
 from tautolog.testing.application.story import Story, named, tell, tell_run, when
+
+MOST_SUSPECTS: Final = 100
+"""The number of records whose events are searched for the cause of a loss."""
 
 
 class Found(NamedTuple):
@@ -91,6 +94,10 @@ def _fix(found: Found, source: Source) -> str:
     if not source.topics:
         is_accepted = not difference.extra and outcome.refused.isdisjoint(item.number for item in suspects)
         return fixes.for_lost_request(is_accepted=is_accepted) if difference.missing or outcome.refused else ""
+    records = [item.record for item in suspects or outcome.sent.values() if item.record]
+    if not difference.extra:
+        advice = {causes.fix_for(record, outcome.events, outcome.periods) for record in records[:MOST_SUSPECTS]} - {""}
+        return advice.pop() if len(advice) == 1 and (suspects or len(records) <= MOST_SUSPECTS) else ""
     is_redelivered = any(
         sum(
             event.kind == "delivered"
@@ -99,11 +106,10 @@ def _fix(found: Found, source: Source) -> str:
             for event in outcome.events
         )
         > 1
-        for record in (item.record for item in suspects or outcome.sent.values() if item.record)
+        for record in records
     )
-    if difference.extra:  # a sum that is too high lacks its right value, too
-        return fixes.DUPLICATE if is_redelivered and not (difference.missing and fault.moment == "after_commit") else ""
-    return fixes.for_loss(fault, is_redelivered=is_redelivered)
+    # A sum that is too high lacks its right value, too.
+    return fixes.DUPLICATE if is_redelivered and not (difference.missing and fault.moment == "after_commit") else ""
 
 
 def _has_other_last_values(view: View, difference: Difference) -> bool:

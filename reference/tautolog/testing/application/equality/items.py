@@ -14,6 +14,8 @@ from tautolog.testing.fixtures.record import Record
 
 DISTINCTIVE: Final = re.compile(r"\d{4}|.{8}")
 """Matches an id that a dead letter is unlikely to have by chance, as its offset or its number of attempts."""
+_LONG_ID: Final = re.compile(r"(?<![\w-])(?=[\w-]*\d)[\w-]{8,}")
+"""Matches a UUID, or another long word with a digit."""
 
 
 class Item(NamedTuple):
@@ -47,7 +49,19 @@ class Source:
 
 def marks(items: Sequence[Item]) -> dict[int, set[str]]:
     """Return the words of each item that no other has. A result with such a word probably comes from that item."""
-    words = {item.number: words_of(item.value.decode(errors="replace")) for item in items}
+    return _unique({item.number: words_of(item.value.decode(errors="replace")) for item in items})
+
+
+def long_ids(items: Sequence[Item]) -> dict[int, set[str]]:
+    """Return the UUIDs and the like in the key and the value of each record, unless another record has them too."""
+    return _unique({item.number: _long_ids_in(item.record) if item.record else set() for item in items})
+
+
+def _long_ids_in(record: Record) -> set[str]:
+    return {word for text in texts_in(record) for word in _LONG_ID.findall(text)}
+
+
+def _unique(words: Mapping[int, set[str]]) -> dict[int, set[str]]:
     counts = Counter(word for some in words.values() for word in some)
     return {number: {word for word in some if counts[word] == 1} for number, some in words.items()}
 
@@ -57,15 +71,19 @@ def origins(
 ) -> tuple[set[int], list[Record]]:
     """Return the inputs that dead letters or retries stand for, and the copies that stand for none.
 
-    A copy has the value of its input, a long number that only this input has, or an id that the service has `generated` for it.
+    A copy has the value of its input, a long number or id that only this input has, or an id that the service has
+    `generated` for it.
     """
     positions, others = given_up(copies, [item.value for item in items])
     found, strangers = {items[position].number for position in positions}, []
     owners = dict(generated)
     for number, words in marks(items).items() if others else ():
         owners |= {word: number for word in words if word.isdigit() and DISTINCTIVE.match(word)}
+    for number, words in long_ids(items).items() if others else ():
+        owners |= dict.fromkeys(words, number)
     for copy in others:
-        numbers = {owners[word] for text in texts_in(copy) for word in {text, *words_of(text)} if word in owners}
+        words = {word for text in texts_in(copy) for word in {text, *words_of(text)}} | _long_ids_in(copy)
+        numbers = {owners[word] for word in words if word in owners}
         found |= numbers
         if not numbers:
             strangers.append(copy)

@@ -10,6 +10,7 @@ from typing import Final, Literal
 import attrs
 
 from tautolog.local.programs.state import ProgramState
+from tautolog.testing.application import evidence
 from tautolog.testing.application.check import Interrupted
 from tautolog.testing.application.equality.task import CHUNK, QUIET_S, STEP_S, TIMER_S
 from tautolog.testing.application.equality.trial import Trial
@@ -56,7 +57,7 @@ class Probe(Trial):
                 f"the load has not changed the results in {', '.join(self._setup.places)}, so a comparison proves nothing. "
                 f"If the program delays its results, raise --timeout to three times that delay.{earlier}"
             )
-        self._driver.require_dependencies()
+        self._driver.require(evidence.of_dependencies)
         for key, count in self._requests().items():
             requests[key] = requests[key] or min(count, CHUNK)  # a batch has requests that no single record has
         state = self._driver.state

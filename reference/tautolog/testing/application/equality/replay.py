@@ -86,8 +86,6 @@ def _decide(log: Runs) -> None:
     check.require_no_doubts()
     if isinstance(end := log.runs[-1].end, GaveUp):
         raise Unfinished(end.reason)
-    if not tasks:
-        raise Unfinished("the history has no run with faults")
 
 
 def _smallest(check: EqualityCheck, found: Found, tasks: list[Task]) -> Found:

@@ -39,7 +39,7 @@ class Run:
         self.records: list[Sent] = []
         self.started = started
         self.progress = progress
-        self.outcome = Outcome(events=progress.events, skips=progress.skips)
+        self.outcome = Outcome(events=progress.events, skips=progress.skips, periods=progress.struck)
         self.now = self.sent_at = self.changed_at = self.read_at = started.seconds
         """The times of the runner's last entry, of the last input, of the last change of the results, and of their last read."""
         self.done_at: float | None = None
@@ -51,7 +51,7 @@ class Run:
         """The input that circles, if the runner has found one."""
         self.end: Measured | GaveUp | None = None
         self._armed: Fault | None = None
-        self._hangs = Hangs(progress)
+        self.hangs = Hangs(progress)
         self._healthy_at: dict[int, float] = {}
         """When each input was sent that the service has accepted, and does not reject."""
         self._rejected = rejected
@@ -60,7 +60,7 @@ class Run:
         """Take the next entry."""
         outcome = self.outcome
         self.progress.add(entry)
-        self._hangs.add(entry)
+        self.hangs.add(entry)
         if not isinstance(entry, Event):
             self.now = entry.seconds
         match entry:
@@ -112,12 +112,15 @@ class Run:
         # A query that has the present time in it would never come to rest.
         is_early = self.now - progress.started_at < 2 * progress.settings.timeout_s
         has_moved = has_changed and (len(lines) != len(outcome.lines) or is_early or not progress.is_committed)
-        self._note_look(read.began, has_changed=has_moved and not self._only_repeats(lines))
+        has_moved = has_moved and not self._only_repeats(lines)
+        self._note_look(read.began, has_changed=has_moved)
+        if has_moved or read.dead_letters.inserted or read.strangers.inserted:
+            self.hangs.note_work(self.now)
         self.read_at, self.is_hidden = self.now, read.is_hidden
         outcome.lines, outcome.unnamed = lines, list(read.unnamed)
         outcome.given_up = set(read.dead_letters.applied_to(sorted(outcome.given_up)))
         outcome.strangers = read.strangers.applied_to(outcome.strangers)
-        outcome.setbacks = self._hangs.setbacks + self._given_up_after_faults()
+        outcome.setbacks = self.hangs.setbacks + self._given_up_after_faults()
 
     def _only_repeats(self, lines: list[Line]) -> bool:
         """Whether the new results are copies from a loop. If they were progress, that loop would hold the run for ever."""
@@ -148,6 +151,11 @@ class Runs:
         self.runs: list[Run] = []
         self.progress = Progress(settings)
         """How far the service is in the last run."""
+
+    @property
+    def hangs(self) -> Hangs:
+        """Which partitions wait in the last run."""
+        return self.runs[-1].hangs
 
     @property
     def setbacks(self) -> list[Setback]:

@@ -16,6 +16,7 @@ from tautolog.testing.application.equality.effects import Effects
 from tautolog.testing.application.equality.items import Item
 from tautolog.testing.application.equality.lines import Line, Lines
 from tautolog.testing.application.history import Letter
+from tautolog.testing.application.progress import Struck
 from tautolog.testing.application.recovery import Setback
 
 QUIET_S: Final = 0.7
@@ -80,6 +81,8 @@ class Outcome:
     strangers: list[Letter] = attrs.field(factory=list)
     """The dead letters whose inputs are not known."""
     struck: list[Fault] = attrs.field(factory=list)
+    periods: list[Struck] = attrs.field(factory=list)
+    """The same faults, with their times."""
     left: list[Fault] = attrs.field(factory=list)
     """The faults for which the input has ended too early."""
     fed: dict[int, Fault] = attrs.field(factory=dict)

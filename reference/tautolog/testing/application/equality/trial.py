@@ -5,17 +5,19 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from functools import partial
 from itertools import groupby
 from typing import Final, NamedTuple
 
 from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.names import ERRORS, MOST_REQUESTS
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import giving_up
 from tautolog.testing.application.check import LATE_START, MISTAKES, ROUNDS, Interrupted, NotProcessed
 from tautolog.testing.application.dead_letters import Unnamed, lines_in
 from tautolog.testing.application.driver import Driver, Feed
-from tautolog.testing.application.equality.items import Item, Source, marks, origins
+from tautolog.testing.application.equality.items import Item, Source, long_ids, marks, origins
 from tautolog.testing.application.equality.lines import Line, View, lines_of
 from tautolog.testing.application.equality.run import Runs
 from tautolog.testing.application.equality.task import CHUNK, QUIET_S, RESERVE, STEP_S, TIMER_S, Baseline, Outcome, Task
@@ -34,7 +36,7 @@ from tautolog.testing.application.history import (
 from tautolog.testing.application.load import produce
 from tautolog.testing.application.places import Places
 from tautolog.testing.application.real import IDLE, POLL_S
-from tautolog.testing.application.schedule import COMMITS, MOST_REQUESTS, needs_a_batch, requests_for
+from tautolog.testing.application.schedule import COMMITS, needs_a_batch, requests_for
 from tautolog.testing.fixtures.last_read import noting_hidden
 from tautolog.testing.fixtures.record import Record
 
@@ -88,7 +90,8 @@ class Trial:
     def run(self) -> Outcome:
         """Run the task."""
         __tracebackhide__ = True
-        with self._driver.recording_interruptions():
+        driver, faults = self._driver, self._task.faults
+        with driver.recording_interruptions(), driver.outside_deadline(faults[0]) if faults else nullcontext():
             self._perform()
         return self._outcome
 
@@ -113,6 +116,8 @@ class Trial:
                 following = fault._replace(number=fault.number + 1)
                 if fault in outcome.struck and self._is_beyond(following) and following.number <= MOST_REQUESTS:
                     outcome.left.insert(0, following)
+                if outcome.left and not self._may_follow(outcome.left[0]):
+                    break
         except NotProcessed:  # the test may go on to use the program
             self._driver.control("disarm")
             raise
@@ -159,8 +164,7 @@ class Trial:
             self._send(1)  # the first record may open a connection, which needs requests of its own
         while request and self._waiting and not self._is_up:
             self._send(1)
-        # The records of the last two batches need no results, so a fault that meets them could not show a loss.
-        reserve = RESERVE if request else min(2 * baseline.batch, len(self._task.items) // 2)
+        reserve = self._reserve
         if len(self._waiting) <= reserve or (outcome.struck and len(self._waiting) < reserve + self._needed(fault)):
             return False
         self._until_idle()
@@ -171,6 +175,35 @@ class Trial:
             return is_beyond
         self._is_up = False
         self._wait_s = baseline.start_s * (fault.kind in {"kill", "stop"})
+        return True
+
+    @property
+    def _reserve(self) -> int:
+        """The records of the last two batches need no results, so a fault that meets them could not show a loss."""
+        return RESERVE if self._setup.request else min(2 * self._baseline.batch, len(self._task.items) // 2)
+
+    def _may_follow(self, fault: Fault) -> bool:
+        """Wait until a fault cannot repair what an error has lost. Return False if it needs a new run for that."""
+        __tracebackhide__ = True
+        last = self._progress.last_fault
+        if last is None or last.kind not in ERRORS or fault[:2] == ("kill", "after_commit"):  # it waits for a commit
+            return True
+        with self._driver.outside_deadline():
+            return self._until_settled()
+
+    def _until_settled(self) -> bool:
+        """Some services commit past a failed record only with a later record, so some input comes meanwhile."""
+        __tracebackhide__ = True
+        now, progress = self._driver.now, self._progress
+        self._until_idle()
+        limit, sends_at = now() + self._driver.settings.timeout_s, now()
+        while not (self._rules.is_settled() or (self._read() and self._rules.is_settled())):
+            if now() > limit or len(self._waiting) <= self._reserve:
+                return False
+            if now() >= sends_at and progress.commits and progress.is_fetched:
+                self._send(min(CHUNK, len(self._waiting) - self._reserve))
+                sends_at = now() + (TIMER_S if self._baseline.has_timer else 3 * STEP_S)
+            self._look()
         return True
 
     def _is_beyond(self, fault: Fault) -> bool:
@@ -318,7 +351,8 @@ class Trial:
         __tracebackhide__ = True
         driver, task = self._driver, self._task
         driver.pause(self._read_due - self._driver.now())
-        faults = f", {len(self._outcome.struck)} of {len(task.faults)} faults" * bool(task.faults)
+        struck = len(self._outcome.struck)
+        faults = f", {struck} of {max(struck, len(task.faults))} faults" if task.faults else ""
         driver.deadline.note(f"{max(0, len(task.items) - len(self._waiting))} of {len(task.items)} sent{faults}")
         driver.look()
         return driver.state
@@ -350,6 +384,7 @@ class Trial:
             Change.between(outcome.strangers, [Letter(letter.topic, letter.value) for letter in strangers]),
         )
         driver.record(LinesRead(driver.now(), began, *changes, unnamed, bool(hidden)))
+        driver.end_hangs()
         return True
 
     def _dead_letters(self) -> tuple[list[str], list[Record]]:
@@ -371,6 +406,8 @@ class Trial:
         generated = self._rules.effects.generated_ids(self._setup.view, self._outcome.lines)
         for text, number in generated.items():
             ids[number].add(text)
+        for number, words in long_ids(self._task.items).items():
+            ids[number] |= words
         # If not even the results show which request they are for, a dead letter need not show it either.
         is_blind = (
             self._setup.request and not generated and (self._rules.effects.untied or not self._rules.effects.fields)

@@ -49,6 +49,28 @@ class Waiting:
         fates = self.effects.fates(expected, actual, outcome.refused - usual, outcome.given_up - usual)
         return missing, self.effects.awaited(missing, fates)
 
+    def is_settled(self) -> bool:
+        """Whether no crash can repair what the last error has lost: the input is committed, or has its results."""
+        run, progress = self._run, self._run.progress
+        if self._task.expected is None or progress.is_committed or self._has_results_so_far(self._task.expected):
+            return True
+        if progress.commits or not progress.is_fetched:
+            return False
+        # Its commits never reach the end, as with a batch that is not full. So its next commit is all that can come.
+        commits = [event.seconds for event in progress.events if event.kind == "committed"]
+        faults = [event.seconds for event in progress.events if event.kind == "fault"]
+        never_commits = "before_commit" not in self._baseline.state.seen
+        return never_commits or commits[-1:] > faults[-1:] or run.now > progress.backs_off_until + TIMER_S
+
+    def _has_results_so_far(self, expected: Lines) -> bool:
+        """Only results that name their inputs can show that."""
+        outcome, effects = self._run.outcome, self.effects
+        if effects.untied or not effects.fields:
+            return False
+        due = outcome.sent.keys() - outcome.given_up - outcome.refused
+        missing = expected - (self._settings.view or View()).of(outcome.lines)
+        return all((numbers := effects.named(line)) and numbers.isdisjoint(due) for line in missing)
+
     def at_end(self) -> tuple[float, float] | None:
         """Return how long the results had stayed the same at the last read, and how long they must. None if the program has work left."""
         run, task, baseline, progress = self._run, self._task, self._baseline, self._run.progress

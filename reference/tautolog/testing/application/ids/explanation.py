@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tautolog.history.consumption import command_of
-from tautolog.testing.application import blocked, fixes
+from tautolog.testing.application import blocked, causes, fixes
 from tautolog.testing.application.check import (
     LATE_START,
     ROUNDS,
@@ -86,16 +86,9 @@ def _lost(facts: Facts, name: str) -> tuple[str, list[str]]:
 
 
 def _fix_for_loss(facts: Facts, record: Input) -> str:
-    """The fault that matters was armed when the record was committed, and has ended after its last delivery."""
-    deliveries, commit = facts.traffic.deliveries(record), next(facts.traffic.commits_past(record), None)
-    if not deliveries or commit is None or _is_before_faults(facts, record):
+    if _is_before_faults(facts, record):
         return ""
-    faults = (
-        struck.fault
-        for struck in facts.progress.struck
-        if struck.armed_at <= commit.seconds and struck.excuses_until >= deliveries[-1].seconds
-    )
-    return fixes.for_loss(next(faults, None), is_redelivered=len(deliveries) > 1)
+    return causes.fix_for(record, facts.traffic.events, facts.progress.struck, facts.later_results(record))
 
 
 def _why_lost(facts: Facts, record: Input) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from tautolog.client.backlog import Standing
+from tautolog.client.backlog import Place, Standing
 from tautolog.history.consumption import Event
 from tautolog.testing.application.comparison import Comparison, Input
 from tautolog.testing.application.history import (
@@ -95,7 +95,7 @@ class Facts:
         self.settings = settings
         self.progress = Progress(settings)
         self.traffic = Traffic(settings.topics[0], self.progress)
-        self.hangs = Hangs(self.progress)
+        self.hangs = Hangs(self.progress, self._finished_partitions)
         self.searches = Searches()
         self.comparison = Comparison({}, [])
         self.results: list[list[FoundId]] = []
@@ -111,6 +111,8 @@ class Facts:
         self.earlier_results = 0
         """The number of results that existed before the test, although their records are not in this Kafka."""
         self.copies: list[Copies] = []
+        self._result_at: dict[str, float] = {}
+        """When the first result of each id was read."""
         self._records: dict[tuple[int, int], Sent] = {}
         self._is_stale = True
         self._steps: object = None
@@ -178,8 +180,7 @@ class Facts:
         results = [change.applied_to(old) for change, old in zip(read.places, before, strict=False)]
         dead_letters = read.dead_letters.applied_to(self.dead_letters)
         if self._is_stale or (results, dead_letters) != (self.results, self.dead_letters):
-            if results != self.results:
-                self.hangs.note_result()
+            self._note_work(read.seconds, results, dead_letters)
             self.results, self.dead_letters, self._is_stale = results, dead_letters, False
             self._compare()
         self._note_repetitions(read)
@@ -191,6 +192,29 @@ class Facts:
         if (self.comparison.processed, commits) != self._steps:
             self._steps = self.comparison.processed, commits
             self.progress.moved(read.seconds)
+
+    def _note_work(self, now: float, results: list[list[FoundId]], dead_letters: list[str]) -> None:
+        """A result does not show through which partitions of the service's own topics it has come."""
+        before, after = (
+            Counter(result.id for place in places for result in place) for places in (self.results, results)
+        )
+        for name in (new := after - before):
+            self._result_at.setdefault(name, now)
+        if names := (new.keys() | (set(dead_letters) - set(self.dead_letters))) & self.sent.keys():
+            own = {standing[:2] for standing in self.progress.backlog if standing.topic not in self.settings.topics}
+            self.hangs.note_work(now, own | {(self.sent[name].topic, self.sent[name].partition) for name in names})
+
+    def _finished_partitions(self) -> set[Place]:
+        """A service that never commits shows only by later results that it has left a record behind."""
+        waiting = {
+            (record.topic, record.partition)
+            for record in self.unsettled()
+            if self.traffic.commits or not self.comparison.later_of_partition(record)
+        }
+        copied = {
+            standing[:2] for standing in self.progress.backlog if standing.end > self.progress.ends.get(standing[:2], 0)
+        }
+        return self.progress.ends.keys() - waiting - copied
 
     def _note_repetitions(self, read: IdsRead) -> None:
         """A fault makes a service repeat what it has not committed, and a slow one needs long for that.
@@ -236,6 +260,18 @@ class Facts:
         """Return the ids that were sent since a time, and have a result or a dead letter."""
         sent = (self.sent.get(name) for name in self.comparison.counts)
         return [record.id for record in sent if record and record.seconds >= seconds and not record.is_filler]
+
+    def unsettled(self) -> list[Sent]:
+        """Return the records that have no result, no dead letter and no commit."""
+        lacking = (record for record in self._records.values() if record.id not in self.comparison.counts)
+        return [record for record in lacking if not record.is_filler and not self.traffic.is_committed(record)]
+
+    def later_results(self, record: Input) -> list[float]:
+        """Return when each later record of the same partition has got its result."""
+        later = (
+            sent for sent in self.sent.values() if sent.partition == record.partition and sent.offset > record.offset
+        )
+        return [self._result_at[sent.id] for sent in later if sent.id in self._result_at]
 
     def starved(self) -> set[str]:
         """Return the ids without a result that the service has not gone past."""

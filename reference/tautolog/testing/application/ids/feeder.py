@@ -13,7 +13,7 @@ from typing import Final
 from tautolog.local.programs.faults import Fault
 from tautolog.testing.application.dead_letters import Unnamed, lines_in
 from tautolog.testing.application.driver import BegunTooEarly, Driver, Feed
-from tautolog.testing.application.history import SETTLE_S, Searched, Withdrawn
+from tautolog.testing.application.history import SETTLE_S, Searched, Sent, Withdrawn
 from tautolog.testing.application.ids.facts import Facts
 from tautolog.testing.application.ids.watcher import Watcher
 from tautolog.testing.application.load import MOST_FILLERS, Load
@@ -130,7 +130,10 @@ class Feeder:
         driver, watcher, facts = self._driver, self._watcher, self._facts
         self._search(facts.passed() if facts.may_give_up else [], everywhere=facts.settings.tolerates_doubts)
         before = facts.comparison.processed
-        if failure := watcher.look():
+        failure = watcher.look()
+        if watcher.has_read and driver.end_hangs():  # the next read decides again
+            return False
+        if failure:
             self._search(watcher.check.lost_ids if facts.may_give_up else [], everywhere=True)
             raise watcher.check.failure() or failure
         if watcher.has_read:
@@ -219,6 +222,25 @@ class Feeder:
                     pass
             else:
                 self.work()
+
+    def until_settled(self) -> None:
+        """Wait until no crash can repair what the last error has lost, or until the timeout.
+
+        Some services commit past a failed record only with a later record of its partition, so more records come first.
+        """
+        __tracebackhide__ = True
+        facts, now = self._facts, self._driver.now
+        sends_until = now() + SETTLE_S
+        while (names := self._watcher.check.unsettled_ids) and not facts.progress.has_timed_out(now()):
+            if now() < sends_until and any(self._is_last(facts.sent[name]) for name in names):
+                self.work()
+            else:
+                self.wait_and_look()
+        if names:  # their partition may hang
+            self.look()
+
+    def _is_last(self, record: Sent) -> bool:
+        return record.offset + 1 == self._facts.progress.ends[record.topic, record.partition]
 
     # the load during a fault
 

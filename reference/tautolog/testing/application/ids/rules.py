@@ -42,7 +42,7 @@ from tautolog.testing.application.history import (
 from tautolog.testing.application.ids import explanation
 from tautolog.testing.application.ids.facts import Facts
 from tautolog.testing.application.progress import Progress
-from tautolog.testing.application.recovery import Setback, dead_letters_after
+from tautolog.testing.application.recovery import Hangs, Setback, dead_letters_after
 
 MOST_DEAD_LETTERS: Final = 0.9
 """The share of records in dead letters from which a test gets no verdict. The errors of a seed send a far smaller share
@@ -140,6 +140,11 @@ class IdCheck:
     def progress(self) -> Progress:
         """How far the service is."""
         return self.facts.progress
+
+    @property
+    def hangs(self) -> Hangs:
+        """Which of its partitions wait."""
+        return self.facts.hangs
 
     @property
     def setbacks(self) -> list[Setback]:
@@ -246,16 +251,20 @@ class IdCheck:
     @property
     def has_postponed_record(self) -> bool:
         """Whether the application has committed and skipped a record after an error, and may give its result out of order."""
-        return self._has_postponed(self.facts.passed())
+        facts, allow = self.facts, self.facts.settings.allow
+        return "reordering" in allow and "loss" not in allow and any(name in facts.errors for name in facts.passed())
 
     @property
-    def may_commit_postponed_record(self) -> bool:
-        """Whether only a commit is missing for `has_postponed_record`."""
-        return self._has_postponed(self.facts.skipped()) and not self.has_postponed_record
+    def unsettled_ids(self) -> set[str]:
+        """The ids that the last fault may have lost, but that a crash would still bring back.
 
-    def _has_postponed(self, names: list[str]) -> bool:
-        allow = self.facts.settings.allow
-        return "reordering" in allow and "loss" not in allow and any(name in self.facts.errors for name in names)
+        A record that is sent after that fault counts once it is skipped, because it may meet a broken connection.
+        """
+        facts, ended_at = self.facts, self.progress.struck[-1].ended_at
+        if "loss" in facts.settings.allow:
+            return set()
+        is_skipped = facts.comparison.later_of_partition
+        return {record.id for record in facts.unsettled() if record.seconds <= ended_at or is_skipped(record)}
 
     @property
     def awaits_retry(self) -> bool:

@@ -9,10 +9,11 @@ from typing import Final, NamedTuple
 import attrs
 
 from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.names import MOST_REQUESTS
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.history import Errors
-from tautolog.testing.application.schedule import COMMITS, MOST_REQUESTS, Plan, command_of, plan
+from tautolog.testing.application.schedule import COMMITS, Plan, command_of, plan, possible
 
 TIMER_S: Final = 0.5
 TIMER_REPEATS: Final = 2
@@ -78,21 +79,23 @@ class FaultSequence:
         if faults := planned().other_kinds:
             yield "none"
             yield from self._at_moments(faults)
-        while self._outages:
+        outages, self._outages = self._outages, []
+        for outage in possible(outages, self._state()):
             yield "dependencies"
-            yield Strike(self._outages.pop(0))
+            yield Strike(outage)
 
     def _at_requests(self, seed: int, faults: Iterable[Fault]) -> Iterator[Strike]:
         """Strike each request of a record to a dependency. Later seeds strike one request, among those of several records."""
         struck = self._coverage.faults
         for fault in faults:
             if fault not in self._requests:
-                before = len(struck)
+                self._requests[fault] = 0
                 for number in range(1, MOST_REQUESTS + 1):
+                    before = len(struck)
                     yield Strike(fault._replace(number=number), is_for_one_record=True)
-                    if len(struck) < before + number:
+                    if fault._replace(number=number) not in struck[before:]:
                         break
-                self._requests[fault] = len(struck) - before
+                    self._requests[fault] = number
                 if fault.kind != "fail_request":  # it counts only the requests that can be refused
                     self._coverage.note_requests(fault.dependency, self._requests[fault])
             elif count := self._requests[fault]:
@@ -106,7 +109,7 @@ class FaultSequence:
                 continue
             before = len(struck)
             yield Strike(fault)
-            if len(struck) == before and not fault.is_alone:
+            if fault not in struck[before:] and not fault.is_alone:
                 for moment in COMMITS if fault.moment in COMMITS else [fault.moment]:
                     self._missed.add((fault.command, moment, fault.topic))
                     self._coverage.miss(fault._replace(moment=moment), f"within {self._moment_s:g} s")

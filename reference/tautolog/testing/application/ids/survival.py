@@ -6,12 +6,14 @@ A seed has several parts, each of which ends with a verdict; `schedule` says why
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
 
 from tautolog.local.programs.faults import Fault
-from tautolog.local.programs.names import UNDER_LOAD
+from tautolog.local.programs.names import ERRORS, UNDER_LOAD
 from tautolog.local.programs.state import ProgramState
+from tautolog.testing.application import evidence
 from tautolog.testing.application.check import LATE_START
 from tautolog.testing.application.comparison import id_of, ids_of
 from tautolog.testing.application.coverage import Coverage
@@ -90,14 +92,14 @@ class Survival:
                 self._until_committed()
             for step in self._sequence.of_seed(seed, kinds, moments):
                 if isinstance(step, Strike):
-                    self._strike(step)
+                    self._strike_and_repeat(step)
                 else:
                     self._begin_part(step)
             self._begin_part("none")
         finally:
             self.coverage.records = self._feeder.records
             driver.control("disarm")
-        driver.require_dependencies()
+        driver.require(evidence.of_dependencies)
         self.coverage.require_faults(before, kinds, moments)
         driver.record(SeedEnded(driver.now(), seed))
         if failure := self._check.failure():
@@ -144,11 +146,28 @@ class Survival:
             feeder.send(feeder.round)  # a later record of each key shows a loss at once
             driver.record(LoadEnded(driver.now()))
             driver.expect_change()
-            is_done = feeder.look()
-            while not is_done:
-                is_done = feeder.wait_and_look()
+            last = driver.progress.last_fault
+            with driver.outside_deadline(last) if last else nullcontext():
+                is_done = feeder.look()
+                while not is_done:
+                    is_done = feeder.wait_and_look()
+            if repeat := driver.repeats.take():  # its dead letter has come late
+                self._strike_and_repeat(
+                    Strike(repeat, is_for_one_record=bool(repeat.dependency and not repeat.lasts_s))
+                )
+                self._begin_part(errors)
+                return
             driver.topics_after_error.clear()
         driver.record(PartBegan(driver.now(), errors))
+
+    def _strike_and_repeat(self, strike: Strike) -> None:
+        """Inject a fault, and then repeat each error that has caused a dead letter."""
+        __tracebackhide__ = True
+        fault: Fault | None = strike.fault
+        while fault is not None:
+            with self._driver.outside_deadline(fault):
+                self._strike(strike._replace(fault=fault))
+            fault = self._driver.repeats.take()
 
     def _strike(self, strike: Strike) -> None:
         """Inject a fault if its moment comes, and wait until the program works again."""
@@ -164,9 +183,9 @@ class Survival:
             return
         self.coverage.faults.append(fault)
         feeder.until_progress()
-        timer_fires_by = driver.now() + driver.moment_s
-        while self._may_kill_retries and check.may_commit_postponed_record and driver.now() < timer_fires_by:
-            feeder.wait_and_look()
+        if fault.kind in ERRORS:
+            with driver.outside_deadline():
+                feeder.until_settled()
         if self._may_kill_retries and check.has_postponed_record:
             self._kill_before_retry()
         began = driver.now()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -109,6 +108,7 @@ def assert_processed(
     timeout_s: float,
     require_working: Callable[[], None],
     folder: Path | None,
+    passwords: Passwords,
 ) -> None:
     """Follow all clients until there is a verdict on the `records` of a topic. A failure leaves its files in `folder`."""
     __tracebackhide__ = True
@@ -124,5 +124,5 @@ def assert_processed(
                 watcher.wait()
     except NotProcessed as error:
         failure = error
-    history_file.add_files(failure, check.history, Passwords([], os.environ), folder)
+    history_file.add_files(failure, check.history, passwords, folder)
     raise failure
