@@ -1,12 +1,11 @@
 """`tautolog test --init`."""
 
 import json
-import os
 import re
 import socket
 import socketserver
-import subprocess
 import sys
+import tempfile
 import threading
 import tomllib
 from contextlib import ExitStack, suppress
@@ -14,10 +13,11 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import Consumer
 
+from tautolog.cli.main import tautolog
 from tautolog.local.ports import free_port, reserve
-from tautolog.local.python import TAUTOLOG
 
 pytestmark = pytest.mark.slow
 
@@ -31,14 +31,15 @@ QUICK = ["--faults", "kill", "--moments", "after_commit", "--seeds", "1"]
 
 
 @pytest.fixture
-def tautolog_test(tmp_path, tmp_path_factory):
-    """Runs the command, and returns its exit code and its output."""
-    own = {"TMPDIR": str(tmp_path_factory.mktemp("logs"))}
+def tautolog_test(tmp_path, tmp_path_factory, monkeypatch):
+    """Runs the command in this process, which saves its start, and returns its exit code and its output."""
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path_factory.mktemp("logs")))
+    monkeypatch.chdir(tmp_path)
 
     def run(*arguments, **variables):
-        command, environment = [*TAUTOLOG, "test", *arguments], os.environ | own | variables
-        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
-        return done.returncode, done.stdout, done.stderr
+        monkeypatch.setattr(sys, "argv", ["tautolog", "test", *arguments])
+        done = CliRunner().invoke(tautolog, sys.argv[1:], env=variables, standalone_mode=False, catch_exceptions=False)
+        return done.return_value, done.stdout, done.stderr
 
     return run
 

@@ -8,11 +8,12 @@ import pytest
 from benchmarks.applications import runs
 
 from support.servers import postgresql_server
+from support.sizes import every
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize(("version", "verdict"), [("bug", "violated"), ("correct", "holds")])
+@pytest.mark.parametrize(("version", "verdict"), every(2, [("bug", "violated"), ("correct", "holds")]))
 def test_batch_that_is_left_at_sigterm(version, verdict):
     if not shutil.which("node") or not (runs.KAFKAJS / "node_modules").exists():
         pytest.skip("KafkaJS is not installed (npm ci --prefix examples/node_kafkajs)")

@@ -12,6 +12,7 @@ from urllib.request import urlopen
 import pytest
 
 from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
+from support.sizes import size
 from tautolog.testing.application.check import Circling, Different, Unfinished
 from tautolog.testing.application.equality.rules import EqualityCheck
 
@@ -47,7 +48,7 @@ def test_record_that_circles_in_each_run_is_a_finding(kafka, tmp_path):
         )
 
 
-@pytest.mark.parametrize("mode", ["web", "web!"])
+@pytest.mark.parametrize("mode", size(["web!"], ["web!", "web"]))
 def test_web_service_needs_an_outbox(kafka, tmp_path, monkeypatch, mode):
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
@@ -73,6 +74,7 @@ def test_web_service_needs_an_outbox(kafka, tmp_path, monkeypatch, mode):
     if mode == "web":
         check()
     else:
+        monkeypatch.setattr("tautolog.testing.application.equality.experiment.SHRINK_S", size(-1, 25))
         attempt = EqualityCheck.compare  # the record never comes, and a short timeout would also limit the start
         monkeypatch.setattr(EqualityCheck, "compare", lambda self, task, **_: attempt(self, task, is_patient=False))
         with pytest.raises(Different, match=r"(?s)is not accepted.*missing in events"):

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import os
+import runpy
 import shutil
 import subprocess
 import sys
+from functools import partialmethod
 from pathlib import Path
 
 import pytest
 
 from support.inner_pytest import AS_A_USER
 from support.sizes import needs_minutes, size
+from tautolog.testing.application.program import Program
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "node_kafkajs"
 pytestmark = [
@@ -23,7 +26,7 @@ pytestmark = [
 ]
 
 
-def run(folder, bug, *options):
+def run(folder, bug):
     command = [
         sys.executable,
         "-m",
@@ -32,14 +35,13 @@ def run(folder, bug, *options):
         "test_shipping.py",
         f"--basetemp={folder}",
         "--timeout=0",
-        *options,
     ]
     return subprocess.run(
         command, cwd=EXAMPLE, env=os.environ | {"BUG": bug}, capture_output=True, text=True, check=False
     )
 
 
-@pytest.mark.parametrize("bug", ["no-await", "mark-first"])
+@pytest.mark.parametrize("bug", size(["no-await"], ["no-await", "mark-first"]))
 def test_bug_is_found(bug, tmp_path):
     done = run(tmp_path, bug)
     assert done.returncode == 1, done.stdout
@@ -48,6 +50,11 @@ def test_bug_is_found(bug, tmp_path):
 
 
 @needs_minutes(15)
-def test_correct_service_passes(tmp_path):
-    done = run(tmp_path, "", f"--fault-seeds={size(1, 20)}")
-    assert done.returncode == 0, done.stdout
+@pytest.mark.kafka(partitions=3)
+def test_correct_service_passes(kafka, tmp_path, monkeypatch):
+    """Each start of Node.js is costly, so the small size has only a fault at which both bugs lose a record."""
+    options = size({"seeds": 1, "faults": "kill", "moments": "before_produce"}, {"seeds": 20})
+    monkeypatch.setattr(Program, "assert_survives", partialmethod(Program.assert_survives, **options))
+    monkeypatch.delenv("BUG", raising=False)
+    runpy.run_path(str(EXAMPLE / "test_shipping.py"))["test_each_order_is_shipped"](kafka, tmp_path)
+    assert "--- kill: " in kafka.programs[0].output

@@ -22,14 +22,14 @@ BUGS = {
 }
 
 
-def run(example, libraries, folder):
+def run(example, libraries, folder, *options):
     """Run a test with other versions of libraries. Return pytest's exit code and its output."""
     place = folder / libraries
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check"]
     subprocess.run([*install, "--target", place, *libraries.split()], check=True)
     shutil.copy(EXAMPLES / example, folder)
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", *AS_A_USER, example],
+        [sys.executable, "-m", "pytest", *AS_A_USER, example, *options],
         cwd=folder,
         env={**os.environ, "PYTHONPATH": str(place)},
         stdout=subprocess.PIPE,
@@ -46,5 +46,5 @@ def test_bug_is_found_only_in_the_version_that_has_it(example, tmp_path):
     code, output = run(example, broken, tmp_path)
     assert code == pytest.ExitCode.TESTS_FAILED, output
     assert re.search(r"^E +(AssertionError: )?assert ", output, re.MULTILINE), output
-    code, output = run(example, fixed, tmp_path)
+    code, output = run(example, fixed, tmp_path, f"--sim-seeds={size(2, 20)}")
     assert code == pytest.ExitCode.OK, output
