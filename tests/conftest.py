@@ -6,6 +6,7 @@ import itertools
 import os
 import re
 import sys
+import zlib
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
@@ -88,6 +89,15 @@ def starts_processes(name):
     return name.startswith("tests/interop/") and not name.startswith("tests/interop/core/")
 
 
+def place_in_parallel_run(item):
+    """The longest tests begin first. The other files are shuffled, always alike, so that some compute while others wait.
+
+    In the order of the folders, only tests with real brokers would be left at the end, and the cores would idle.
+    """
+    file = item.nodeid.partition("::")[0]
+    return not file.startswith(("tests/year/", "tests/interop/docs/")), zlib.crc32(file.encode())
+
+
 class OnlyFastFiles:
     """`make test` does not import files without a fast test or a doctest, because each of its processes would need seconds for them.
 
@@ -104,13 +114,13 @@ class OnlyFastFiles:
 
 
 @pytest.hookimpl(tryfirst=True)  # before pytest selects by markers
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
     """A test with real processes runs once more only if another program has taken its free port. The report lists it.
 
     Any other failure may be a lost or doubled record, also a timeout: that is how a test that waits for a record sees its loss.
-    The year begins first, because it is the longest test, and mostly waits.
     """
-    items.sort(key=lambda item: not item.nodeid.startswith("tests/year/"))
+    if hasattr(config, "workerinput"):
+        items.sort(key=place_in_parallel_run)
     for item in items:
         if item.nodeid.startswith(("tests/interop/", "tests/conformance/")):
             item.add_marker(pytest.mark.flaky(reruns=1, only_rerun=[PORT_IS_TAKEN]))

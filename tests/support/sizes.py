@@ -5,6 +5,7 @@ Use these functions in test files and in `conftest.py`, because `make nightly` l
 """
 
 import os
+from itertools import product
 from random import Random
 
 import pytest
@@ -21,6 +22,12 @@ def size(small, full):
 def every(step, cases):
     """Every `step`-th case by default, and all cases at night."""
     return list(cases)[:: size(step, 1)]
+
+
+def matrix(*axes):
+    """The fewest combinations that have each value of each axis by default, and all combinations at night."""
+    diagonal = [tuple(axis[index % len(axis)] for axis in axes) for index in range(max(map(len, axes)))]
+    return size(diagonal, list(product(*axes)))
 
 
 def seeds(small, full=None):

@@ -7,7 +7,7 @@ import pytest
 
 from support.command import command
 from support.served import TIMEOUT_S, wait_for
-from support.sizes import every, size
+from support.sizes import every, matrix, size
 from support.tiered.tiered_topics import (
     SETTINGS,
     TOPIC,
@@ -137,8 +137,7 @@ def test_interrupted_restore_continues(new, lost, monkeypatch, step):
     assert_has(new, offsets_in(said), topic=name)
 
 
-@pytest.mark.parametrize("suffix", ["data", "index", "published"])
-@pytest.mark.parametrize("harm", ["missing", "damaged"])
+@pytest.mark.parametrize(("suffix", "harm"), matrix(["data", "index", "published"], ["damaged", "missing"]))
 def test_lost_object_is_an_error_that_names_both_sides(new, lost, suffix, harm):
     path, following = files_of(lost, suffix)[2:4]
     if harm == "missing":

@@ -13,7 +13,7 @@ from redis.crc import key_slot
 
 from support.served import wait_for
 from support.servers import redis_setups
-from support.sizes import size
+from support.sizes import matrix, size
 from support.workers import Environment, running, until
 from tautolog.local.ports import free_port
 from tautolog.worker.store import LeaseLost, Partition, Progress, StoreError, StoreUnavailable, open_store
@@ -246,9 +246,8 @@ def test_failover_behind_one_address_is_followed(tmp_path):
         assert sold(new) == [0]
 
 
-@pytest.mark.parametrize("kind", ["redis", "valkey"])
 @pytest.mark.parametrize("script", [False, True])
-@pytest.mark.parametrize("code", ["OOM", "NOREPLICAS", "READONLY", "MASTERDOWN"])
+@pytest.mark.parametrize(("kind", "code"), matrix(["redis", "valkey"], ["OOM", "NOREPLICAS", "READONLY", "MASTERDOWN"]))
 def test_passing_error_is_waited_out(setups, kind, code, script):
     server = setups(kind).primary
     demote = ("REPLICAOF", "127.0.0.1", free_port())

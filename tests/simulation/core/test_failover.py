@@ -2,13 +2,14 @@
 
 import pytest
 
+from support.sizes import size
 from tautolog.experiments.cluster import three_brokers
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.world import World
 
-SEEDS = range(20)
+SEEDS = range(size(4, 20))
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from support.clusters.sim_lab import Lab, files, kinds, restart_with
+from support.sizes import matrix
 from tautolog.core.metadata import displaced, founding
 from tautolog.core.metadata.records import ConfigRecord
 from tautolog.core.quorum.quorum import Quorum
@@ -203,9 +204,8 @@ def test_damaged_file_of_the_founding_is_written_again():
 
 @pytest.mark.parametrize("copied", [0, 1])
 @pytest.mark.parametrize(
-    "options", [{}, {"discovery": True}, {"controller": "controller"}], ids=["voters", "discovery", "no-vote"]
+    ("options", "index"), matrix([{}, {"discovery": True}, {"controller": "controller"}], [2, 0]), ids=str
 )
-@pytest.mark.parametrize("index", [0, 2])
 def test_second_process_is_refused_and_does_not_take_over(copied, options, index):
     with Lab(3, **options) as lab:
         lab.write(5)

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from support.drivers import JAVA
 from support.served import TIMEOUT_S, wait_for
 from support.sizes import size
 from support.wire.raw_client import RawClient
@@ -85,7 +86,7 @@ class Application:
             f"bootstrap.servers={self.brokers.bootstrap}",
             f"application.server={name}:1",
         ]
-        command = ["java", "-Xmx256m", f"-Djava.io.tmpdir={self.folder}", "-cp", self.class_path, "WordCount"]
+        command = [*JAVA, f"-Djava.io.tmpdir={self.folder}", "-cp", self.class_path, "WordCount"]
         command += [*CONFIGS, *own, f"group.protocol={self.protocol}", *PROTOCOLS[self.protocol]]
         with (self.folder / f"{name}.log").open("w") as log:
             process = self.stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stderr=log))
