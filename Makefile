@@ -26,9 +26,9 @@ PYTEST := $(BIN)/python -m pytest -rfER --rerun-show-tracebacks --failures-at-on
 test: $(READY)
 	@$(PYTEST) -nlogical --maxprocesses=4 --dist=worksteal -m "not slow and not apache_kafka"
 
-# Four processes suit two cores, because tests with real brokers wait much of the time.
+# Five processes suit two cores, because tests with real brokers wait much of the time.
 test-slow: $(SLOW_READY)
-	@$(PYTEST) -n4 --dist=worksteal -m "slow and not apache_kafka"
+	@$(PYTEST) -n5 --dist=worksteal -m "slow and not apache_kafka"
 
 # The tests have all extras, so they cannot show what a user's installation lacks. The README's extras are added to one without any.
 # The state machine needs the same packages for any cluster, so its costliest case is left to `make test`.
