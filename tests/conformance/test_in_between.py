@@ -20,6 +20,7 @@ def live_kafka(tmp_path_factory):
         yield brokers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", HELD_CONVERSATIONS)
 def test_answers_in_between_equal_those_of_kafka(name):
     talk, theirs = runner.run_held(name, held.HeldOurs(runner.SETTINGS | held.SETTINGS)), runner.recorded(name)

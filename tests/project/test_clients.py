@@ -112,6 +112,7 @@ def private_names(source, members):
     return found
 
 
+@pytest.mark.slow
 def test_only_public_names_of_the_clients_are_used(members):
     packages = ("cli", "client", "console", "demo", "local", "experiments", "testing", "worker")
     sources = {path: path.read_text(encoding="utf-8") for name in packages for path in (SOURCE / name).rglob("*.py")}

@@ -6,6 +6,7 @@ import sys
 import tomllib
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 
 from tautolog.sim.programs.libraries import is_common
@@ -15,6 +16,7 @@ OF_OTHERS = {"confluent_kafka", "coverage", "redis"}
 """Only an application that has confluent-kafka needs its simulated form, only a project that measures has coverage, and fakeredis brings redis."""
 
 
+@pytest.mark.slow
 def test_each_imported_library_is_a_dependency():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     installed = {Requirement(one).name for one in project["dependencies"] + project["optional-dependencies"]["testing"]}

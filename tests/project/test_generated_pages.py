@@ -14,6 +14,7 @@ from tautolog.cli.main import tautolog
 from tautolog.core import api
 
 
+@pytest.mark.slow
 def test_pages_are_current():
     stale = [name for name, text in pages.render().items() if (pages.DOCS / name).read_text(encoding="utf-8") != text]
     assert stale == [], "run python -m tools"

@@ -73,6 +73,7 @@ def test_written_topic_is_offered_beside_a_named_result(tmp_path):
     assert (list(arguments.results_topics), list(arguments.ignore)) == (["a.b"], ["log:at", "a.b:at"])
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.lists(st.sampled_from(list(PLACES)), unique=True), st.sampled_from(OWN_LINES), st.data())
 def test_any_subset_of_the_examples_gives_a_test(tmp_path_factory, names, own, data):

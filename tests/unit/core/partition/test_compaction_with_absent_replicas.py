@@ -99,6 +99,7 @@ def return_to_a_leader_with_a_compacted_copy(world, first, second, third, start_
     assert not [name for name in first.disk.list("") if "aside" in name]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("start_offset", "uncommitted"), [(0, 1), (2, 2), (2, 20)])
 @pytest.mark.usefixtures("old_format")
 def test_leader_with_a_copy_of_a_compacted_log_knows_where_a_deposed_one_must_truncate(start_offset, uncommitted):
@@ -129,6 +130,7 @@ def third_about_to_copy_a_gap():
     return world, first, third
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("start_in_file", "recovered"), [(2, 3), (4, 4)])
 def test_gap_keeps_its_epoch_if_a_deletion_has_written_only_one_of_its_two_files(start_in_file, recovered, old_format):
     world, first, third = third_about_to_copy_a_gap()
