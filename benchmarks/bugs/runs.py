@@ -8,10 +8,10 @@ import re
 import subprocess
 import sys
 from collections.abc import Sequence
-from contextlib import chdir
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 from benchmarks.bugs.sets import ROOT, Runs
 from tautolog.campaign.profiles import PROFILES
@@ -90,11 +90,13 @@ def _workers(seed: int) -> Finding:
 
 
 def _machine(runs: Runs, seed: int, without: Sequence[str]) -> Finding:
+    """The time counts only until the finding. So a failure gets no files, whose picture would repeat the run."""
     from tautolog.testing import KafkaMachine, SimulatedKafka  # only this kind needs Hypothesis
+    from tautolog.testing.stateful import failures
 
     target = SimulatedKafka(without=without, check_invariants=runs.check_invariants)
     try:
-        with TemporaryDirectory() as folder, chdir(folder):
+        with patch.object(failures, "report", lambda findings, _: "\n".join(failures.message(findings))):
             KafkaMachine.search(target, seconds=1e-9, seed=seed)
     except AssertionError as failure:
         return Finding(Outcome.VIOLATED, str(failure).splitlines()[:2][-1])
