@@ -17,6 +17,8 @@ from tautolog_checkers.history.values import spelled
 EXAMPLES = 64
 """How many examples of one class are kept. All anomalies are counted."""
 
+QUOTED = "quoted from the run, and not checked again"
+
 
 class Outcome(IntEnum):
     """The three outcomes. `max` gives the worst."""
@@ -156,6 +158,8 @@ class Verdict:
         last_states: for `violated`, the states in which the search for an order ended.
         operations: the number of operations in the history.
         prepare_seconds, check_seconds, witness_seconds: the time to pair the events, to check them and to find the witness.
+        quoted: the finding that the run has written into its history. It is not checked again.
+        left_out: topic -> why the history lacks its operations.
 
     """
 
@@ -177,6 +181,8 @@ class Verdict:
     prepare_seconds: float = 0.0
     check_seconds: float = 0.0
     witness_seconds: float = 0.0
+    quoted: Anomaly | None = None
+    left_out: dict[str, str] = attrs.field(factory=dict)
 
     @property
     def holds(self) -> bool:
@@ -205,6 +211,8 @@ class Verdict:
             "operations": self.operations,
             "check_seconds": round(self.check_seconds, 6),
             "witness_seconds": round(self.witness_seconds, 6),
+            **({} if self.quoted is None else {"quoted": f"{self.quoted.name}: {self.quoted.text}"}),
+            **({"left_out": dict(self.left_out)} if self.left_out else {}),
         }
 
 

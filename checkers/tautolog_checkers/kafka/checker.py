@@ -6,6 +6,8 @@ import time
 from types import ModuleType
 from typing import Any
 
+import attrs
+
 from tautolog_checkers.gc_pause import gc_paused
 from tautolog_checkers.history.events import History
 from tautolog_checkers.kafka.allowances import Allowances
@@ -39,7 +41,7 @@ from tautolog_checkers.kafka.checks import (
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.rules import CLASSES, SYMPTOMS, Rules
 from tautolog_checkers.linearizability.limits import Budget, LimitReached
-from tautolog_checkers.verdict import Anomalies, Anomaly, Outcome, Verdict
+from tautolog_checkers.verdict import QUOTED, Anomalies, Anomaly, Outcome, Verdict
 
 CHECKS: tuple[ModuleType, ...] = (
     inconsistent_offsets,
@@ -106,6 +108,11 @@ def check_kafka(
     forbidden = tuple(name for name in anomalies if name in kafka.rules.forbidden and name in found.examples)
     opening = min(forbidden, key=lambda name: name in SYMPTOMS, default=None)
     cause = None if opening is None else found.examples[opening][0]
+    quoted = run_events.finding(kafka)
+    # A run that ends at its finding leaves records unread, which shows no loss.
+    is_cut_short = opening in {"unseen", "unprocessed"} and not kafka.system_events("final-read")
+    if quoted is not None and (cause is None or is_cut_short):
+        cause = attrs.evolve(quoted, text=f"{quoted.text} ({QUOTED})")
     outcome, reason = _decide(kafka, cause, limit)
     return Verdict(
         outcome=outcome,
@@ -120,6 +127,8 @@ def check_kafka(
         partitions=_partitions(kafka, found, complete=not limit),
         witness=() if cause is None else cause.operations,
         operations=kafka.operations,
+        quoted=quoted,
+        left_out=run_events.left_out(kafka),
         prepare_seconds=checking - began,
         check_seconds=time.perf_counter() - checking,
     )

@@ -56,7 +56,7 @@ SHOWN = 5
 SENT, POLLED, PROCESSED = KINDS = range(3)
 """What an operation did with a range of offsets."""
 
-UNDRAWN = ("run", "rules", "allow", "final-read")
+UNDRAWN = ("run", "rules", "allow", "final-read", "left-out", "finding")
 """Events that describe the history. Nothing happened in them."""
 
 Dispute = tuple[int, Any, Any, Any]

@@ -7,6 +7,8 @@
   reached (event `quiet` of the cluster).
 
 Counted per event.
+
+The events `finding` and `left-out` belong to no class. A verdict only quotes them.
 """
 
 from __future__ import annotations
@@ -27,12 +29,30 @@ def is_of_drill(anomaly: Anomaly) -> bool:
     return anomaly.name == FAILED and anomaly.text.startswith(_OF_DRILLS)
 
 
+def _guarantee(named: object) -> str:
+    return named[:LONGEST_GUARANTEE] if isinstance(named, str) and named.isprintable() else ""
+
+
+def finding(history: KafkaHistory) -> Anomaly | None:
+    """What the run itself has found. It has seen more than its history has, so no check can refute that."""
+    for event in history.system_events("finding"):
+        match event.value:
+            case {"name": str(name), "text": str(text), "guarantee": str(named)}:
+                return Anomaly(name, None, (), text, guarantee=_guarantee(named) or "the run's own checks must hold")
+    return None
+
+
+def left_out(history: KafkaHistory) -> dict[str, str]:
+    """The topics whose operations the history lacks, each with the reason."""
+    values = [event.value for event in history.system_events("left-out") if isinstance(event.value, dict)]
+    return {str(topic): str(reason) for value in values for topic, reason in value.items()}
+
+
 def check(history: KafkaHistory, anomalies: Anomalies) -> None:
     """Each event that reports a failure."""
     for event in history.system_events("failed"):
         if event.process.startswith("broker"):
-            named = (event.extra or {}).get("guarantee")
-            guarantee = named[:LONGEST_GUARANTEE] if isinstance(named, str) and named.isprintable() else ""
+            guarantee = _guarantee((event.extra or {}).get("guarantee"))
             text = str(event.value).partition(": ")[2]
             if text.startswith(_OF_DRILLS):
                 guarantee = guarantee or _NO_CRASH

@@ -258,6 +258,7 @@ def print_verdict(result: Checked, *, certificate: bool = False, allowed: bool =
     guarantee = broken_guarantee(verdict)
     if guarantee is not None:
         printing.line(f"  broken guarantee: {guarantee}")
+    _print_sources(verdict)
     for name, count in verdict.anomalies.items():
         if not allowed and name not in verdict.forbidden:
             continue
@@ -275,6 +276,21 @@ def print_verdict(result: Checked, *, certificate: bool = False, allowed: bool =
     if certificate:
         _print_certificate("", verdict)
     _print_skipped(result)
+
+
+def _print_sources(verdict: Verdict) -> None:
+    """Tell what the checkers have found from what the run has reported, and name what they have not seen."""
+    from tautolog_checkers.kafka.checks.run_events import FAILED, UNCONVERGED
+    from tautolog_checkers.report.text import abridged
+    from tautolog_checkers.verdict import QUOTED
+
+    if (quoted := verdict.quoted) is not None:
+        if QUOTED not in verdict.reason:
+            printing.line(f"  {QUOTED}: {abridged(f'{quoted.name}: {quoted.text}')}")
+        own = [name for name in verdict.forbidden if name not in {FAILED, UNCONVERGED}]
+        printing.line(f"  found in the operations: {', '.join(own) or 'no forbidden anomaly'}")
+    for topic, reason in verdict.left_out.items():
+        printing.line(f"  {abridged(f'not checked: the topic {topic}, because {reason}')}")
 
 
 def _what_was_checked(verdict: Verdict) -> str:
