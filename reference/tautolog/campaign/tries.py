@@ -5,7 +5,7 @@ After a change of the code, a plan can hold for two reasons: the bug is fixed, o
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final
 
@@ -46,11 +46,15 @@ class Reproduction:
 
 
 def reproduce(
-    plan: Plan, tries: int = KNOWN_BUG_TRIES, run: Callable[[Plan], Result] = run_plan, replayed: Result | None = None
+    plan: Plan,
+    tries: int = KNOWN_BUG_TRIES,
+    run: Callable[[Plan], Result] = run_plan,
+    replayed: Result | None = None,
+    vary: Callable[[Plan], Iterator[Plan]] = variations,
 ) -> Reproduction:
     """Run a plan, and then up to `tries` variations, until its failure is back. `replayed` is the plan's own run, if the caller has it."""
     best, tried = Reproduction(plan, replayed or run(plan), 0), 0
-    for variation in islice(variations(plan), _VARIATIONS_PER_TRY * tries):
+    for variation in islice(vary(plan), _VARIATIONS_PER_TRY * tries):
         if best.is_reproduced or tried == tries:
             break
         try:

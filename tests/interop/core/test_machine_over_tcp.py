@@ -12,7 +12,9 @@ from kafka.structs import OffsetAndMetadata
 from support.command import command
 from support.served import wait_for
 from support.sizes import size
+from tautolog.sim.plan import Plan
 from tautolog.testing import Cluster, ExternalKafka, Kafka, KafkaMachine
+from tautolog.testing.stateful.report.trial import TrialCluster
 
 pytestmark = pytest.mark.slow
 
@@ -34,6 +36,15 @@ def test_brokers_of_the_fixtures_keep_the_guarantees_of_the_model(brokers):
     )
     with pytest.warns(UserWarning, match="left out: .*isolate, isolate_one_way, power_off, stop$"):
         run_state_machine_as_test(lambda: KafkaMachine(brokers), settings=options)
+
+
+def test_try_on_real_brokers_gets_the_saved_placement(brokers):
+    saved = {"orders": [[[2, 1], [2, 3]]]}  # no controller would choose one leader for both
+    with TrialCluster(
+        ExternalKafka(brokers.bootstrap), 0, None, repeats=Plan(0, workload={"placement": saved})
+    ) as trial:
+        trial.create_topic("orders", 2, replicas=2)
+    assert trial.findings.plan.workload["placement"] == saved
 
 
 def test_each_fault_of_the_fixtures_ends_and_loses_nothing(brokers):

@@ -10,8 +10,11 @@ from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
 from hypothesis.stateful import initialize, rule, run_state_machine_as_test
 
-from support.sizes import size
+from support.sizes import seeds, size
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
+from tautolog.testing.stateful.model.violations import Violation
+from tautolog.testing.stateful.scenarios import IDLE_MS
+from tautolog.testing.stateful.subsystems import RECREATE, SUBSYSTEMS
 
 
 @pytest.mark.parametrize(
@@ -27,6 +30,72 @@ def test_simulated_brokers_keep_the_guarantees_of_the_model(brokers, protocol):
         max_examples=size(3, 9), stateful_step_count=size(20, 50), suppress_health_check=list(HealthCheck)
     )
     run_state_machine_as_test(Machine, settings=options)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", size(["narrow"], ["narrow", "quiet"]))
+def test_drawn_examples_of_the_other_kinds_hold(kind):
+    class Machine(KafkaMachine):
+        target = SimulatedKafka(size(1, 3), check_invariants=True)
+        example_kinds = (kind,)
+
+    for seed in seeds(1, 8):
+        assert Machine.search(seconds=1e-9, steps=size(3, 40), seed=seed)["sends"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("subsystem", SUBSYSTEMS)
+def test_narrow_example_has_one_topic_and_can_take_each_operation_aim_and_hold(subsystem):
+    machine = KafkaMachine(SimulatedKafka(1))
+    machine.start(0, f"narrow {subsystem}")
+    scenario, cluster = machine._drawn_scenario, machine.cluster
+    scenario.operate([RECREATE, "writer"])
+    for role, moment in scenario.aims:
+        cluster.fault("kill", role, after=moment)
+    for held in (*scenario.held, *scenario.held_of_brokers):
+        cluster.hold(*held)
+    assert (len(cluster._session.partitions), len(cluster._session.deleted)) == (1, 1)
+    machine.teardown()
+
+
+@pytest.mark.slow
+def test_quiet_example_outlasts_the_retention_of_offsets():
+    machine = KafkaMachine(SimulatedKafka(1))
+    machine.start(0, "quiet groups")
+    machine.cluster.wait(10_000)
+    machine.outlast_the_expiries("kill", 0, IDLE_MS, ["writer", "reader-1", "reader-2"] * 3)
+    machine.teardown()
+    assert machine.cluster._session.model.incomplete_topics() == {"background-input": "committed offsets have expired"}
+
+
+def test_subclass_has_only_the_rules_of_the_kinds_that_it_asks_for():
+    def kinds(machine):
+        return {rule.function.example_kind for rule in machine().rules}
+
+    plain = type("Plain", (KafkaMachine,), {})
+    assert kinds(KafkaMachine) == {"busy", "narrow", "quiet"}
+    assert kinds(plain) == {"busy"}
+    assert kinds(type("Patient", (plain,), {"example_kinds": ["busy", "quiet"]})) == {"busy", "quiet"}
+    with pytest.raises(ValueError, match="expected a list with some of busy, narrow, quiet"):
+        type("Wrong", (plain,), {"example_kinds": "quiet"})
+
+
+@pytest.mark.slow
+def test_no_rule_follows_a_violation_but_the_last_read_does(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+
+    class Mine(only()):
+        target = SimulatedKafka(1)
+        background_workload = None
+
+        @rule()
+        def violate(self):
+            self.cluster.wait(7)
+            self.cluster._session.model.violations.append(Violation("lost-record", "a record is missing"))
+
+    with pytest.raises(AssertionError, match="a new consumer reads") as failure:
+        Mine.search(seconds=1e-9, seed=0)
+    assert str(failure.value).count("wait(ms=7)") == 1
 
 
 @pytest.mark.slow

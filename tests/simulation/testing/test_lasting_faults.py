@@ -7,7 +7,7 @@ from tautolog.core.partition.follower.flushing import FlushingPartitions
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka
-from tautolog.testing.stateful import machine, progress, simulator
+from tautolog.testing.stateful import progress, simulator
 
 pytestmark = pytest.mark.slow
 SENDS = "sends beside a slow disk"
@@ -100,9 +100,9 @@ def test_machine_lets_only_the_faults_last_that_a_subclass_has_kept():
         kill = slow_down = None
 
     target = SimulatedKafka(check_invariants=True)
-    assert {*machine._lasting_faults(KafkaMachine())} == {*progress.FAULTS}
-    assert {*machine._lasting_faults(Mine(target))} == {*progress.FAULTS} - {"kill", "disk-slow"}
-    assert not machine._lasting_faults(Mine())
+    assert {*KafkaMachine()._rule_options.lasting_faults()} == {*progress.FAULTS}
+    assert {*Mine(target)._rule_options.lasting_faults()} == {*progress.FAULTS} - {"kill", "disk-slow"}
+    assert not Mine()._rule_options.lasting_faults()
 
 
 def test_cluster_is_not_healed_while_a_broker_still_shuts_down():

@@ -16,6 +16,9 @@ from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.testing import Cluster, SimulatedKafka
 from tautolog.testing.stateful.failures import RULES
+from tautolog_checkers import Outcome, check_history
+from tautolog_checkers.history.jsonl import read_lines
+from tautolog_checkers.history.problems import Problems
 from tautolog_checkers.kafka.rules import named_rules
 
 pytestmark = pytest.mark.slow
@@ -109,6 +112,9 @@ def finding(cluster, case=None):
     findings = cluster._finish(None)
     assert case is None or ANOMALIES[case] <= {*findings.of_checkers.forbidden}
     cause = findings.cause
+    saved = check_history(read_lines(findings.saved_history(), Problems("saved")), model="kafka")
+    assert (saved.outcome is Outcome.VIOLATED) == findings.is_violated
+    assert (saved.quoted and saved.quoted.text) == (cause and cause.text)
     return "holds" if cause is None else f"{cause.name}: {cause.text}"
 
 

@@ -13,7 +13,6 @@ from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.messages.offset_fetch import OffsetFetchResponsePartitions
 from tautolog.protocol.records.batch import COMPRESSION_MASK, batches
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
-from tautolog.testing.stateful import machine
 from tautolog.testing.stateful.model.violations import NEEDED_FEATURES
 from tautolog.testing.stateful.replay import run_steps
 from tautolog.testing.stateful.swarm import FEATURES
@@ -257,7 +256,7 @@ def test_subclass_draws_no_feature_that_undoes_its_choices():
         _left_out = frozenset({"codecs"})
 
     def open_features(kind):
-        return set(machine._open_features(kind(), kind.background_workload))
+        return set(kind()._rule_options.open_features(kind.background_workload))
 
     assert open_features(KafkaMachine) == FEATURES.keys()
     assert FEATURES.keys() - open_features(Mine) == {"reassignments", "delete records", "codecs"}
@@ -266,7 +265,8 @@ def test_subclass_draws_no_feature_that_undoes_its_choices():
 
 
 def test_examples_draw_each_feature_with_only_some_of_the_others():
-    workloads, options = machine._workloads(KafkaMachine()), settings(phases=[Phase.generate], max_examples=1000)
+    workloads = KafkaMachine()._rule_options.workloads(Workload(), "classic")
+    options = settings(phases=[Phase.generate], max_examples=1000)
     for feature in FEATURES:
         assert find(
             workloads, lambda drawn, name=feature: name in drawn.features and len(drawn.features) < 8, settings=options

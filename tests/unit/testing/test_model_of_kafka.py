@@ -6,19 +6,20 @@ import pytest
 
 from tautolog.testing.stateful.contents import content_of
 from tautolog.testing.stateful.model import Model
+from tautolog.testing.stateful.model.faults import CLOCK_ERROR_MS, KnownSettings
 from tautolog.testing.stateful.model.groups import Owner
-from tautolog.testing.stateful.model.records import CLOCK_ERROR_MS
 from tautolog.testing.stateful.results import NumberedRecord
 
 PLACE = "t", 0
+SIMULATED = KnownSettings(syncs_always=True, offsets_retention_ms=60_000)
 
 
 class Story:
     """What the clients of one partition tell a model."""
 
-    def __init__(self):
+    def __init__(self, settings=None):
         self.now_ms = 0
-        self.model = Model(lambda: self.now_ms)
+        self.model = Model(lambda: self.now_ms, settings=settings)
         self.sent = {}
 
     def send(self, number, offset=None, *, key="k", status=None, transaction=None, producer=1):
@@ -263,3 +264,66 @@ def test_only_a_case_that_a_check_compares_counts_as_its_work(story):
     story.commit(1)
     story.fetch(1)
     assert tested() == {"reordered-record", "lost-record", "wrong-offset", "lost-commit"}
+
+
+@pytest.mark.parametrize(
+    ("config", "second_key", "reason"),
+    [
+        ({"retention.ms": "604800000"}, "k", None),
+        ({"retention.ms": "1000"}, "k", "retention may have removed records"),
+        ({"cleanup.policy": "compact"}, "other", None),
+        ({"cleanup.policy": "compact"}, "k", "compaction may have removed records"),
+    ],
+)
+def test_topic_is_incomplete_only_if_its_config_can_have_removed_a_record(story, config, second_key, reason):
+    story.model.records.configure("t", config)
+    story.send(1, 0)
+    story.send(2, 1, key=second_key)
+    assert story.model.incomplete_topics().get("t") == reason
+
+
+@pytest.mark.parametrize(
+    ("settings", "fault", "excused"),
+    [
+        (SIMULATED, "kill", [0]),
+        (SIMULATED, "cut-off", [0]),
+        (SIMULATED, "power-off", [0]),
+        (SIMULATED, "isolate", [0, 3]),
+        (SIMULATED._replace(syncs_always=False), "power-off", [0, 1, 3]),
+        (None, "kill", [0, 1, 3]),
+    ],
+)
+def test_fault_excuses_only_the_positions_that_it_can_put_out_of_range(settings, fault, excused):
+    story = Story(settings)
+    story.send(1, 0)
+    story.send(2, 1)
+    story.model.records.deletes_below(PLACE, 1)
+    story.model.faults.began(fault)
+    story.send(3, 2)
+    for position in (0, 1, 3):
+        story.model.records.out_of_range(PLACE, position, story.model.moment())
+        assert story.found() == ([] if position in excused else ["wrong-offset"])
+
+
+@pytest.mark.parametrize(
+    ("fault", "end", "found"), [("kill", 0, ["lost-record"]), ("pause", 0, []), ("pause", 1, ["lost-record"])]
+)
+def test_read_during_a_fault_may_miss_only_what_a_deposed_leader_lacks(fault, end, found):
+    story = Story(SIMULATED)
+    story.send(1, 0)
+    story.model.faults.began(fault)
+    story.model.records.read_during_faults([story.sent[1]], [], {PLACE: end}, story.model.moment())
+    assert story.found() == found
+
+
+@pytest.mark.parametrize(("absent_ms", "found"), [(59_000, ["lost-commit"]), (60_000, [])])
+def test_offset_may_expire_only_after_its_group_was_empty_for_the_retention(absent_ms, found):
+    story = Story(SIMULATED)
+    story.commit(1)
+    for story.now_ms in (50_000, 50_000 + absent_ms):
+        story.model.groups.session_renewed("g", 1, story.now_ms, 6000)
+    story.fetch(None)
+    assert story.found() == found
+    story.commit(2)
+    story.fetch(None)
+    assert story.found() == ["lost-commit"]

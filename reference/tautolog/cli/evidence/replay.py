@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import posixpath
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,7 +31,8 @@ if TYPE_CHECKING:
     "--tries",
     metavar="N",
     type=click.IntRange(0, 1_000_000),
-    help="If the replay does not reproduce the failure, try up to N runs with other seeds and slightly moved faults.  [default: 0; "
+    help="If the replay does not reproduce the failure, try up to N runs with other seeds and slightly moved faults. "
+    "The steps of a stateful test keep their placement, and get other timings.  [default: 0; "
     "for a FIX that stays disabled: 100]",
 )
 @click.option(
@@ -82,7 +85,9 @@ def replay(
         raise Usage(f"plan {path}: {error}") from error
     _warn_of_missing_parts(plan, result)
     changes = _changes(plan, result) if known is None else [f"{name} is enabled" for name in fixes]
-    found = reproduce(wanted, tries, lambda variation: _run(variation)[0], result)
+    found = reproduce(
+        wanted, tries, lambda variation: _run(variation)[0], result, partial(_tries, replayed=result.plan)
+    )
     if found.result is not result:  # the tries keep neither a picture nor a story
         watch = None if page is None else Watch()
         result, story = _run(found.plan, watch)
@@ -138,6 +143,16 @@ def _run(plan: Plan, watch: Watch | None = None, *, all_clients: bool = False) -
 
         return run_steps(plan, watch)
     return run_plan(plan, watch, all_clients=all_clients), []
+
+
+def _tries(plan: Plan, replayed: Plan) -> Iterator[Plan]:
+    from tautolog.sim.tying import variations
+
+    if "steps" in plan.workload:
+        from tautolog.testing.stateful.replay import tries_of
+
+        return tries_of(plan, replayed)
+    return variations(plan)
 
 
 def _warn_of_missing_parts(plan: Plan, result: Result) -> None:

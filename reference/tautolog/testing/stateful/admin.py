@@ -40,6 +40,7 @@ from tautolog.sim.clients.scripts import key_of
 from tautolog.testing.stateful.clients import POLL_MS, REQUEST_MS, Surroundings
 from tautolog.testing.stateful.error_log import BrokerError, errors_in
 from tautolog.testing.stateful.features import ESSENTIAL, Features, feature_of
+from tautolog.testing.stateful.placement import Assignment, with_assignment
 from tautolog.testing.stateful.real.health import too_slow
 from tautolog.testing.stateful.refusals import LONGEST_THROTTLE_MS
 from tautolog.testing.stateful.results import CallResult, error_name
@@ -242,11 +243,15 @@ class ClusterAdmin:
 
     # topics
 
-    def create_topic(self, name: str, partitions: int, replicas: int, config: Mapping[str, str]) -> CallResult:
+    def create_topic(
+        self, name: str, partitions: int, replicas: int, config: Mapping[str, str], assignment: Assignment = ()
+    ) -> CallResult:
         """The value of the result is a `CreatedTopic`. With `replicas` -1, the brokers choose."""
         if "create topics" in self.lacks:
             return self._create_automatically(name, partitions)
         body = requests.create_topic(self._prefix + name, partitions, config, replication_factor=replicas)
+        if assignment:
+            body.topics = [with_assignment(body.topics[0], assignment)]
         response = self._ask(self._for_changes(), body)
         result = self._result(keys.CREATE_TOPICS, response and response.topics[0])
         if result.ok:

@@ -97,7 +97,7 @@ class Aiming:
         group = getattr(next(iter(getattr(body, "groups", ())), body), "group_id", "")
         owner = getattr(body, "transactional_id", "") or getattr(body, "v3_and_below_transactional_id", "")
         if not group and not owner:
-            known = [(name, "") for name, _ in self._model.groups.progress]
+            known = [(name, "") for name in self._model.groups.names()]
             known += [("", transaction.transactional_id) for transaction in self._model.transactions.begun]
             group, owner = self._chance.pick(list(dict.fromkeys(known)) or [("", "")])
         if group and (request is None or request.key != keys.ADD_OFFSETS_TO_TXN):
@@ -106,7 +106,7 @@ class Aiming:
 
     def _replicas(self, request: Request | None) -> list[int]:
         """The leader and the followers of the partition of a Produce request, or else of any partition."""
-        topics = list((self._admin.topics(self._admin.any_broker, list(self._model.records.topics)) or {}).values())
+        topics = list((self._admin.topics(self._admin.any_broker, self._model.records.topic_names()) or {}).values())
         partitions = [partition for topic in topics for partition in topic.partitions]
         for data in getattr(request and request.body, "topic_data", ())[:1]:
             for topic in topics:

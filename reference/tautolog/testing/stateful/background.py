@@ -16,7 +16,7 @@ from tautolog.testing.stateful.session import Session
 PREFIX: Final = "background-"
 INPUT, OUTPUT = PREFIX + "input", PREFIX + "output"
 PARTITIONS: Final = {INPUT: 2, OUTPUT: 1}
-"""The partition counts with which the topics are created."""
+"""The partition counts with which the topics are created by default."""
 READERS, PROCESSORS = PREFIX + "readers", PREFIX + "processors"
 FIRST_NUMBER: Final = 1_000_001
 """So the records of the test's own calls keep the numbers 1, 2, 3."""
@@ -35,6 +35,10 @@ class Style(NamedTuple):
     choices: Choices
     features: Sequence[str]
     topic_config: Mapping[str, str]
+    applications: Sequence[str]
+    partitions: Mapping[str, int]
+    """The partition count with which each topic was created."""
+    rebalance_ms: int | None
 
 
 class Background:
@@ -43,7 +47,7 @@ class Background:
     def __init__(self, session: Session, style: Style) -> None:
         self.session, self.style = session, style
         self.next_number = count(FIRST_NUMBER).__next__
-        self.places = [(topic, index) for topic, partitions in PARTITIONS.items() for index in range(partitions)]
+        self.places = [(topic, index) for topic, partitions in style.partitions.items() for index in range(partitions)]
         self.assignor = style.choices.stream(PREFIX).pick(("range", "cooperative-sticky"))
         self.needs: Counter[int] = Counter()
         """The lowest version of each API with which all its features work."""

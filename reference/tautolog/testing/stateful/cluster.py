@@ -45,8 +45,8 @@ from tautolog.testing.stateful.clients import REQUEST_MS
 from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.contents import NUMBER_HEADER, content_of
 from tautolog.testing.stateful.features import NEEDS, with_dependents
-from tautolog.testing.stateful.model.records import SIMULATED_CLOCK_ERROR_MS
 from tautolog.testing.stateful.nemesis import AcceptedLoss
+from tautolog.testing.stateful.placement import Placement
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
@@ -123,6 +123,9 @@ class Cluster:
 
     """
 
+    _repeated_plan = Plan(0)
+    """A run that repeats a plan gets its placement and its timing."""
+
     def __init__(
         self,
         target: SimulatedKafka | Kafka | ExternalKafka | None = None,
@@ -147,11 +150,15 @@ class Cluster:
         if not isinstance(target, SimulatedKafka | Kafka | ExternalKafka):
             raise TypeError(f"target={target!r}: expected a SimulatedKafka, a Kafka, or ExternalKafka('HOST:PORT')")
         transport: Transport
-        transport = (
-            SimulatorTransport(target, seed, watch) if isinstance(target, SimulatedKafka) else SocketTransport(target)
-        )
+        placement, settings = Placement(self._repeated_plan.workload.get("placement", {})), None
+        if isinstance(target, SimulatedKafka):
+            timing = self._repeated_plan.settings.get("timing", 0)
+            transport = simulator = SimulatorTransport(target, seed, timing, placement, watch)
+            settings = simulator.known_settings
+        else:
+            transport = SocketTransport(target)
         try:
-            self._session = Session(transport, seed)
+            self._session = Session(transport, seed, placement, settings)
         except BaseException:
             transport.close()
             raise
@@ -159,8 +166,6 @@ class Cluster:
         self.brokers = tuple(self._session.admin.brokers)
         self.faults = tuple(transport.faults)
         self._simulated = (target, seed) if isinstance(target, SimulatedKafka) else None
-        if self._simulated is not None:
-            self._session.model.records.clock_error_ms = SIMULATED_CLOCK_ERROR_MS
         self._keeps_topics = isinstance(target, ExternalKafka) and target.keep_topics
         self._steps: list[failures.TakenStep] = []
         self._work: workload.BackgroundWork | None = None
@@ -434,14 +439,14 @@ class Cluster:
         member = self._consumer(consumer)
         result = _refusal(member) or self._session.poll(member, max_records, timeout_ms)
         if result.value:
-            self._session.model.processing.at_least_once.add(str(member.group))
+            self._session.model.processing.consumed_without_output(str(member.group))
         return result
 
     @_step
     def commit(self, consumer: str, *, timeout_ms: int = REQUEST_MS) -> CallResult:
         """Commit the offsets after the polled records. The value has them by `(topic, partition)`."""
         member = self._consumer(consumer)
-        self._session.model.processing.at_least_once.add(str(member.group))
+        self._session.model.processing.consumed_without_output(str(member.group))
         return _refusal(member) or self._session.outcome(member.commit(), timeout_ms)
 
     @_step
@@ -483,6 +488,9 @@ class Cluster:
         churn_percent: int = 0,
         features: Sequence[str] = (),
         seed: int | None = None,
+        applications: Sequence[str] | None = None,
+        partitions: int = 2,
+        rebalance_ms: int | None = None,
     ) -> CallResult:
         """Let seven applications work during all later calls, each about once in `every_ms`. `seed` replaces that of the cluster.
 
@@ -494,6 +502,8 @@ class Cluster:
         In `late_percent` of its turns, a request of an application is held for some seconds, as by `hold`.
         `features` adds static members, operators and more; [the reference](stateful-test.md#features) lists them.
         The call leaves out those in `lacks`.
+        With `applications`, only these run, and without a processor there is no output topic. The input has `partitions`.
+        `rebalance_ms` is the rebalance timeout of the members, by default as long as their sessions.
         """
         session, configs = self._session, topic_config({} if config is None else config)
         names = [*session.producers, *session.consumers, *session.partitions, *session.groups()]
@@ -508,11 +518,20 @@ class Cluster:
         require(isinstance(features, list | tuple), f"features={features!r}: expected a list of names")
         for feature in features:
             require_among("feature", feature, swarm.FEATURES)
+        applications = list(workload.APPLICATIONS) if applications is None else applications
+        require(isinstance(applications, list), f"applications={applications!r}: expected a list of names")
+        for application in applications:
+            require_among("application", application, workload.APPLICATIONS)
+        require(
+            rebalance_ms is None or rebalance_ms >= 1500, f"rebalance_ms={rebalance_ms}: members need 1500 to rejoin"
+        )
+        require(partitions, "partitions=0: expected at least 1")
         version = self._transaction_version(library, transaction_version)
         if group_protocol == "consumer" and "groups" not in session.admin.lacks:
             session.admin.require("consumer protocol")
-        for topic, partitions in background.PARTITIONS.items():
-            created = session.create_topic(topic, partitions, self._replicas(replicas), configs, adapts=True)
+        topics = workload.topics_of(applications, partitions)
+        for topic, count in topics.items():
+            created = session.create_topic(topic, count, self._replicas(replicas), configs, adapts=True)
             session.require_created(topic, created)
             if not created.ok:  # a test that went on would be idle, and pass for nothing
                 session.require(f"the topic {topic} was not created: {created.error}")
@@ -520,11 +539,30 @@ class Cluster:
         choices = session.around.choices if seed is None else Seeded(seed)
         offered = [feature for feature in swarm.FEATURES if feature in features and feature not in session.admin.lacks]
         style = background.Style(
-            group_protocol, library, version, every_ms, late_percent, churn_percent, choices, offered, configs
+            group_protocol,
+            library,
+            version,
+            every_ms,
+            late_percent,
+            churn_percent,
+            choices,
+            offered,
+            configs,
+            applications,
+            topics,
+            rebalance_ms,
         )
         self._work = workload.BackgroundWork(session, style)
         if self._simulated is not None:
             self._work.compact_internal_topics()
+        return CallResult("ok")
+
+    @_step
+    def take_turn(self, name: str, wait_ms: int = 0) -> CallResult:
+        """Let an application or a feature of the workload make its next calls now, and then let `wait_ms` pass."""
+        require_among("application or feature", name, [*self._work.applications, *self.features] if self._work else ())
+        cast("workload.BackgroundWork", self._work).take_turn(name)
+        self._session.wait(wait_ms)
         return CallResult("ok")
 
     @_step
@@ -850,7 +888,7 @@ class Replay(Cluster):
     """Takes the steps of a plan again in the simulator."""
 
     def __init__(self, target: SimulatedKafka, plan: Plan, watch: Watch | None) -> None:
-        self._plan, self._fail_on_known_flaws = plan, bool(plan.workload.get("fail_on_known_flaws"))
+        self._repeated_plan, self._fail_on_known_flaws = plan, bool(plan.workload.get("fail_on_known_flaws"))
         self._begin(target, plan.seed, watch)
         if watch is not None:
             watch.clients = self._session.history.clients
@@ -861,7 +899,7 @@ class Replay(Cluster):
 
     def run(self) -> failures.Findings:
         """Raises `PlanError` if a step has a wrong argument."""
-        for number, step in enumerate(self._plan.workload["steps"], 1):
+        for number, step in enumerate(self._repeated_plan.workload["steps"], 1):
             try:
                 getattr(self, step["call"])(**step["arguments"])
             except ArgumentError as error:
@@ -869,5 +907,5 @@ class Replay(Cluster):
                 raise PlanError(f"has a wrong step {number}: {error}") from error
             except WrongStepError:
                 return self._finish(None)
-        failure = self._plan.workload.get("failure")
+        failure = self._repeated_plan.workload.get("failure")
         return self._finish(None if failure is None else str(failure))

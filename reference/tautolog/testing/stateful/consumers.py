@@ -25,7 +25,7 @@ from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.fetching import Consumed
 from tautolog.sim.clients.link import Outcome
 from tautolog.testing.stateful.clients import POLL_MS, RETRY_MS, SESSION_MS, RecordedClient, Surroundings
-from tautolog.testing.stateful.contents import content_read
+from tautolog.testing.stateful.contents import Content
 from tautolog.testing.stateful.error_log import BrokerError
 from tautolog.testing.stateful.history import Operation, key_of
 from tautolog.testing.stateful.model.groups import Claim, Commit, Owner
@@ -43,6 +43,16 @@ _STALE_LIMITS: Final = 2
 So this many responses in a row may have records beyond them."""
 _LONGER_SESSIONS_MS: Final = (10_000, 20_000, 30_000, 45_000, 60_000)
 """What a member tries if the coordinator refuses its session timeout. A longer session could outlast the waits of the test."""
+
+
+def content_read(consumed: Consumed) -> Content:
+    """The content of a fetched record. It is a copy, because a decoded field can be a view of the response."""
+    headers = tuple((name, _copy(value)) for name, value in consumed.headers)
+    return Content(_copy(consumed.key), _copy(consumed.value), headers, consumed.timestamp_ms)
+
+
+def _copy(data: bytes | None) -> bytes | None:
+    return None if data is None else bytes(data)
 
 
 class Polled(NamedTuple):
@@ -72,7 +82,8 @@ class RecordedConsumer(RecordedClient):
         self.in_transaction = False
         """An application does not poll until the transaction with its offsets has ended, so it takes part in no rebalance."""
         self.owned: dict[TopicPartition, Owner] = {}
-        self.last_stable_offsets: dict[TopicPartition, int] = {}
+        self._unstable_from: dict[TopicPartition, int | None] = {}
+        """The last stable offset in the last response, if it was below the high watermark."""
         self._began = around.model.moment()
         self._next: dict[TopicPartition, int | None] = {}
         """The offset after the last polled record. None while the consumer asks for the first offset."""
@@ -92,6 +103,8 @@ class RecordedConsumer(RecordedClient):
         self._lookups: dict[int, tuple[Operation, int]] = {}
         self._commits: dict[int, tuple[Operation, list[Commit]]] = {}
         self._results: dict[int, CallResult] = {}
+        self._rebalance_ms: int | None = options.pop("rebalance_ms", None)
+        """Replaces the rebalance timeout in its requests. With the usual one, a session ends first, or the member leaves."""
         session_ms = SESSION_MS * around.transport.time_scale
         super().__init__(
             around,
@@ -108,7 +121,9 @@ class RecordedConsumer(RecordedClient):
         self._node.fetcher.on_data = self._fetched
         self._node.before_request.append(self._sending)
         self._node.after_response.append(self._receiving)
-        self._presence = Presence(self._model, str(group), self._began, session_ms)
+        self._presence = Presence(
+            self._model, str(group), self._began, min(session_ms, self._rebalance_ms or session_ms)
+        )
 
     def assign(self, places: Sequence[TopicPartition]) -> None:
         """Read these partitions."""
@@ -178,6 +193,11 @@ class RecordedConsumer(RecordedClient):
         """Whether the consumer owns the partition, and has no record below the offset left to read."""
         position = self._node.positions.get(self._real(place))
         return position is not None and position.next_offset >= offset
+
+    def blocked_at(self, place: TopicPartition) -> int | None:
+        """The last stable offset, if the consumer has read up to it, and a broker has reported later records."""
+        offset = self._unstable_from.get(place)
+        return offset if offset is not None and self.has_reached(place, offset) else None
 
     def poll(self, max_records: int, transform: Callable[[list[NumberedRecord]], object] | None = None) -> CallResult:
         """Take the records that have arrived. In a group, they count as processed. `transform` gets them before any rebalance."""
@@ -299,6 +319,9 @@ class RecordedConsumer(RecordedClient):
     def _sending(self, request: Request) -> None:
         self._requests[request.token] = self._model.moment(), self._model.now_ms()
         self._presence.sending(request)
+        body: Any = request.body
+        if self._rebalance_ms is not None and getattr(body, "rebalance_timeout_ms", -1) > 0:
+            body.rebalance_timeout_ms = self._rebalance_ms * self._around.transport.time_scale
 
     def _receiving(self, request: Request, outcome: Outcome) -> None:
         self._asked = self._requests.pop(request.token)
@@ -308,7 +331,7 @@ class RecordedConsumer(RecordedClient):
         place, position, broker = self._place(real), self._node.positions[real], self._node.fetcher.responder
         sighting = Sighting(self._around.transport.now_ns() / 1e6, self.name, "Fetch", broker)
         if place not in self._values:
-            self._values[place] = FetchedValues(self._model.violations, self._model.records, place)
+            self._values[place] = FetchedValues(self._model, place)
         self._fetches[place] = sighting
         with self._model.violations.checking(sighting):
             self._check_fetch(real, data)
@@ -319,7 +342,9 @@ class RecordedConsumer(RecordedClient):
 
     def _check_fetch(self, real: TopicPartition, data: PartitionData) -> None:
         place, records = self._place(real), self._node.positions[real].buffered
-        self._responded[place], self.last_stable_offsets[place] = self._model.moment(), data.last_stable_offset
+        self._responded[place] = self._model.moment()
+        is_unstable = 0 <= data.last_stable_offset < data.high_watermark
+        self._unstable_from[place] = data.last_stable_offset if is_unstable else None
         if (after := records[-1].offset + 1 if records else self._next.get(place)) is not None:
             # No later record may come that would show this gap.
             self._model.records.passed(place, after, self._node.positions[real].fetch_offset)
@@ -375,7 +400,9 @@ class RecordedConsumer(RecordedClient):
     def _troubled(self, place: TopicPartition, event: events.Trouble) -> None:
         if event.error == ErrorCode.OFFSET_OUT_OF_RANGE:
             self._history.whole(self.process, "seek", [(place, None)])
-            self._model.records.out_of_range(place, self._next.get(place) or 0, self._responded.get(place, self._began))
+            position = self._node.positions.get(event.partition)  # it may have passed markers after the last record
+            offset = max(self._next.get(place) or 0, position.fetch_offset if position else 0)
+            self._model.records.out_of_range(place, offset, self._responded.get(place, self._began))
         elif event.error == ErrorCode.CORRUPT_MESSAGE:
             text = f"a fetch of {key_of(place)} returned a corrupt batch: {event.text}"
             self._model.violations.append(Violation("changed-record", text, place))
@@ -386,7 +413,7 @@ class RecordedConsumer(RecordedClient):
             self._next.pop(place, None)
             self._uncommitted.pop(place, None)
             if isinstance(event, events.Revoked):
-                self.owned.pop(place).has_revoked = True
+                self._model.groups.revoked(self.owned.pop(place))
             else:
                 self.owned[place] = Owner(
                     self.name,
@@ -399,7 +426,7 @@ class RecordedConsumer(RecordedClient):
                 )
         if isinstance(event, events.Assigned):
             self.started.status = "ok"
-            self._presence.assigned(event.generation)
+            self._model.groups.entered_generation(str(self.group), self._began, event.generation)
             fields |= self._generation(event.generation)
             for owner in self.owned.values():
                 self._model.groups.assigned(owner, self._node.membership.member_id, event.generation)
@@ -410,7 +437,7 @@ class RecordedConsumer(RecordedClient):
         is_comparable = (
             self.protocol == "classic"
             and self.instance_id is None
-            and self._model.groups.generations[str(self.group)].are_comparable
+            and self._model.groups.has_comparable_generations(str(self.group))
         )
         return {"generation": generation} if is_comparable else {}
 

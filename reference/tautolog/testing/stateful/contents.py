@@ -10,7 +10,6 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from tautolog.protocol.topic_partition import TopicPartition
-from tautolog.sim.clients.fetching import Consumed
 from tautolog.testing.stateful.results import NumberedRecord
 
 NUMBER_HEADER: Final = "tautolog-number"
@@ -62,16 +61,6 @@ def content_of(
     return Content(
         _bytes(key), None if tombstone else text.encode(), tuple((name, _bytes(its)) for name, its in headers)
     )
-
-
-def content_read(consumed: Consumed) -> Content:
-    """The content of a fetched record. It is a copy, because a decoded field can be a view of the response."""
-    headers = tuple((name, _copy(value)) for name, value in consumed.headers)
-    return Content(_copy(consumed.key), _copy(consumed.value), headers, consumed.timestamp_ms)
-
-
-def _copy(data: bytes | None) -> bytes | None:
-    return None if data is None else bytes(data)
 
 
 def _text(data: bytes | None) -> str | None:

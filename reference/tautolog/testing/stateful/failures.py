@@ -26,6 +26,7 @@ from tautolog.testing.stateful.background import PREFIX
 from tautolog.testing.stateful.clients import HeldRequest, SendCall
 from tautolog.testing.stateful.features import FOR_CLEANING, api_name
 from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.model.faults import DROP_UNSYNCED_WRITES
 from tautolog.testing.stateful.model.late_requests import API_OF, FLAW, FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES, Sighting, Violation, guarantee_name
 from tautolog.testing.stateful.real.excerpt import excerpt
@@ -48,7 +49,6 @@ RULES: Final = "at-least-once,forbid=torn-transaction+poll-skip+nonmonotonic-pol
 _LISTED_RECORDS: Final = 5
 _NEVER_READ: Final = ("unseen", "unprocessed")
 """These anomalies show a loss only if the consumers have read to the end."""
-_DROP_UNSYNCED_WRITES: Final = ("power-off", "fail-sync")
 
 
 @attrs.define
@@ -109,9 +109,9 @@ class Findings:
         self._blame = session.model.blame()
         self._has_read_all = last_read is not None and last_read.ok and not session.unfinished
         self.whole_history = history.lines()
-        left_out = session.model.records.shortened_topics() | self._blame.topics
-        self.checked_history = history.lines(left_out) if left_out else self.whole_history
-        self.of_checkers = check_history(read_lines(self.checked_history, Problems(NAME)), model="kafka")
+        self._left_out = session.model.incomplete_topics()
+        self._checked_history = history.lines(self._left_out) if self._left_out else self.whole_history
+        self.of_checkers = check_history(read_lines(self._checked_history, Problems(NAME)), model="kafka")
         # Only the simulator sees whether a request without a response has arrived.
         doubt = "; a late request would explain it, but its arrival was not seen" * transport.is_real
         flaws = (f"{violation.text} ({FLAW}); {violation.sighting}{doubt}" for violation in self._blame.of_protocol)
@@ -127,6 +127,14 @@ class Findings:
         other.cause, other.sighting = self._anomaly(violation), violation.sighting
         other.plan = attrs.evolve(self.plan, settings={**self.plan.settings, "finding": violation.name})
         return other
+
+    def saved_history(self) -> bytes:
+        """What the checkers have got, and what they cannot know: the topics that it lacks, and the run's finding."""
+        notes: dict[str, Any] = {"left-out": self._left_out} if self._left_out else {}
+        if (cause := self.verdict.cause) is not None:
+            notes["finding"] = {"name": cause.name, "text": cause.text, "guarantee": guarantee_of_anomaly(cause)}
+            notes["incomplete"] = f"the run has found {cause.name}"  # for the releases that ignore `finding`
+        return self._checked_history + self.session.history.appendix(notes)
 
     def _cause(self) -> tuple[Anomaly | None, Sighting | None]:
         """The model comes before the checkers, because it has its findings in the order of time."""
@@ -262,6 +270,8 @@ class Findings:
             **({} if self.own_failure is None else {"failure": self.own_failure}),
             **({"fail_on_known_flaws": True} if self._fail_on_known_flaws else {}),
         }
+        if len(self.session.admin.brokers) > 1:
+            workload["placement"] = self.session.placement.assignments
         if simulated is None:
             workload["steps"] = _with_holds_as_steps(steps, self.session.around.held_requests)
             # A replay must leave out what the brokers have refused, because the steps that have shown it are not saved.
@@ -282,6 +292,7 @@ class Findings:
         }
         settings |= {"check_invariants": True} if target.check_invariants else {}
         settings |= {"small_limits": True} if target.small_limits else {}
+        settings |= {"timing": transport.timing} if transport.timing else {}
         digest = sha256(self.whole_history + "".join([*self.story, transport.disks()]).encode()).hexdigest()[:32]
         return Plan(seed, (), settings, tuple(map(str, target.without)), workload, digest).with_checksums()
 
@@ -353,7 +364,7 @@ def _picture(findings: Findings, name: str, repeat: Callable[[Watch], Findings] 
 def files(findings: Findings, repeat: Callable[[Watch], Findings] | None) -> dict[str, bytes]:
     """The steps, the history and the picture of a failure, by their suffixes. `repeat` runs simulated steps again."""
     picture = _picture(findings, _name(findings), repeat)
-    return {"json": findings.plan.text().encode(), "jsonl": findings.checked_history, "html": picture.encode()}
+    return {"json": findings.plan.text().encode(), "jsonl": findings.saved_history(), "html": picture.encode()}
 
 
 def _name(findings: Findings) -> str:
@@ -385,7 +396,7 @@ def _unaccepted_losses(findings: Findings) -> list[str]:
     injected = {fault.kind for fault in transport.struck}
     faults = [
         fault
-        for fault in _DROP_UNSYNCED_WRITES
+        for fault in DROP_UNSYNCED_WRITES
         if EFFECTS[fault][0].kind in injected
         and not any(loss.faults is None or fault in loss.faults for loss in session.nemesis.accepted_losses)
     ]

@@ -92,6 +92,13 @@ class ClusterHistory:
                 return time_ns, self.clients[entry.process]
         return None
 
+    def appendix(self, notes: Mapping[str, Any]) -> bytes:
+        """Events of the cluster that follow the `lines` in a file. They are not a part of the run or of its digest."""
+        return b"".join(
+            line({"index": index, **event(self._events[-1][0], "cluster", "info", function, value)})
+            for index, (function, value) in enumerate(notes.items(), len(self._events))
+        )
+
     def lines(self, without_topics: Collection[str] = ()) -> bytes:
         """The history as JSON Lines. An event has the same index, whichever topics are left out."""
         lines = []

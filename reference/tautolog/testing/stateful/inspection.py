@@ -73,7 +73,7 @@ def _calls_without_result(session: Session) -> str:
 def _places(session: Session, group: str, among: Collection[TopicPartition]) -> list[TopicPartition]:
     """The partitions that a group reads. In a topic that was deleted, its positions mean nothing."""
     topics = {topic for member in session.consumers.values() if member.group == group for topic in member.topics}
-    return [place for place in among if place[0] in topics and not session.model.records.topics[place[0]].was_deleted]
+    return [place for place in among if place[0] in topics and not session.model.records.was_deleted(place[0])]
 
 
 def _committed_offsets(session: Session, topics: Sequence[str]) -> dict[tuple[str, TopicPartition], int]:
@@ -86,7 +86,7 @@ def _committed_offsets(session: Session, topics: Sequence[str]) -> dict[tuple[st
             offsets[group, place] = result.value or 0
     if not session.unfinished:
         _ask_every_broker(session, dict(offsets.keys()))
-    lossy = [topic for topic in topics if session.model.records.topics[topic].losses]
+    lossy = [topic for topic in topics if session.model.records.has_accepted_loss(topic)]
     ends = (session.end_offsets(lossy, RECOVERY_MS) if lossy else None) or {}
     for (group, place), offset in offsets.items():
         session.model.groups.resumes_at(group, place, offset, ends.get(place, offset))
@@ -157,12 +157,12 @@ def _finish(session: Session, work: BackgroundWork | None) -> CallResult:
 
 def _wrong_topic(session: Session, existing: Collection[TopicPartition]) -> str:
     """All other checks visit only the partitions that the brokers list. An accepted loss can also undo a change of a topic."""
-    topics = session.model.records.topics
+    has_loss = session.model.records.has_accepted_loss
     for name, partitions in session.created.items():
         for place in product([name], range(partitions)):
-            if place not in existing and not topics[name].losses:
+            if place not in existing and not has_loss(name):
                 return f"{key_of(place)} was created, but does not exist"
-    names = dict.fromkeys(name for name in session.deleted.values() if not topics[name].losses)
+    names = dict.fromkeys(name for name in session.deleted.values() if not has_loss(name))
     listed = session.admin.topics(session.admin.any_broker, names) if names else None
     left = [name for name, topic in (listed or {}).items() if topic.topic_id in session.deleted]
     return ", ".join(f"the topic {name} was deleted, but still exists" for name in left)

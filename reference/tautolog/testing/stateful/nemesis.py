@@ -12,11 +12,10 @@ from tautolog.testing.stateful.admin import ClusterAdmin
 from tautolog.testing.stateful.aiming import Aim, Aiming
 from tautolog.testing.stateful.clients import REQUEST_MS, HeldRequest, Surroundings
 from tautolog.testing.stateful.clock import BackgroundClock
-from tautolog.testing.stateful.model.records import CLOCK_ERROR_MS
+from tautolog.testing.stateful.model.faults import DOWN
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.transport import BROKERS, Part
 
-DOWN: Final = frozenset({"stop", "kill", "power-off", "wipe"})
 _OUT_OF_THE_QUORUM: Final = DOWN | {"pause", "fill-disk"}
 
 
@@ -42,16 +41,9 @@ class Nemesis:
         self._ends_ms: dict[int, float] = {}
         self._pending: list[tuple[CallResult, Callable[[], None]]] = []
         """The result of each hold and each aimed fault, and the function that ends or disarms it."""
-        self._unhealed: dict[str, None] = {}
-        """The kinds of faults since the cluster was last whole."""
 
     def _now_ms(self) -> int:
         return self._transport.now_ns() // 1_000_000
-
-    @property
-    def no_broker_is_stale(self) -> bool:
-        """Whether no fault since the cluster was last whole can have left a deposed leader or coordinator running."""
-        return self._unhealed.keys() <= DOWN | {"cut-off", "lose-responses"}
 
     @property
     def next_end_ms(self) -> float:
@@ -89,19 +81,17 @@ class Nemesis:
         self._around.history.note("nemesis", fault, {"target": [target]})
 
     def _unsettle(self, fault: str) -> None:
-        self._around.model.records.healthy_since, self._admin.timeout_ms = inf, REQUEST_MS
-        self._unhealed[fault] = None
-        if fault.startswith("clock-"):
-            self._around.model.records.clock_error_ms = CLOCK_ERROR_MS
+        self._admin.timeout_ms = REQUEST_MS
+        self._around.model.faults.began(fault)
         self.excuse_losses()
 
     def excuse_losses(self) -> None:
         """Tell the model which topics may lose records now."""
-        records = self._around.model.records
+        records, unhealed = self._around.model.records, self._around.model.faults.unhealed
         for topics, faults in self.accepted_losses:
-            if causes := [fault for fault in self._unhealed if faults is None or fault in faults]:
+            if causes := [fault for fault in unhealed if faults is None or fault in faults]:
                 in_order = causes == ["power-off"] and self._transport.syncs_in_order
-                for topic in records.topics if topics is None else topics:
+                for topic in records.topic_names() if topics is None else topics:
                     records.may_lose(topic, in_order=in_order)
 
     def aim(self, fault: str, aim: Aim, for_ms: int | None, overlap_ms: int | None) -> CallResult:
@@ -160,8 +150,7 @@ class Nemesis:
 
     def healed(self) -> None:
         """The cluster is whole again."""
-        self._unhealed.clear()
-        self._around.model.records.healed()
+        self._around.model.healed()
         self._admin.timeout_ms = 15 * REQUEST_MS
 
     def _repair(self, brokers: Sequence[int]) -> None:

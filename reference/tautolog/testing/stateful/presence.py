@@ -20,14 +20,14 @@ class Presence:
     """Follows the requests of the member that has started at the moment `member`."""
 
     def __init__(self, model: Model, group: str, member: int, session_ms: int) -> None:
-        self._now_ms, self._generations = model.now_ms, model.groups.generations[group]
+        self._groups, self._group = model.groups, group
         self._member, self._session_ms = member, session_ms
 
     def sending(self, request: Request) -> None:
         """A request to leave may take effect at once, with or without a response."""
         body: Any = request.body
         if request.key == keys.LEAVE_GROUP or (request.key == keys.CONSUMER_GROUP_HEARTBEAT and body.member_epoch < 0):
-            self._generations.left(self._member)
+            self._groups.left(self._group, self._member)
 
     def responded(self, request: Request, outcome: Outcome, sent_ms: int) -> None:
         """A request that was sent at `sent_ms` has ended."""
@@ -35,13 +35,9 @@ class Presence:
             return
         response: Any = outcome
         if response.error_code in _REMOVED or getattr(request.body, "member_epoch", 0) < 0:
-            self._generations.left(self._member)
+            self._groups.left(self._group, self._member)
         elif not response.error_code:
             session_ms = self._session_ms
             if request.key == keys.CONSUMER_GROUP_HEARTBEAT:
                 session_ms = min(session_ms, _HEARTBEATS_IN_A_SESSION * response.heartbeat_interval_ms)
-            self._generations.confirmed(self._member, sent_ms + session_ms, self._now_ms())
-
-    def assigned(self, generation: int) -> None:
-        """The member takes an assignment."""
-        self._generations.assigned(self._member, generation, self._now_ms())
+            self._groups.session_renewed(self._group, self._member, sent_ms, session_ms)

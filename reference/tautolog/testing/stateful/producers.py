@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -84,7 +83,7 @@ class RecordedProducer(RecordedClient):
 
         def send(now: Instant) -> None:
             now = now._replace(wall_ms=now.wall_ms + self.clock_ahead_ms())
-            sent.content = content._replace(timestamp_ms=now.wall_ms)
+            self._model.records.stamped(sent, now.wall_ms)
             options = {"key": content.key, "partition": record.partition, "headers": content.headers}
             ticket = self._node.send(now, self.prefix + record.topic, content.value, **options)
             self._sends[ticket] = sent, result, operation
@@ -104,7 +103,8 @@ class RecordedProducer(RecordedClient):
                 outcome, operation.parts = "info", [(sent.place, attrs.evolve(result))]
             if delivery.offset >= 0:
                 result.value = sent.content.record(sent.place, delivery.offset)
-                sent.provisional_offset = delivery.offset if self._accept_loss else None
+                if self._accept_loss:
+                    self._model.records.acknowledged_provisionally(sent, delivery.offset)
             with self._seen_in("Produce"):
                 self._model.records.sent(sent, STATUS_OF[outcome], result.value.offset)
             if operation is not None:
@@ -184,9 +184,9 @@ class RecordedTransactions(RecordedProducer):
     def _begin(self, consumer: RecordedConsumer | None = None) -> _OpenTransaction:
         """The open transaction, or a new one."""
         if self._open is None:
-            transaction = self._model.transactions.begin(self.transactional_id)
+            is_simulated = isinstance(self._around.transport, SimulatorTransport)
+            transaction = self._model.transactions.begin(self.transactional_id, self.name, sees_arrivals=is_simulated)
             self._open = _OpenTransaction(transaction, self._history.begin(self.name, "txn"))
-            transaction.client = self.name
             self._count_strays(transaction)
             self._note_ownership()
             self._act(self._node.begin)
@@ -249,13 +249,13 @@ class RecordedTransactions(RecordedProducer):
             result, commits = self._sent_offsets.pop()
             result.status, result.error = "refused" if error else "ok", error
             for commit in () if error else commits:
-                commit.pending_since = self._model.moment()
+                self._model.groups.added_to_transaction(commit)
         while self._node.unanswered:
             match self._node.unanswered.pop():
                 case EndTxnRequest(committed=committed) if self._open:
-                    self._open.model.unanswered.append("commit" if committed else "abort")
+                    self._model.transactions.got_no_response(self._open.model, "commit" if committed else "abort")
                 case TxnOffsetCommitRequest() if self._open:
-                    self._open.model.unanswered.append("offsets")
+                    self._model.transactions.got_no_response(self._open.model, "offsets")
         for ended in self._node.take_ended():
             with self._seen_in("EndTxn" if ended[0] == "ok" else ""):  # other requests can abort it, too
                 self._ended(*ended)
@@ -280,15 +280,16 @@ class RecordedTransactions(RecordedProducer):
 
     def _count_strays(self, transaction: Transaction) -> None:
         """See `Transaction.strays`. It goes on after a kill, because the brokers still have the transaction then."""
-        strays, earlier = Counter[int](), self._node.last_correlation_id
+        earlier = self._node.last_correlation_id
 
         def arrived(request: Request, correlation_id: int) -> None:
-            if isinstance(body := request.body, EndTxnRequest | TxnOffsetCommitRequest):
-                is_stray = correlation_id <= earlier and (body.producer_id, body.producer_epoch) == transaction.epoch
-                strays[request.key] += is_stray and transaction.status == "unknown"
+            if isinstance(body := request.body, EndTxnRequest | TxnOffsetCommitRequest) and correlation_id <= earlier:
+                self._model.transactions.stray_arrived(
+                    transaction, request.key, (body.producer_id, body.producer_epoch)
+                )
 
         if isinstance(transport := self._around.transport, SimulatorTransport):
-            transaction.strays, transport.on_request[self.name][self._identity] = strays, arrived
+            transport.on_request[self.name][self._identity] = arrived
 
     def _note_ownership(self) -> None:
         if self._node.producer_id < 0:
@@ -298,4 +299,4 @@ class RecordedTransactions(RecordedProducer):
         if self._open is not None:
             self._model.transactions.belongs_to(self._open.model, self._ownership)
             if self._node.version == 1:
-                self._open.model.epoch = self._node.producer_id, self._node.epoch
+                self._model.transactions.shares_epoch(self._open.model, (self._node.producer_id, self._node.epoch))

@@ -4,11 +4,14 @@ The `workload` of such a plan has the number of `brokers`, the `steps`, and perh
 The `settings` are `fsync`, `configs`, `check_invariants`, `small_limits` and the version of Tautolog. With `real`, the steps come from real brokers, and `finding` is the kind of their failure.
 The `workload` may then have an `excerpt`: fewer steps that are more likely to fail there again (`real/excerpt.py`).
 With the setting `test`, they come from that fixed test, whose single requests are not steps.
+The `placement` of the workload has the replicas of each created topic, and the setting `timing` the number of a try.
 """
 
 from __future__ import annotations
 
 import inspect
+from collections.abc import Iterator
+from itertools import count
 from typing import Final
 
 import attrs
@@ -26,13 +29,14 @@ _SETTINGS: Final = (
     "configs",
     "check_invariants",
     "small_limits",
+    "timing",
     "tautolog",
     "checksums",
     "real",
     "finding",
     "test",
 )
-_WORKLOAD: Final = ("brokers", "steps", "excerpt", "failure", "fail_on_known_flaws")
+_WORKLOAD: Final = ("brokers", "steps", "placement", "excerpt", "failure", "fail_on_known_flaws")
 
 
 def run_steps(plan: Plan, watch: Watch | None = None) -> tuple[Result, list[str]]:
@@ -55,6 +59,13 @@ def run_steps(plan: Plan, watch: Watch | None = None) -> tuple[Result, list[str]
         result = attrs.evolve(result, verdict=attrs.evolve(result.verdict, outcome=Outcome.UNKNOWN, reason=reason))
     flaw = [f"excused: {findings.known_flaw}"] if findings.known_flaw and not findings.is_violated else []
     return result, [*flaw, *findings.story]
+
+
+def tries_of(plan: Plan, replayed: Plan) -> Iterator[Plan]:
+    """Endless plans with other timings. A plan of release 0.8 has no placement, and gets that of its replay."""
+    workload = {"placement": replayed.workload.get("placement", {}), **plan.workload}
+    for timing in count(plan.settings.get("timing", 0) + 1):
+        yield attrs.evolve(plan, settings={**plan.settings, "timing": timing}, workload=workload)
 
 
 def target_for(plan: Plan, real: ExternalKafka | None) -> SimulatedKafka | ExternalKafka:
@@ -81,6 +92,11 @@ def _target(plan: Plan) -> SimulatedKafka:
     for name in ("configs", "checksums"):
         if not isinstance(plan.settings.get(name, {}), dict):
             raise PlanError(f"has a wrong setting {name!r}: {plan.settings[name]}")
+    if type(timing := plan.settings.get("timing", 0)) is not int or timing < 0:
+        raise PlanError(f"has a wrong setting 'timing': {timing}")
+    placement = plan.workload.get("placement", {})
+    if not isinstance(placement, dict) or not all(_has_node_ids(saved, 3) for saved in placement.values()):
+        raise PlanError("""has a wrong 'placement': expected node ids, as in {"orders": [[[1, 2], [2, 3]]]}""")
     _check_steps(plan.workload["steps"])
     _check_steps(plan.workload.get("excerpt", []))
     options = {"config": plan.settings.get("configs", {}), "fsync": plan.settings.get("fsync", "always")}
@@ -89,6 +105,12 @@ def _target(plan: Plan) -> SimulatedKafka:
         return SimulatedKafka(plan.workload.get("brokers", 0), without=plan.without, **options)
     except ValueError as error:
         raise PlanError(f"has wrong brokers: {error}") from error
+
+
+def _has_node_ids(value: object, depth: int) -> bool:
+    if not depth:
+        return type(value) is int and 0 <= value < 2**31
+    return isinstance(value, list) and all(_has_node_ids(inner, depth - 1) for inner in value)
 
 
 def _check_steps(steps: object) -> None:

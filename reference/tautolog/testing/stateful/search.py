@@ -51,6 +51,8 @@ def one_example(
     __tracebackhide__ = True
 
     class Searching(machine):  # type: ignore[misc]  # the class of the user
+        example_kinds = machine.example_kinds
+
         @initialize(number=st.integers(0, 2**32))
         def _skip_the_simplest_example(self, number: int) -> None:
             hypothesis.assume(number)

@@ -22,8 +22,10 @@ from tautolog.testing.stateful.deadlines import BrokerDeadline
 from tautolog.testing.stateful.features import DEPENDENTS
 from tautolog.testing.stateful.history import ClusterHistory, key_of
 from tautolog.testing.stateful.model import Model
+from tautolog.testing.stateful.model.faults import DOWN, LEAVE_NO_STALE_BROKER, KnownSettings
 from tautolog.testing.stateful.model.records import SentRecord
-from tautolog.testing.stateful.nemesis import DOWN, Nemesis
+from tautolog.testing.stateful.nemesis import Nemesis
+from tautolog.testing.stateful.placement import Placement
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.refusals import Refusals
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
@@ -56,9 +58,9 @@ _KEEP_ALL: Final = {"cleanup.policy": "delete", "retention.ms": "-1", "retention
 class Session:
     """The clients and the faults of one run."""
 
-    def __init__(self, transport: Transport, seed: int) -> None:
-        self.transport = transport
-        self.model = Model(lambda: transport.now_ns() / 1e6, transport.time_scale)
+    def __init__(self, transport: Transport, seed: int, placement: Placement, settings: KnownSettings | None) -> None:
+        self.transport, self.placement = transport, placement
+        self.model = Model(lambda: transport.now_ns() / 1e6, transport.time_scale, settings)
         self.history = ClusterHistory(transport.now_ns)
         self.refusals = Refusals(transport)
         self.around = Surroundings(transport, Seeded(seed), self.model, self.history, self.refusals)
@@ -254,7 +256,7 @@ class Session:
         self.nemesis.excuse_losses()
 
         def attempt(chosen: dict[str, str]) -> CallResult:
-            ask = partial(self.admin.create_topic, name, partitions, int(chosen.pop(REPLICAS, -1)), chosen)
+            ask = partial(self._create_as_saved, name, partitions, int(chosen.pop(REPLICAS, -1)), chosen)
             return self._configure(name, chosen, ask)
 
         existed = name in self.may_exist
@@ -265,18 +267,33 @@ class Session:
         if result.status == "refused" and result.error != ErrorCode.TOPIC_ALREADY_EXISTS.name and not existed:
             del self.may_exist[name]
 
+        placed: dict[int, list[int]] = {}
+
         def is_known(broker: int) -> bool:
             if DOWN & {*self.nemesis.active.get(broker, ())}:
                 # A broker that is down catches up before it serves clients again.
                 return True
             found = (self.admin.topics(broker, [name]) or {}).get(name)
+            if found is not None:
+                placed.update({part.partition_index: part.replica_nodes for part in found.partitions})
             return found is not None and (found.topic_id == topic_id or ZERO_UUID in {found.topic_id, topic_id})
 
         known = result.ok and self.repeat(lambda: all(map(is_known, self.admin.brokers)), self.admin.timeout_ms)
+        if result.ok and self.transport.is_real:  # the simulator also sees the topics that the brokers create
+            self.placement.created(name, [placed[index] for index in sorted(placed)])
         if known and name not in self._late_deletions:
             self.model.records.created(name, earlier)
             self.created[name] = partitions
         return result
+
+    def _create_as_saved(self, name: str, partitions: int, replicas: int, config: Mapping[str, str]) -> CallResult:
+        """Ask real brokers for the placement of the saved run. If they refuse it, they choose."""
+        if self.transport.is_real and (saved := self.placement.wanted(name, partitions, replicas)):
+            result = self.admin.create_topic(name, partitions, replicas, config, saved)
+            if result.status != "refused":
+                return result
+            self.refusals.skip("the saved placement", self.admin.last_error)
+        return self.admin.create_topic(name, partitions, replicas, config)
 
     def configure_topic(self, name: str, config: Mapping[str, str]) -> CallResult:
         """Set configs of a topic."""
@@ -336,7 +353,7 @@ class Session:
         return self.outcome(consumer.poll(max_records, transform), RECOVERY_MS)
 
     def committed(self, group: str, place: TopicPartition, timeout_ms: int) -> CallResult:
-        """Ask for a committed offset. A deposed coordinator may respond with an old one, so it counts only without faults."""
+        """Ask for a committed offset. A deposed coordinator may respond with an old one, which does not count."""
         asked, results = self.model.moment(), []
         self.model.groups.asks_for_offset(group, place)
 
@@ -344,29 +361,31 @@ class Session:
             results.append(self.admin.committed(group, place))
             return results[-1].ok
 
-        if self.repeat(answered, timeout_ms) and self.model.records.healthy_since < asked:
+        if self.repeat(answered, timeout_ms) and self.model.faults.none_since(asked, LEAVE_NO_STALE_BROKER):
             with self.model.violations.seen_by(ADMIN, "OffsetFetch"):
                 self.model.groups.fetched_offset(group, place, results[-1].value, asked)
         return results[-1]
 
     def read(self, names: Sequence[str], timeout_ms: int, *, last: bool = False) -> CallResult:
-        """Read topics with a new consumer, from their beginning to their present end.
-
-        A deposed leader may respond with an old end, so a missing record counts only without faults.
-        """
+        """Read topics with a new consumer, from their beginning to their present end."""
         began_ms, asked, model = self.now_ms(), self.model.moment(), self.model.records
-        seen = model.seen_records(names) if model.healthy_since < asked or last else []
+        seen, faults = model.seen_records(names), self.model.faults
+        polled = [sent for sent in seen if sent.was_read]
         deadline = BrokerDeadline(timeout_ms, self.now_ms, self.refusals)
-        ends = self.end_offsets(names, timeout_ms, seen)
+        awaited = polled if faults.none_since(asked, LEAVE_NO_STALE_BROKER) else []
+        ends = self.end_offsets(names, timeout_ms, seen if faults.none_since(asked) or last else awaited)
         if ends is None:
             return CallResult(
                 value=[], error=self.refusals.errors.explain("the end of a partition is not known", ADMIN)
             )
         reader = self._start_reader(list(ends))
         self._read, unread = self.drain([reader], ends, deadline.left_ms())
-        if not unread and (model.healthy_since < asked or last):
+        if not unread:
             with self.model.violations.seen_by(READER):
-                model.read(seen, self._read, ends)
+                if faults.none_since(asked) or last:
+                    model.read(seen, self._read, ends)
+                else:
+                    model.read_during_faults(polled, self._read, ends, asked)
         if not last:
             reader.kill()
         elif not unread:
@@ -404,19 +423,15 @@ class Session:
         seen = model.records.seen_records(topics)
         for rank in range(max(map(len, followers.values()), default=0)):
             chosen = {place: nodes[rank] for place, nodes in followers.items() if rank < len(nodes)}
-            wanted, known = {place: ends[place] for place in chosen}, len(model.violations)
+            wanted = {place: ends[place] for place in chosen}
             reader = self._start_reader(list(chosen))
             reader.fetch_from(chosen)
-            records, unread = self.drain([reader], wanted, RECOVERY_MS)
-            if unread:
-                return f"on a follower, {unread}"
-            model.records.require_found(
-                [sent for sent in seen if (sent.offset or 0) < wanted.get(sent.place, 0)], records, wanted
-            )
-            for index, violation in enumerate(model.violations[known:], known):
-                if violation.place in chosen:
-                    text = f"{violation.text} (on broker {chosen[violation.place]}, a follower)"
-                    model.violations[index] = violation._replace(text=text)
+            with model.violations.on_followers(chosen):
+                records, unread = self.drain([reader], wanted, RECOVERY_MS)
+                if unread:
+                    return f"on a follower, {unread}"
+                owed = [sent for sent in seen if (sent.offset or 0) < wanted.get(sent.place, 0)]
+                model.records.require_found(owed, records, wanted)
         return ""
 
     def _start_reader(self, places: Sequence[TopicPartition]) -> RecordedConsumer:
@@ -465,8 +480,10 @@ class Session:
         if not unread:
             return records, ""
         place = min(unread)
-        stable = max((consumer.last_stable_offsets.get(place, -1) for consumer in consumers), default=-1)
-        why = f": a transaction is still open at offset {stable}" if 0 <= stable < unread[place] else ""
+        blocked = [offset for consumer in consumers if (offset := consumer.blocked_at(place)) is not None]
+        has_transactions = any(place[0] in transaction.topics for transaction in self.model.transactions.begun)
+        cause = "a transaction is still open at offset" if has_transactions else "its last stable offset stays at"
+        why = f": {cause} {max(blocked)}" if blocked else ""
         return records, f"{key_of(place)} is not read to its end{why}"
 
     # the end
@@ -492,7 +509,7 @@ class Session:
         with suppress(UnusableKafkaError):
             if not is_usable:
                 self.admin.timeout_ms = LAST_ATTEMPT_MS
-            elif self.model.records.healthy_since == inf:
+            elif self.model.faults.unhealed:
                 self.heal()
             self._cleans_until_ms, throttled_ms = self.now_ms() + limit_ms, self.refusals.throttled_ms
             untried = [entry for entry in left if entry[2] not in self.admin.lacks and not keep]

@@ -37,6 +37,11 @@ from tautolog.sim.triggers import Triggers
 from tautolog.sim.world import World
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.inside.health import BrokerHealth
+from tautolog.testing.stateful.inside.redirects import Redirects
+from tautolog.testing.stateful.inside.timeouts import Timeouts
+from tautolog.testing.stateful.model.faults import KnownSettings
+from tautolog.testing.stateful.placement import Placement
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog.testing.stateful.transport import BROKERS, OBSERVERS, Part, WrongStepError
 
@@ -150,9 +155,12 @@ class SimulatorTransport:
     is_real = False
     time_scale = 1
 
-    def __init__(self, target: SimulatedKafka, seed: int, watch: Watch | None = None) -> None:
-        choices = Seeded(seed)
-        self.world = World(choices, _small_limits(choices) if target.small_limits else SHIPPED)
+    def __init__(
+        self, target: SimulatedKafka, seed: int, timing: int, placement: Placement, watch: Watch | None
+    ) -> None:
+        self.timing = timing
+        """The number of a try, or 0. It changes the delays of the network and the disks, and the brokers' chance."""
+        self.world = World(Seeded(seed + timing), _small_limits(Seeded(seed)) if target.small_limits else SHIPPED)
         self.struck: list[Fault] = []
         """The faults that have ended, each with its duration."""
         self.failures: list[BrokerFailure] = []
@@ -169,7 +177,9 @@ class SimulatorTransport:
         racks = "replica.selector.class" in settings  # it chooses among the racks
         self._cluster = Cluster(self.world, target.brokers, settings, self.fsync, make, racks=racks)
         self._checks: AttachedChecks | None = None
-        self._observer = steps.observer(self.fsync, self.world) if target.check_invariants else None
+        self._health = BrokerHealth(self.world, self._cluster.brokers)
+        rules = partial(Timeouts, health=self._health), Redirects
+        self._observer = steps.observer(self.fsync, self.world, *rules) if target.check_invariants else None
         self.faults: Collection[str] = faults_in(target)
         if self._observer is not None:
             brokers = self._cluster.brokers
@@ -189,9 +199,12 @@ class SimulatorTransport:
         """For each name, the observer of each client that has had it. It gets the requests that reach a broker, with their correlation ids."""
         self.world.network.observers.append(self._sent)
         self.world.node_observers.append(lambda _, node: probes.BROKER_RECEIVE.before(node, self._received))
+        self.world.node_observers.append(lambda _, node: placement.attach(node))
         if watch is not None:
             watch.attach(self.world)
         self._cluster.start()
+        retention_minutes = self._cluster.brokers[0].node.config.get_int("offsets.retention.minutes")
+        self.known_settings = KnownSettings(self.fsync is Fsync.ALWAYS, 60_000 * retention_minutes)
 
     def now_ns(self) -> int:
         """Simulated time."""
@@ -257,6 +270,8 @@ class SimulatorTransport:
                 hold.pipe = pipe if hold.part == "request" else pipe.connection.backward
                 hold.pipe.stalled = True
                 hold.fault = self._fault("stall", (hold.pipe.link.source, hold.pipe.link.target), 1)
+                if sender == BROKERS:
+                    self._health.held(hold.fault)
                 hold.on_held(pipe.link.source, None)
                 return
 
@@ -265,6 +280,7 @@ class SimulatorTransport:
             self._holds.remove(hold)
             if hold.fault is not None:
                 self._end(hold.fault)
+                self._health.released(hold.fault)
             for other in self._holds:
                 if other.pipe is not None:  # it may use the link that was just unblocked
                     other.pipe.stalled = True
@@ -302,6 +318,7 @@ class SimulatorTransport:
 
     def strike(self, fault: str, broker: int) -> None:
         host = f"broker-{broker}"
+        self._health.struck(broker, fault)
         others = [process.name for process in self._cluster.brokers if process.name != host]
         for effect in EFFECTS[fault]:
             self._effects.append((host, effect))
@@ -316,6 +333,7 @@ class SimulatorTransport:
         FAULTS[fault.kind].begin(self.world, fault)
 
     def repair(self, faults: Mapping[int, Collection[str]]) -> None:
+        self._health.repaired(faults)
         repaired = [f"broker-{broker}" for broker in faults]
         self._effects = [(host, effect) for host, effect in self._effects if host not in repaired]
         for fault in [fault for fault in self._active if fault.target[0] in repaired]:

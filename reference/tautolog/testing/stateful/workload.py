@@ -9,7 +9,7 @@ and the syncs of the brokers, which saves CPU time.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Literal
 
@@ -57,6 +57,7 @@ class _Application:
     """The feature without which it is left out."""
     writes: tuple[int, ...] = (keys.PRODUCE,)
     """The API keys with which its main client changes something."""
+    internal_topics: tuple[str, ...] = ()
 
     def __init__(self, shared: Background, equipment: Equipment, name: str, transactional_id: str) -> None:
         self.name, self.transactional_id = name, transactional_id
@@ -111,8 +112,10 @@ class _Application:
             assignors=[self._shared.assignor],
             heartbeat_interval_ms=1000,
             max_wait_ms=1000,
+            rebalance_ms=self._shared.style.rebalance_ms,
         )
-        consumer.node.membership.rely_on_leader({consumer.prefix + topic: PARTITIONS[topic] for topic in topics})
+        partitions = self._shared.style.partitions
+        consumer.node.membership.rely_on_leader({consumer.prefix + topic: partitions[topic] for topic in topics})
         return consumer
 
 
@@ -140,6 +143,7 @@ class _Transactor(_Application):
     """Commits and aborts transactions, which often stay open for a while."""
 
     needs = "transactions"
+    internal_topics = (TRANSACTIONS_TOPIC,)
     writes = (keys.PRODUCE, keys.END_TXN)
 
     def start(self) -> None:
@@ -162,10 +166,11 @@ class _Subscriber(_Application):
     """Commits its records a turn after it has polled them, so a pause leaves it with an outdated commit."""
 
     needs = "groups"
+    internal_topics = (OFFSETS_TOPIC,)
     writes = (keys.OFFSET_COMMIT,)
 
     def start(self) -> None:
-        self._consumer = self._start_consumer(self.name, READERS, list(PARTITIONS))
+        self._consumer = self._start_consumer(self.name, READERS, list(self._shared.style.partitions))
         self.clients = [self._consumer]
 
     def work(self) -> None:
@@ -188,6 +193,7 @@ class _Processor(_Application):
     """A consume-transform-produce loop. It may wait after its outputs and after its offsets, so that faults fall between them."""
 
     needs = "offsets in transactions"
+    internal_topics = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
     writes = (keys.PRODUCE, keys.TXN_OFFSET_COMMIT, keys.END_TXN)
     _unsent: Polled | None = None
 
@@ -228,8 +234,14 @@ APPLICATIONS: Final[dict[str, type[_Application]]] = {
 }
 
 
+def topics_of(applications: Sequence[str], input_partitions: int) -> dict[str, int]:
+    """The partition count of each topic of a workload. Only processors need a second topic."""
+    has_output = any(APPLICATIONS[name] is _Processor for name in applications)
+    return {**(PARTITIONS if has_output else {}), INPUT: input_partitions}
+
+
 class BackgroundWork:
-    """The applications and the features that work on the topics `PARTITIONS`."""
+    """The applications and the features that work in the background."""
 
     def __init__(self, session: Session, style: Style) -> None:
         self.is_suspended = False
@@ -239,7 +251,7 @@ class BackgroundWork:
         self.applications = {
             name: kind(self._shared, self._equipment, name, name)
             for name, kind in APPLICATIONS.items()
-            if kind.needs not in session.admin.lacks
+            if name in style.applications and kind.needs not in session.admin.lacks
         }
         self._recoveries: dict[str, Callable[[], None]] = {}
         """What ends the fault of each application that has one."""
@@ -257,14 +269,15 @@ class BackgroundWork:
     def compact_internal_topics(self) -> None:
         """Let coordinators load compacted logs within a run. Only simulated brokers belong to the test, and may be changed so."""
         admin, config = self._session.admin, {"segment.ms": "4000", "min.cleanable.dirty.ratio": "0.1"}
-        topics = OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+        kinds = [APPLICATIONS[name] for name in self._shared.style.applications]
+        topics = sorted({topic for kind in kinds for topic in kind.internal_topics})
         self._session.repeat(lambda: all(admin.configure_topic(topic, config).ok for topic in topics), REQUEST_MS)
 
     def _plan_round(self) -> None:
         delay_ms = self._chance.between(1, 2 * self._shared.style.every_ms)
         self._session.clock.after(delay_ms, self._begin_round)
         self._session.clock.after(delay_ms, self._plan_round)
-        if self._chance.below(100) < self._shared.style.churn_percent:
+        if self._chance.below(100) < self._shared.style.churn_percent and self.applications:
             self._plan_churn(delay_ms)
 
     def _plan_churn(self, delay_ms: int) -> None:
@@ -295,6 +308,13 @@ class BackgroundWork:
         if application.state == "running" and not self.is_suspended:
             application.perhaps_hold()
             application.work()
+
+    def take_turn(self, name: str) -> None:
+        """Give one application or one feature a turn now."""
+        if name in self.applications:
+            self._turn(self.applications[name])
+        else:
+            next(feature for feature in self.features if feature.name == name).take_turn()
 
     def bring_about(self, moment: CallResult, timeout_ms: int) -> None:
         """Begin more rounds than usual, until a fault or a hold has met its moment."""

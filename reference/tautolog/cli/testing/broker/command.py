@@ -73,7 +73,8 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
 @click.option(
     "--tries",
     type=click.IntRange(1, 1000),
-    help="How often --replay runs the steps, before and after it shrinks them.  [default: 5; in the simulator: 1]",
+    help="How often --replay runs the steps, before and after it shrinks them. Each try has the saved placement "
+    "and another timing.  [default: 5; in the simulator: 1]",
 )
 @click.option("--stop", metavar="LINE", help="A shell line that stops or kills broker {id}. It needs --start.")
 @click.option("--start", metavar="LINE", help="A shell line that starts broker {id} again, in the background.")

@@ -142,7 +142,7 @@ def delete_records(kafka: BrokerProbe) -> None:
     for count in (2, 3):
         topic.write(count)
     for asked, start in ((3, 3), (LATEST, 5)):
-        kafka.model.records.topics[topic.name].partitions[0].deleted_below = start
+        kafka.model.records.deletes_below((topic.name, 0), start)
         request = requests.delete_records(topic.real_name, asked, timeout_ms=LIMIT_MS * kafka.time_scale)
         low = kafka.only(kafka.ask(request, topic.leader), "topics.partitions").low_watermark
         deleted = f"{NAME} has deleted {topic.name}-0 below offset {start}"

@@ -124,7 +124,7 @@ def offsets_by_time(kafka: BrokerProbe) -> None:
         topic.write([topic.record()._replace(timestamp_ms=start_ms + at_ms) for at_ms in times], codec=codec)
     topic.read(0, 8)
     model, place = kafka.model.records, (topic.name, 0)
-    if not model.topics[topic.name].keeps_timestamps:
+    if not model.keeps_timestamps(topic.name):
         kafka.skip("the broker sets its own timestamps")
     wanted = {0: 0} | {
         start_ms + at_ms: offset for at_ms, offset in {10: 0, 11: 1, 20: 1, 30: 1, 45: 5, 61: -1}.items()

@@ -19,7 +19,7 @@ from tautolog.testing.stateful.fixed.topic import OwnTopic, ProducedBatch, wall_
 def record_contents(kafka: BrokerProbe) -> None:
     """Keys, values, headers and timestamps arrive as they were sent. Null and empty are not the same."""
     topic = OwnTopic(kafka)
-    if kafka.model.records.topics[topic.name].compacted:
+    if kafka.model.records.is_compacted(topic.name):
         kafka.skip("the topics may be compacted, and would then refuse a null key")
     contents = [
         topic.record(key=None),

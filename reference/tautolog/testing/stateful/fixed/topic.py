@@ -19,7 +19,8 @@ from tautolog.sim import requests
 from tautolog.sim.clients.consumer import LATEST
 from tautolog.sim.clients.fetching import unpack
 from tautolog.sim.clients.link import Destination, Outcome
-from tautolog.testing.stateful.contents import Content, content_of, content_read
+from tautolog.testing.stateful.consumers import content_read
+from tautolog.testing.stateful.contents import Content, content_of
 from tautolog.testing.stateful.fixed.probe import LIMIT_MS, NAME, BrokerProbe
 from tautolog.testing.stateful.results import CallResult
 

@@ -15,6 +15,7 @@ import attrs
 
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.model.faults import FaultsModel
 from tautolog.testing.stateful.model.generations import Generations
 from tautolog.testing.stateful.model.records import RecordsModel
 from tautolog.testing.stateful.model.transactions import Transaction
@@ -87,9 +88,22 @@ class GroupPartition:
 class GroupsModel:
     """All groups of a run."""
 
-    def __init__(self, violations: Violations, moment: Callable[[], int], records: RecordsModel) -> None:
+    def __init__(
+        self,
+        violations: Violations,
+        moment: Callable[[], int],
+        now_ms: Callable[[], int],
+        records: RecordsModel,
+        faults: FaultsModel,
+    ) -> None:
+        self.topics_with_expired_offsets: set[str] = set()
+        self._occupied_ms: dict[str, int] = {}
+        """The last time at which each group has certainly had a member."""
+        self._expirable_until: dict[str, int] = {}
+        """The last moment at which each group may have been empty for the retention of its offsets."""
+        self._now_ms, self._faults = now_ms, faults
         self.progress: dict[tuple[str, TopicPartition], GroupPartition] = defaultdict(GroupPartition)
-        self.generations: dict[str, Generations] = defaultdict(Generations)
+        self._generations: dict[str, Generations] = defaultdict(Generations)
         self._protocols: dict[str, str] = {}
         self._claims: dict[str, dict[tuple[str, int], list[Claim]]] = defaultdict(lambda: defaultdict(list))
         """By group, and by member id and generation."""
@@ -101,20 +115,47 @@ class GroupsModel:
 
     # members
 
-    def _is_numbered(self, group: str) -> bool:
-        return self.generations[group].are_comparable
+    def has_comparable_generations(self, group: str) -> bool:
+        return self._generations[group].are_comparable
 
     def joins(self, group: str, protocol: str) -> None:
         """A new member asks to join. A group that changes its protocol may count in another way."""
         if self._protocols.setdefault(group, protocol) != protocol:
-            self.generations[group].are_comparable = False
+            self._generations[group].are_comparable = False
+
+    def names(self) -> list[str]:
+        """The groups that have had a partition."""
+        return list(dict.fromkeys(name for name, _ in self.progress))
+
+    def session_renewed(self, group: str, member: int, sent_ms: int, session_ms: int) -> None:
+        """A coordinator has accepted a request of the member that has started at the moment `member`."""
+        self._generations[group].confirmed(member, sent_ms + session_ms, self._now_ms())
+        if self._faults.no_broker_is_stale:
+            self._note_absence(group)
+            self._occupied_ms[group] = max(sent_ms, self._occupied_ms.get(group, 0))
+
+    def left(self, group: str, member: int) -> None:
+        """A member asks to leave, or is told that the group does not know it."""
+        self._generations[group].left(member)
+
+    def entered_generation(self, group: str, member: int, generation: int) -> None:
+        """A member takes an assignment, which may be empty."""
+        self._generations[group].assigned(member, generation, self._now_ms())
+
+    def revoked(self, owner: Owner) -> None:
+        """A member has given up a partition."""
+        owner.has_revoked = True
 
     def assigned(self, owner: Owner, member_id: str, generation: int) -> None:
         """A member has got a partition, or keeps it in a new generation."""
         progress, owner.generation = self.progress[owner.group, owner.place], generation
         self._claims[owner.group][member_id, generation].append(claim := Claim(owner, member_id, generation))
         if owner not in progress.owners:
-            if progress.owners and progress.owners[-1].started != owner.started and self._is_numbered(owner.group):
+            if (
+                progress.owners
+                and progress.owners[-1].started != owner.started
+                and self.has_comparable_generations(owner.group)
+            ):
                 self._violations.tested("two-owners", "handovers")
                 self._violations.tested("early-handover", "handovers", self._protocols.get(owner.group) == "consumer")
             for earlier in progress.owners:
@@ -123,7 +164,7 @@ class GroupsModel:
             progress.owners.append(owner)
         other = progress.by_generation.setdefault(generation, owner)
         is_successor = owner.instance_id is not None and owner.instance_id == other.instance_id
-        if other.started != owner.started and self._is_numbered(owner.group) and not is_successor:
+        if other.started != owner.started and self.has_comparable_generations(owner.group) and not is_successor:
             text = f"{other.client} and {owner.client} both own {key_of(owner.place)} in generation {generation}"
             self._violated("two-owners", text, owner.place)
 
@@ -137,7 +178,7 @@ class GroupsModel:
         for owner, successor in self._overtaken.pop(started, ()):
             if 0 <= epoch < successor.generation:
                 self._overtaken[started].append((owner, successor))
-            elif epoch >= 0 and self._is_numbered(owner.group):
+            elif epoch >= 0 and self.has_comparable_generations(owner.group):
                 text = f"{successor.owner.client} got {key_of(owner.place)} before the member {owner.client} had revoked it"
                 self._violated("early-handover", text, owner.place)
 
@@ -152,7 +193,7 @@ class GroupsModel:
             owners = self.progress[group, claim.owner.place].by_generation
             return [owner for generation, owner in owners.items() if generation > claim.generation]
 
-        if not self._is_numbered(group):
+        if not self.has_comparable_generations(group):
             return []
         return [
             claim
@@ -169,14 +210,14 @@ class GroupsModel:
     def accepted(self, outdated: Claim) -> None:
         """The coordinator has accepted a commit with one of the `outdated_claims`."""
         owner = outdated.owner
-        if not self._is_numbered(owner.group):  # since the commit was sent
+        if not self.has_comparable_generations(owner.group):  # since the commit was sent
             return
         text = f"a commit of {key_of(owner.place)} by {owner.client} in generation {outdated.generation}"
         self._violated("zombie-commit", f"{text} was accepted after another member got that partition", owner.place)
 
     def _has_replaced(self, other: Owner, owner: Owner) -> bool:
         """A member can hear late of an old assignment, so the order of the responses alone proves nothing."""
-        is_higher = self._is_numbered(owner.group) and other.generation > owner.generation
+        is_higher = self.has_comparable_generations(owner.group) and other.generation > owner.generation
         is_later = other.started > owner.assigned or (other.assigned > owner.assigned and is_higher)
         return is_later and other.started != owner.started
 
@@ -192,6 +233,10 @@ class GroupsModel:
         if transaction is not None:
             transaction.topics.add(owner.place[0])
         return progress.commits[-1]
+
+    def added_to_transaction(self, commit: Commit) -> None:
+        """The coordinator has acknowledged an offset as a part of an open transaction."""
+        commit.pending_since = self._moment()
 
     def committed(self, commit: Commit, status: Status, *, may_arrive_again: bool = False) -> None:
         """A commit has ended. An attempt without a response can still replace a later commit, because commits have no sequence."""
@@ -231,6 +276,10 @@ class GroupsModel:
                 for pending in progress.commits:
                     pending.was_bypassed |= pending.pending_since < asked and newest < pending.began
                 return
+        self._note_absence(group)
+        if offset is None and last.began < self._expirable_until.get(group, 0):
+            self.topics_with_expired_offsets.add(place[0])
+            return
         suspicions: list[Suspicion] = []
         for commit in progress.commits:
             if commit.transaction is not None:
@@ -245,6 +294,12 @@ class GroupsModel:
         since = last.owner.assigned if last.owner and is_plain else 0
         violation = self._violated("lost-commit", text, place, tuple(suspicions), since)
         progress.jumps.append((range(*sorted([offset or 0, last.offset or 0])), violation))
+
+    def _note_absence(self, group: str) -> None:
+        """Offsets expire when their group has been empty for their retention (KIP-211), if that is known."""
+        absent_ms = self._now_ms() - self._occupied_ms.get(group, 0) + self._faults.clock_error_ms
+        if (settings := self._faults.settings) is not None and absent_ms >= settings.offsets_retention_ms:
+            self._expirable_until[group] = self._moment()
 
     def _seen(self, commit: Commit) -> None:
         """A commit without a result must last, too, once a client has got its offset back."""

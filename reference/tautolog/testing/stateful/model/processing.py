@@ -17,7 +17,7 @@ class ProcessingModel:
     """The consume-transform-produce loops of a run."""
 
     def __init__(self, violations: Violations, records: RecordsModel, groups: GroupsModel) -> None:
-        self.at_least_once: set[str] = set()
+        self._at_least_once: set[str] = set()
         """The groups that have also polled or committed outside of such a loop."""
         self._outputs: dict[str, dict[int, dict[int, Transaction]]] = defaultdict(lambda: defaultdict(dict))
         """By group and by the number of an input, the number and the transaction of each output."""
@@ -27,11 +27,16 @@ class ProcessingModel:
         """A member of the group has sent an output for the input with this number."""
         self._outputs[group][number][output] = transaction
 
+    def consumed_without_output(self, group: str) -> None:
+        """A member of the group has polled or committed outside of such a loop."""
+        self._at_least_once.add(group)
+
     def check(self, offsets: Mapping[tuple[str, TopicPartition], int]) -> None:
         """All transactions have ended, a consumer has read all outputs, and the groups have these committed offsets."""
         for (group, place), committed in offsets.items():
             topic = self._records.topics[place[0]]
-            if group in self._outputs and group not in self.at_least_once and not topic.reuses_offsets:
+            may_repeat = group in self._at_least_once or place[0] in self._groups.topics_with_expired_offsets
+            if group in self._outputs and not may_repeat and not topic.reuses_offsets:
                 for sent in self._records.durable(place, 0, topic.partitions[place[1]].end):
                     self._check_input(group, sent, committed)
 
@@ -39,9 +44,10 @@ class ProcessingModel:
         attempts = self._outputs[group][sent.number]
         outputs = [number for number, transaction in attempts.items() if transaction.state == "committed"]
         expected = int((sent.offset or 0) < committed)
-        may_have_none = self._records.may_be_removed(sent) or any(map(self._is_undecided, attempts.values()))
         self._violations.tested("not-exactly-once", "processed inputs", bool(attempts))
-        if len(outputs) == expected or (not outputs and may_have_none):
+        if len(outputs) == expected:
+            return
+        if not outputs and (self._records.may_be_removed(sent) or any(map(self._is_undecided, attempts.values()))):
             return
         suspicions = [what for transaction in attempts.values() for what in transaction.if_missing()]
         suspicions += () if outputs else self._records.if_missing(sent)
@@ -56,4 +62,4 @@ class ProcessingModel:
 
     def _is_undecided(self, transaction: Transaction) -> bool:
         """Whether it may have committed outputs that were removed before any consumer got them."""
-        return transaction.may_commit and not transaction.topics.isdisjoint(self._records.shortened_topics())
+        return transaction.may_commit and any(map(self._records.why_shortened, transaction.topics))

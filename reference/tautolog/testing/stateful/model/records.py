@@ -6,21 +6,16 @@ from bisect import bisect
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from math import inf
-from typing import Final
 
 import attrs
 
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.contents import Content
 from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.model.faults import LEAVE_NO_STALE_BROKER, FaultsModel
 from tautolog.testing.stateful.model.transactions import Transaction
 from tautolog.testing.stateful.model.violations import Sighting, Suspicion, Violation, Violations
 from tautolog.testing.stateful.results import NumberedRecord, Status
-
-CLOCK_ERROR_MS: Final = 60_000
-"""Retention compares the clock of a broker with that of a producer. They may differ by this much."""
-SIMULATED_CLOCK_ERROR_MS: Final = 100
-"""The same in the simulator, before the first fault of a clock. Each reboot rounds the time."""
 
 
 @attrs.define(eq=False)
@@ -108,21 +103,15 @@ class Topic:
         """Whether an offset may rightly have had two records. Then the position of a consumer means nothing."""
         return self.was_deleted or bool(self.losses)
 
-    @property
-    def removes_records(self) -> bool:
-        """Whether retention, compaction or a deletion may have removed records."""
-        is_cut = any(partition.deleted_below for partition in self.partitions.values())
-        return self.retention_ms < inf or self.compacted or self.was_deleted or is_cut
-
 
 class RecordsModel:
     """All topics of a run."""
 
-    def __init__(self, violations: Violations, moment: Callable[[], int], now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, violations: Violations, moment: Callable[[], int], now_ms: Callable[[], int], faults: FaultsModel
+    ) -> None:
         self.topics: dict[str, Topic] = defaultdict(Topic)
-        self.clock_error_ms = CLOCK_ERROR_MS
-        self.healthy_since: float = 0
-        """The moment from which there was no fault. Before it, a deposed leader or coordinator may respond with old state."""
+        self._faults = faults
         self._violations, self._moment, self._now_ms = violations, moment, now_ms
 
     # topics
@@ -165,9 +154,38 @@ class RecordsModel:
         for sent in earlier:
             sent.deleted = True
 
-    def shortened_topics(self) -> set[str]:
-        """The topics that may rightly lack records."""
-        return {name for name, topic in self.topics.items() if topic.removes_records or topic.losses}
+    def deletes_below(self, place: TopicPartition, offset: int) -> int:
+        """A client asks to delete the records below an offset. Return the earlier limit, for `deletion_refused`."""
+        partition = self._partition(place)
+        before, partition.deleted_below = partition.deleted_below, max(partition.deleted_below, offset)
+        return before
+
+    def deletion_refused(self, place: TopicPartition, before: int) -> None:
+        """The brokers do not allow DeleteRecords, so it has removed nothing."""
+        self._partition(place).deleted_below = before
+
+    def shortened_topics(self) -> dict[str, str]:
+        """The topics that may rightly lack records by now, each with the reason."""
+        return {name: reason for name in self.topics if (reason := self.why_shortened(name))}
+
+    def why_shortened(self, name: str) -> str:
+        """What may have removed records of a topic by now, or an empty text. A config alone removes nothing."""
+        topic = self.topics[name]
+        if topic.reuses_offsets:
+            return "the test has deleted it" if topic.was_deleted else "the test has accepted a loss"
+        if any(partition.deleted_below for partition in topic.partitions.values()):
+            return "DeleteRecords may have removed records"
+        records = [sent for partition in topic.partitions.values() for sent in partition.sent.values()]
+        if topic.retention_ms < inf and any(map(self.may_have_expired, records)):
+            return "retention may have removed records"
+        if topic.compacted and any(self._may_be_compacted(sent) or self._may_be_cleaned_up(sent) for sent in records):
+            return "compaction may have removed records"
+        return ""
+
+    def _may_be_cleaned_up(self, sent: SentRecord) -> bool:
+        """Compaction also removes the records of aborted transactions, and old markers."""
+        is_old = self._age_ms(sent) >= self.topics[sent.place[0]].delete_retention_ms
+        return sent.transaction is not None and (is_old or sent.transaction.state != "committed")
 
     # faults
 
@@ -177,11 +195,10 @@ class RecordsModel:
         self.topics[name].losses.append((self._moment(), inf))
         self.topics[name].loses_in_order &= in_order
 
-    def healed(self) -> None:
-        """All faults have ended, and the cluster is whole."""
-        self.healthy_since = min(self.healthy_since, self._moment())
+    def losses_ended(self, moment: int) -> None:
+        """The records that are sent from now on must survive again."""
         for topic in self.topics.values():
-            topic.losses[:] = [(began, min(ended, self.healthy_since)) for began, ended in topic.losses]
+            topic.losses[:] = [(began, min(ended, moment)) for began, ended in topic.losses]
 
     # producers
 
@@ -200,6 +217,14 @@ class RecordsModel:
         if transaction is not None:
             transaction.topics.add(record.topic)
         return sent
+
+    def stamped(self, sent: SentRecord, timestamp_ms: int) -> None:
+        """The producer has given the record its timestamp."""
+        sent.content = sent.content._replace(timestamp_ms=timestamp_ms)
+
+    def acknowledged_provisionally(self, sent: SentRecord, offset: int) -> None:
+        """A leader has named the offset of a record whose loss the test accepts."""
+        sent.provisional_offset = offset
 
     def sent(self, sent: SentRecord, status: Status, offset: int | None) -> None:
         """A send has ended."""
@@ -318,9 +343,23 @@ class RecordsModel:
 
     def out_of_range(self, place: TopicPartition, position: int, asked: int) -> None:
         """A leader says that it lacks the position of a consumer, which then reads everything again. It was asked after `asked`."""
-        if self.healthy_since < asked and place[0] not in self.shortened_topics():
+        if not self._may_be_out_of_range(place, position, asked):
             text = f"a consumer was told that offset {position} of {key_of(place)} is out of range"
             self._violations.append(Violation("wrong-offset", text, place))
+
+    def _may_be_out_of_range(self, place: TopicPartition, position: int, asked: int) -> bool:
+        faults, partition = self._faults, self._partition(place)
+        if faults.settings is None:
+            return not faults.none_since(asked) or bool(self.why_shortened(place[0]))
+        if self.reuses_offsets(place[0]) or (faults.may_have_shortened_logs and not faults.none_since(asked)):
+            return True
+        if position < partition.deleted_below or any(map(self._is_past_retention, partition.sent.values())):
+            return True
+        # A deposed leader lacks only what was written after the fault that has deposed it.
+        began = faults.first_since(asked, LEAVE_NO_STALE_BROKER)
+        return began is not None and position > max(
+            (sent.least_offset for sent in partition.sent.values() if sent.moment < began), default=0
+        )
 
     def seen_records(self, names: Iterable[str]) -> list[SentRecord]:
         """The records of these topics that a client has seen at an offset."""
@@ -341,6 +380,22 @@ class RecordsModel:
             partition.listed_end = end
         for record in records:
             self._track_survivor(record)
+
+    def read_during_faults(
+        self,
+        polled: Iterable[SentRecord],
+        records: Sequence[NumberedRecord],
+        ends: Mapping[TopicPartition, int],
+        asked: int,
+    ) -> None:
+        """The same during a fault, for the records that consumers had `polled` before the moment `asked`.
+
+        A deposed leader may report an old end, but it has all records below that end.
+        """
+        if self._faults.settings is not None:
+            is_current = self._faults.none_since(asked, LEAVE_NO_STALE_BROKER)
+            owed = [sent for sent in polled if is_current or (sent.offset or 0) < ends.get(sent.place, 0)]
+            self.require_found(owed, records, ends)
 
     def require_found(
         self, seen: Iterable[SentRecord], records: Sequence[NumberedRecord], ends: Mapping[TopicPartition, int]
@@ -387,11 +442,14 @@ class RecordsModel:
                 for partition in topic.partitions.values():
                     for versions in partition.by_key.values():
                         self._check_last_version(versions, found)
-            elif topic.loses_in_order and not topic.removes_records:
+            elif topic.loses_in_order and not self._may_have_removed_any(name):
                 for sent in self.acknowledged_records(name):
                     if sent not in found and sent.transaction in visible:
                         text = f"is missing, but record {visible[sent.transaction].number} of its transaction was read"
                         self._missing("torn-transaction", sent, text)
+
+    def _may_have_removed_any(self, name: str) -> bool:
+        return self.was_deleted(name) or any(map(self.may_be_removed, self.acknowledged_records(name)))
 
     def _check_last_version(self, versions: Sequence[SentRecord], found: Collection[SentRecord]) -> None:
         """Compaction keeps the last record of a key. It removes a tombstone only after the earlier records."""
@@ -404,6 +462,35 @@ class RecordsModel:
             self._missing("lost-record", last, text)
         elif not self.may_have_expired(last) and not any(map(self._is_old_tombstone, [last, *self._later(last)])):
             self._missing("lost-record", last, "was the last one of its key, but the last read did not find that key")
+
+    # questions
+
+    def topic_names(self) -> list[str]:
+        return list(self.topics)
+
+    def was_deleted(self, name: str) -> bool:
+        return self.topics[name].was_deleted
+
+    def has_accepted_loss(self, name: str) -> bool:
+        return bool(self.topics[name].losses)
+
+    def reuses_offsets(self, name: str) -> bool:
+        return self.topics[name].reuses_offsets
+
+    def is_compacted(self, name: str) -> bool:
+        return self.topics[name].compacted
+
+    def keeps_timestamps(self, name: str) -> bool:
+        return self.topics[name].keeps_timestamps
+
+    def known_end(self, place: TopicPartition) -> int:
+        """The offset after the last record that a client has seen."""
+        return self._partition(place).end
+
+    def find(self, number: int) -> SentRecord | None:
+        """The record with this number, if a producer has sent it."""
+        partitions = (partition for topic in self.topics.values() for partition in topic.partitions.values())
+        return next((partition.sent[number] for partition in partitions if number in partition.sent), None)
 
     def log(self, place: TopicPartition) -> Mapping[int, SentRecord]:
         """The records that clients have seen at an offset."""
@@ -421,18 +508,20 @@ class RecordsModel:
 
     def _age_ms(self, sent: SentRecord) -> int:
         """The highest age that a broker may compute."""
-        return self._now_ms() - sent.sent_ms + self.clock_error_ms
+        return self._now_ms() - sent.sent_ms + self._faults.clock_error_ms
 
-    def has_deletions(self, place: TopicPartition) -> bool:
-        """Whether DeleteRecords may have moved the start of the partition."""
-        return self._partition(place).deleted_below > 0
+    def deleted_below(self, place: TopicPartition) -> int:
+        """The highest offset to which DeleteRecords may have moved the start of the partition."""
+        return self._partition(place).deleted_below
 
     def may_have_expired(self, sent: SentRecord) -> bool:
         """Whether retention or DeleteRecords may have moved the start of its partition past it."""
-        topic = self.topics[sent.place[0]]
         offset = sent.least_offset if sent.offset is None else sent.offset
-        is_deleted = offset < self._partition(sent.place).deleted_below
-        return is_deleted or (topic.policies != {"compact"} and self._age_ms(sent) >= topic.retention_ms)
+        return offset < self.deleted_below(sent.place) or self._is_past_retention(sent)
+
+    def _is_past_retention(self, sent: SentRecord) -> bool:
+        topic = self.topics[sent.place[0]]
+        return topic.policies != {"compact"} and self._age_ms(sent) >= topic.retention_ms
 
     def _is_old_tombstone(self, sent: SentRecord) -> bool:
         is_old = self._age_ms(sent) >= self.topics[sent.place[0]].delete_retention_ms

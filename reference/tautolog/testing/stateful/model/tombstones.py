@@ -14,8 +14,9 @@ from typing import NamedTuple
 
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.history import key_of
-from tautolog.testing.stateful.model.records import RecordsModel
-from tautolog.testing.stateful.model.violations import Violation, Violations
+from tautolog.testing.stateful.model import Model
+from tautolog.testing.stateful.model.faults import OF_CLIENTS
+from tautolog.testing.stateful.model.violations import Violation
 
 
 class Fetch(NamedTuple):
@@ -29,8 +30,13 @@ class Fetch(NamedTuple):
 class FetchedValues:
     """The last value of each key that one consumer has got from one partition."""
 
-    def __init__(self, violations: Violations, records: RecordsModel, place: TopicPartition) -> None:
-        self._violations, self._records, self._place = violations, records, place
+    def __init__(self, model: Model, place: TopicPartition) -> None:
+        self._violations, self._records, self._faults, self._place = (
+            model.violations,
+            model.records,
+            model.faults,
+            place,
+        )
         self._values: dict[bytes, tuple[int, Fetch]] = {}
 
     def fetched(
@@ -50,7 +56,7 @@ class FetchedValues:
                 continue
             offset, earlier = self._values[sent.content.key]
             passed_ms = now_ms - earlier.asked_ms
-            is_comparable = earlier.broker == fetch.broker and self._records.healthy_since < earlier.asked
+            is_comparable = earlier.broker == fetch.broker and self._faults.none_since(earlier.asked, OF_CLIENTS)
             is_owed = offset < (sent.offset or 0) and not self._records.may_be_replaced(sent)
             if is_comparable and is_owed and passed_ms < topic.delete_retention_ms:
                 text = (

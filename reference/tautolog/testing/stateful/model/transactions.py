@@ -71,10 +71,24 @@ class TransactionsModel:
         self._violations = violations
         self._ownerships: list[Ownership] = []
 
-    def begin(self, transactional_id: str) -> Transaction:
-        """A producer begins a transaction."""
-        self.begun.append(Transaction(len(self.begun), transactional_id))
+    def begin(self, transactional_id: str, client: str = "", *, sees_arrivals: bool = False) -> Transaction:
+        """A producer begins a transaction. If the test `sees_arrivals`, it will report each `stray_arrived`."""
+        strays = Counter[int]() if sees_arrivals else None
+        self.begun.append(Transaction(len(self.begun), transactional_id, client=client, strays=strays))
         return self.begun[-1]
+
+    def shares_epoch(self, transaction: Transaction, epoch: tuple[int, int]) -> None:
+        """The transaction has a producer id and an epoch that later ones can have, too."""
+        transaction.epoch = epoch
+
+    def got_no_response(self, transaction: Transaction, request: RequestKind) -> None:
+        """The producer has given up an attempt of a request, which may still arrive."""
+        transaction.unanswered.append(request)
+
+    def stray_arrived(self, transaction: Transaction, api: int, epoch: tuple[int, int]) -> None:
+        """A request that the producer has sent before this transaction has reached a broker."""
+        if transaction.strays is not None and epoch == transaction.epoch and transaction.status == "unknown":
+            transaction.strays[api] += 1
 
     def end(self, transaction: Transaction, *, commit: bool) -> None:
         """A producer asks to commit or to abort."""

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final, Literal, NamedTuple, TypeAlias
 
@@ -150,6 +150,16 @@ class Violations(list[Violation]):
 
     def append(self, violation: Violation) -> None:
         super().append(violation._replace(sighting=violation.sighting or self.sighting))
+
+    @contextmanager
+    def on_followers(self, followers: Mapping[TopicPartition, int]) -> Iterator[None]:
+        """The reads of this block go to these brokers, so their violations say that."""
+        known = len(self)
+        yield
+        for index, violation in enumerate(self[known:], known):
+            if violation.place is not None and violation.place in followers:
+                text = f"{violation.text} (on broker {followers[violation.place]}, a follower)"
+                self[index] = violation._replace(text=text)
 
     def tested(self, guarantee: str, unit: str, count: int = 1) -> None:
         """Count cases that a check compares. `unit` is a plural, as in "holds: 120 polled records"."""

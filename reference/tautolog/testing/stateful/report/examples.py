@@ -26,6 +26,7 @@ from tautolog.testing.stateful.producers import RecordedTransactions
 from tautolog.testing.stateful.real.transcript import Transcript
 from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.report.trial import Target, TrialCluster
+from tautolog.testing.stateful.scenarios import BUSY, KINDS
 from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog.testing.stateful.unusable import DeadBrokerError, UnusableKafkaError
@@ -99,25 +100,25 @@ class _Machine(KafkaMachine):
         self.background_workload = Workload(compacted=False if "compaction" in task.left_out else None)
 
     def _new_cluster(self) -> Cluster:
-        return TrialCluster(cast("Target", self._target_of_example()), self._seed, self._on_turn)
+        return TrialCluster(cast("Target", self._rule_options.target_of_example()), self._seed, self._on_turn)
 
     @invariant()
-    def _end_at_a_failure_or_in_time(self) -> None:
-        if self._has_stock_clients:
-            self._end_if_failed()
-            if time.time() >= self._end:
-                self.cluster.assert_holds()
-                raise _Ended
+    def _end_in_time(self) -> None:
+        if self._has_stock_clients and time.time() >= self._end:
+            self.cluster.assert_holds()
+            raise _Ended
 
 
 @cache
-def _without(rules: frozenset[str]) -> type[Any]:
-    return type("Machine", (_Machine,), dict.fromkeys(rules))
+def _without(rules: frozenset[str], kinds: tuple[str, ...]) -> type[Any]:
+    return type("Machine", (_Machine,), {**dict.fromkeys(rules), "example_kinds": kinds})
 
 
 def run_example(task: PlannedExample, end: float = inf, on_turn: Callable[[], None] | None = None) -> Example:
     """Run rules until the first finding, or until `time.time()` is `end`, and check the run."""
-    machine = _without(frozenset(rule for feature in task.left_out for rule in _RULES.get(feature, ())))
+    # Only a busy example can leave features out.
+    kinds = KINDS if isinstance(task.target, SimulatedKafka) and not task.left_out else (BUSY,)
+    machine = _without(frozenset(rule for feature in task.left_out for rule in _RULES.get(feature, ())), kinds)
     ended: list[Any] = []
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "this Kafka (lacks|refuses)")  # the rows say it
@@ -131,7 +132,7 @@ def run_example(task: PlannedExample, end: float = inf, on_turn: Callable[[], No
         if isinstance(error, UnusableKafkaError):
             return without_verdict(trial, error)
         raise error
-    return summed_up(task, ended[-1]._target_of_example(), trial, findings)  # noqa: SLF001  # same
+    return summed_up(task, ended[-1]._rule_options.target_of_example(), trial, findings)  # noqa: SLF001  # same
 
 
 def without_verdict(trial: TrialCluster | None, error: UnusableKafkaError, test: FixedTest | None = None) -> Example:
@@ -212,9 +213,7 @@ def _last_steps(findings: failures.Findings, test: FixedTest | None) -> dict[str
 def _evidence(findings: failures.Findings, cause: Anomaly) -> list[str]:
     if (transcript := _transcript(findings)) is None:
         return []
-    records = findings.session.model.records
-    partitions = [partition for topic in records.topics.values() for partition in topic.partitions.values()]
-    named = (partition.sent.get(number) for partition in partitions for number in cause.records)
+    named = map(findings.session.model.records.find, cause.records)
     if (sent := next(filter(None, named), None)) is None:
         return transcript.evidence(cause.text, findings.sighting, None, None)
     return transcript.evidence(cause.text, findings.sighting, sent.place, sent.offset)
@@ -248,6 +247,6 @@ def _used(trial: TrialCluster, findings: failures.Findings) -> frozenset[str]:
         "broker faults": "fault" in calls,
         "late requests": "hold" in calls or session.around.held_requests,
         "topic changes": calls & {"configure_topic", "delete_topic"},
-        "compaction": any(topic.compacted for topic in session.model.records.topics.values()),
+        "compaction": any(map(session.model.records.is_compacted, session.partitions)),
     }
     return frozenset([*(feature for feature, is_used in used.items() if is_used), *trial.features])

@@ -21,6 +21,7 @@ from tautolog.testing.stateful import shrinking
 from tautolog.testing.stateful.arguments import ArgumentError
 from tautolog.testing.stateful.failures import Findings
 from tautolog.testing.stateful.real.transport import OF_CONNECTIONS
+from tautolog.testing.stateful.replay import tries_of
 from tautolog.testing.stateful.report.trial import Stopped, Target, TrialCluster
 from tautolog.testing.stateful.shrinking import Steps
 from tautolog.testing.stateful.targets import ExternalKafka
@@ -37,13 +38,19 @@ class Repeating:
 
     def tries(self, steps: Steps, times: int) -> list[Findings]:
         """Take the steps so many times. Raises `PlanError` if one does not fit this target."""
-        return self._run_all(self._target, [steps] * times, inf)
+        if isinstance(self._target, ExternalKafka):  # their timing varies by itself
+            return self._run_all(self._target, [steps] * times, inf)
+        first = self._try(self._target, self._plan, steps, inf)
+        others = islice(tries_of(self._plan, first.plan), times - 1)
+        return [first, *(self._try(self._target, plan, steps, inf) for plan in others)]
 
     def shrink(self, failure: Findings, seconds: float, progress: Callable[[Findings], None]) -> None:
         """Call `progress` with each run that has a failure of the same kind in fewer steps."""
         end, target = time.monotonic() + seconds, self._target
         if isinstance(target, ExternalKafka):
             target = attrs.evolve(target, keep_topics=False)
+        else:
+            self._plan = failure.plan  # it has the timing of the try that has failed
 
         def shortest_failure(candidates: Sequence[Steps]) -> Steps | None:
             # Free places go to second tries, because a failure need not return at the first.
@@ -68,11 +75,11 @@ class Repeating:
 
     def _run_all(self, target: Target, candidates: Sequence[Steps], end: float) -> list[Findings]:
         if (threads := min(map(self._at_once, candidates))) == 1:
-            return [self._try(target, steps, end) for steps in candidates]
+            return [self._try(target, self._plan, steps, end) for steps in candidates]
         with ThreadPoolExecutor(threads, "tautolog-tries") as pool:
-            return list(pool.map(lambda steps: self._try(target, steps, end), candidates))
+            return list(pool.map(lambda steps: self._try(target, self._plan, steps, end), candidates))
 
-    def _try(self, target: Target, steps: Steps, end: float) -> Findings:
+    def _try(self, target: Target, plan: Plan, steps: Steps, end: float) -> Findings:
         """Take the steps up to the first violation. While shrinking, a step that needs a removed one is left out, too."""
 
         def on_turn() -> None:
@@ -83,10 +90,11 @@ class Repeating:
         on_turn()
         trial = TrialCluster(
             target,
-            self._plan.seed,
+            plan.seed,
             on_turn,
-            known_flaw=bool(self._plan.workload.get("fail_on_known_flaws")),
-            strict=self._plan.settings.get("finding") in {"wrong-response", None},
+            known_flaw=bool(plan.workload.get("fail_on_known_flaws")),
+            strict=plan.settings.get("finding") in {"wrong-response", None},
+            repeats=plan,
         )
         try:
             with trial:

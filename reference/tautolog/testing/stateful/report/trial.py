@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
+from tautolog.sim.plan import Plan
 from tautolog.testing.stateful.cluster import Cluster
 from tautolog.testing.stateful.failures import Findings
 from tautolog.testing.stateful.model.violations import Violation
@@ -42,7 +43,10 @@ class TrialCluster(Cluster):
         *,
         known_flaw: bool = True,
         strict: bool = False,
+        repeats: Plan | None = None,
     ) -> None:
+        if repeats is not None:
+            self._repeated_plan = repeats
         super().__init__(target, seed=seed, fail_on_known_flaws=known_flaw)
         self.session = self._session
         self.deviations: list[Violation] = []

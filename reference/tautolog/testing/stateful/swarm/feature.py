@@ -18,7 +18,7 @@ from tautolog.protocol.messages.metadata import (
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.link import Failure
 from tautolog.sim.clients.scripts import Ask, Script, ScriptClient
-from tautolog.testing.stateful.background import PARTITIONS, PREFIX, Background
+from tautolog.testing.stateful.background import PREFIX, Background
 from tautolog.testing.stateful.clients import RecordedClient, Surroundings
 from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.error_log import BrokerError
@@ -82,6 +82,10 @@ class Feature:
     def work(self) -> None:
         """Take a turn in a round of the workload, without waiting."""
 
+    def take_turn(self) -> None:
+        """Take a turn that the test has asked for."""
+        self.work()
+
     @property
     def is_idle(self) -> bool:
         """Whether each of its calls has ended."""
@@ -101,14 +105,14 @@ class Feature:
         self, name: str, text: str, place: TopicPartition | None = None, suspicions: tuple[Suspicion, ...] = ()
     ) -> None:
         """After an accepted loss, offsets, epochs and the state of groups may rightly go back."""
-        if place is None or not self._model.records.topics[place[0]].reuses_offsets:
+        if place is None or not self._model.records.reuses_offsets(place[0]):
             self._model.violations.append(Violation(name, text, place, suspicions=suspicions))
 
     def _configure(self, config: Mapping[str, str]) -> bool:
         """Change both topics, and return whether the brokers have accepted that."""
         session = self._session
         return "alter configs" not in session.admin.lacks and all(
-            session.configure_topic(topic, config).ok for topic in PARTITIONS
+            session.configure_topic(topic, config).ok for topic in self._style.partitions
         )
 
     def _topic_of(self, client: RecordedClient, entry: Any) -> str:
@@ -183,7 +187,10 @@ class ScriptedFeature(Feature, ABC):
 
     def work(self) -> None:
         if self._one_in(self.rounds_between):
-            self._run_script(self._act())
+            self.take_turn()
+
+    def take_turn(self) -> None:
+        self._run_script(self._act())
 
     @property
     def is_idle(self) -> bool:
@@ -201,7 +208,7 @@ class ScriptedFeature(Feature, ABC):
 
     def _refresh(self, broker: int | None = None) -> Script[bool]:
         """Get the metadata from a broker, by default from any one. Return whether it has all partitions of the workload."""
-        topics = [MetadataRequestTopic(ZERO_UUID, self._name_prefix + topic) for topic in PARTITIONS]
+        topics = [MetadataRequestTopic(ZERO_UUID, self._name_prefix + topic) for topic in self._style.partitions]
         broker = self._chance.pick(list(self._session.admin.brokers)) if broker is None else broker
         response: MetadataResponse | None
         response = yield from self._ask(broker, MetadataRequest(topics, allow_auto_topic_creation=False))

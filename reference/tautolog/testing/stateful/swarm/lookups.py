@@ -74,7 +74,7 @@ class OffsetsByTime(_OfOffsets):
         for sent in known if isolation else ():
             if sent.transaction is not None and sent.transaction.state == "open":
                 self._passed.setdefault(sent, f"{asked} got the end {end.offset}")
-        if not known or not records.topics[place[0]].keeps_timestamps:
+        if not known or not records.keeps_timestamps(place[0]):
             return
         timestamp = _time_of(self._chance.pick(known[-self._chance.pick((5, 50, len(known))) :])) + self._chance.below(
             2
@@ -134,7 +134,7 @@ def _problem(
     kept = [sent for sent in better if sent.is_durable and not records.may_be_removed(sent)]
     # Apache Kafka searches only the first segment that has had such a timestamp, even one before the log's start.
     # After DeleteRecords, that may be a marker or a record that no client has seen.
-    may_miss = records.has_deletions(place) or any(map(records.may_have_expired, better))
+    may_miss = records.deleted_below(place) > 0 or any(map(records.may_have_expired, better))
     if not kept or (found.offset < 0 and may_miss):
         return ""
     return f"but record {kept[0].number} is at offset {kept[0].offset} with the timestamp {_time_of(kept[0])}"
@@ -186,8 +186,8 @@ class LeaderEpochs(_OfOffsets):
     def _act(self) -> Script[None]:
         (place, state), isolation = self._any_partition(), self._chance.below(2)
         # Without a deposed leader, the end also covers each record that a client has seen. A removed replica hears late of that.
-        is_current = self._session.nemesis.no_broker_is_stale and "reassignments" not in self._style.features
-        seen = self._model.records.topics[place[0]].partitions[place[1]].end if is_current and not isolation else 0
+        is_current = self._model.faults.no_broker_is_stale and "reassignments" not in self._style.features
+        seen = self._model.records.known_end(place) if is_current and not isolation else 0
         if state.leader_epoch < 0 or (end := (yield from self._list(place, state, LATEST, isolation))) is None:
             return
         asked = f"of {self._client_name} on broker {state.leader_id} in leader epoch {state.leader_epoch}"
@@ -220,7 +220,7 @@ class LeaderEpochs(_OfOffsets):
         self.uses += 1
         self._model.violations.tested("wrong-epoch", "ends of epochs")
         # Where a log has lost the first records of an epoch, a replica may know only a later start of it.
-        is_whole = not self._model.records.topics[place[0]].removes_records
+        is_whole = not self._model.records.why_shortened(place[0])
         for other, (first, last) in spans.items():
             is_wrong = found.end_offset <= last if other <= epoch else is_whole and found.end_offset > first
             if is_wrong or found.leader_epoch > epoch or (is_whole and found.leader_epoch < other <= epoch):

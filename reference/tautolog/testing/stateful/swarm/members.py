@@ -93,9 +93,9 @@ class StaticMembers(Feature):
         if request.key == keys.SYNC_GROUP and not errors and self._stored.get(instance) == f"joining {member_id}":
             self._stored[instance] = member_id
         is_fenced = ErrorCode.FENCED_INSTANCE_ID in errors
-        if self._stored.get(instance) == member_id and self._session.nemesis.no_broker_is_stale:
+        if self._stored.get(instance) == member_id and self._model.faults.no_broker_is_stale:
             self._model.violations.tested("fenced-member", "requests of static members")
-            if is_fenced and not self._session.nemesis.accepted_losses:
+            if is_fenced and not any(map(self._model.records.has_accepted_loss, self._session.partitions)):
                 text = f"{api_name(request.key)} of {consumer.name} got FENCED_INSTANCE_ID"
                 self._violated("fenced-member", f"{text}, but no other process has joined as {instance} since")
         if is_fenced and self._latest[instance] is consumer:
@@ -183,7 +183,7 @@ class CommitMetadata(Feature):
                 if not part.error_code and (sent := self._sent[group, place].get(part.committed_offset)):
                     self.uses += 1
                     self._model.violations.tested("changed-commit", "fetched offsets")
-                    has_loss = bool(self._model.records.topics[topic].losses)
+                    has_loss = self._model.records.has_accepted_loss(topic)
                     if not is_among(part, self._sent[group, place], may_be_capped=has_loss):
                         text = changed_commit(str(request.client_id), group, topic, part, next(reversed(sent.items())))
                         self._violated("changed-commit", text, place)

@@ -16,7 +16,6 @@ from tautolog.sim import requests
 from tautolog.sim.clients.consumer import EARLIEST
 from tautolog.sim.clients.scripts import Script
 from tautolog.testing.stateful.admin import result_of
-from tautolog.testing.stateful.background import PARTITIONS
 from tautolog.testing.stateful.clients import REQUEST_MS, BackgroundCall
 from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.history import key_of
@@ -50,13 +49,13 @@ class _Operator(ScriptedFeature):
         return CallResult(result.status, parts[0] if parts else None, result.error)
 
     def _settled(self) -> dict[TopicPartition, MetadataResponsePartition]:
-        """The partitions in the healed cluster, without those whose metadata may have had an accepted loss."""
+        """The partitions in the healed cluster, without those that were deleted or have had an accepted loss."""
         admin = self._session.admin
         return {
             (name, partition.partition_index): partition
-            for name, topic in (admin.topics(admin.any_broker, PARTITIONS) or {}).items()
+            for name, topic in (admin.topics(admin.any_broker, self._style.partitions) or {}).items()
             for partition in topic.partitions
-            if not self._model.records.topics[name].losses
+            if not self._model.records.reuses_offsets(name)
         }
 
 
@@ -74,7 +73,7 @@ class AddedPartitions(_Operator):
 
     def _act(self) -> Script[None]:
         session, topic = self._session, self._chance.pick(self._background.places)[0]
-        if sum(session.partitions[name] - first for name, first in PARTITIONS.items()) >= self._MOST:
+        if sum(session.partitions[name] - first for name, first in self._style.partitions.items()) >= self._MOST:
             return
         count = session.partitions[topic] = session.partitions[topic] + 1
         body = requests.create_partitions(self._name_prefix + topic, count, timeout_ms=_TIMEOUT_MS)
@@ -191,19 +190,18 @@ class DeleteRecords(_Operator):
 
     def _act(self) -> Script[None]:
         place, state = self._any_partition()
-        partition = self._model.records.topics[place[0]].partitions[place[1]]
-        if partition.deleted_below < partition.end:
-            yield from self._delete(place, state, self._chance.between(partition.deleted_below + 1, partition.end))
+        start, end = self._model.records.deleted_below(place), self._model.records.known_end(place)
+        if start < end:
+            yield from self._delete(place, state, self._chance.between(start + 1, end))
 
     def _delete(self, place: TopicPartition, state: MetadataResponsePartition, offset: int) -> Script[None]:
-        partition, asked = self._model.records.topics[place[0]].partitions[place[1]], self._model.moment()
-        before, partition.deleted_below = partition.deleted_below, offset
+        asked, before = self._model.moment(), self._model.records.deletes_below(place, offset)
         body = requests.delete_records(self._name_prefix + place[0], offset, place[1], timeout_ms=_TIMEOUT_MS)
         what = f"deletes the records of {key_of(place)} below offset {offset}"
         result = yield from self._change(what, body, "topics.partitions", state.leader_id)
         # A leader also responds with an error if it is deposed while it waits for its followers.
         if self.is_refused:
-            partition.deleted_below = before
+            self._model.records.deletion_refused(place, before)
         self._unfinished[place] = result.error
         if not result.ok:
             return
@@ -218,12 +216,12 @@ class DeleteRecords(_Operator):
     def pending(self) -> Violation | None:
         for place, state in self._settled().items():
             if (error := self._unfinished.get(place)) and not self.is_refused:
-                offset = self._model.records.topics[place[0]].partitions[place[1]].deleted_below
+                offset = self._model.records.deleted_below(place)
                 self._run_script(self._delete(place, state, offset))
                 text = f"DeleteRecords of {self._client_name} for {key_of(place)} below offset {offset} still ends with {error}"
                 return Violation("undeleted-record", text, place)
             offset, asked = self._starts.get(place, (0, 0))
-            if offset and (not self._session.transport.is_real or self._model.records.healthy_since < asked):
+            if offset and (not self._session.transport.is_real or self._model.faults.none_since(asked)):
                 start = self._session.admin.end_offset(state.leader_id, place, EARLIEST)
                 if start is None or start < offset:
                     text = f"{self._client_name} has deleted {key_of(place)} below offset {offset}, but it begins at {start}"

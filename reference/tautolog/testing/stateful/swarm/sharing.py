@@ -14,7 +14,7 @@ from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.share_consumer import Acquired, RequestEnded, ShareConsumer
 from tautolog.testing.stateful.background import INPUT, PREFIX
 from tautolog.testing.stateful.clients import RecordedClient
-from tautolog.testing.stateful.contents import content_read
+from tautolog.testing.stateful.consumers import content_read
 from tautolog.testing.stateful.features import Features
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.violations import Violation
@@ -143,8 +143,8 @@ class ShareGroups(Feature):
         owed = [
             sent
             for place, offsets in self._delivered.items()
-            for sent in records.durable(place, min(offsets), records.topics[INPUT].partitions[place[1]].end)
-            if not records.topics[INPUT].reuses_offsets
+            for sent in records.durable(place, min(offsets), records.known_end(place))
+            if not records.reuses_offsets(INPUT)
         ]
         for sent in owed:
             if sent.offset not in self._delivered[sent.place] and not records.may_be_removed(sent):

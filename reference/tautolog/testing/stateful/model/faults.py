@@ -1,0 +1,83 @@
+"""The faults that the test has injected, and which observations each kind can explain.
+
+A fault counts from its beginning until the cluster is whole again. On real brokers each fault may explain everything,
+because the test knows neither their settings nor what its functions do to them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from math import inf
+from typing import Final, NamedTuple
+
+OF_CLIENTS: Final = frozenset({"cut-off", "lose-responses"})
+"""These faults change nothing between the brokers."""
+DOWN: Final = frozenset({"stop", "kill", "power-off", "wipe"})
+LEAVE_NO_STALE_BROKER: Final = DOWN | OF_CLIENTS
+"""After any other fault, a deposed leader or coordinator may still run, and respond with old state."""
+DROP_UNSYNCED_WRITES: Final = ("power-off", "fail-sync")
+CLOCK_ERROR_MS: Final = 60_000
+"""Retention compares the clock of a broker with that of a producer. They may differ by this much."""
+SIMULATED_CLOCK_ERROR_MS: Final = 100
+"""The same in the simulator, before the first fault of a clock. Each reboot rounds the time."""
+
+
+class KnownSettings(NamedTuple):
+    """What the model needs of the settings of simulated brokers."""
+
+    syncs_always: bool
+    offsets_retention_ms: int
+
+
+class _Period(NamedTuple):
+    fault: str
+    began: int
+    healed: float
+
+
+class FaultsModel:
+    """All faults of a run. Its times are moments of the model, and `settings` is None for real brokers."""
+
+    def __init__(self, moment: Callable[[], int], settings: KnownSettings | None) -> None:
+        self.settings = settings
+        self.clock_error_ms = CLOCK_ERROR_MS if settings is None else SIMULATED_CLOCK_ERROR_MS
+        self._moment = moment
+        self._periods: list[_Period] = []
+
+    def began(self, fault: str) -> None:
+        """The test has injected a fault."""
+        if fault not in self.unhealed:
+            self._periods.append(_Period(fault, self._moment(), inf))
+        if fault.startswith("clock-"):  # for good, because other brokers may adopt the wrong time
+            self.clock_error_ms = CLOCK_ERROR_MS
+
+    def healed(self, moment: int) -> None:
+        """All faults have ended, and the cluster is whole."""
+        self._periods = [period._replace(healed=min(period.healed, moment)) for period in self._periods]
+
+    @property
+    def unhealed(self) -> list[str]:
+        """The kinds of faults since the cluster was last whole."""
+        return [period.fault for period in self._periods if period.healed == inf]
+
+    @property
+    def no_broker_is_stale(self) -> bool:
+        """Whether none of those can have left a deposed leader or coordinator running."""
+        return LEAVE_NO_STALE_BROKER.issuperset(self.unhealed)
+
+    def first_since(self, moment: int, harmless: Collection[str] = ()) -> int | None:
+        """The beginning of the first fault that has lasted until this moment or longer, unless it is `harmless`."""
+        ignored = () if self.settings is None else harmless
+        lasting = (period for period in self._periods if period.healed >= moment)
+        return next((period.began for period in lasting if period.fault not in ignored), None)
+
+    def none_since(self, moment: int, harmless: Collection[str] = ()) -> bool:
+        """Whether there is no such fault."""
+        return self.first_since(moment, harmless) is None
+
+    @property
+    def may_have_shortened_logs(self) -> bool:
+        """Whether a fault can have taken the end of a log from all its replicas."""
+        syncs = self.settings is not None and self.settings.syncs_always
+        lossy = {"wipe", *(() if syncs else DROP_UNSYNCED_WRITES)}
+        return any(period.fault in lossy for period in self._periods)
