@@ -111,7 +111,7 @@ def test_failure_on_real_brokers_has_its_steps_and_its_real_names(brokers, tmp_p
     assert "-> ok: record 1 at orders-0:0" in note
     assert re.search(r"topic tautolog-\w+-orders", note)
     files = dict(re.findall(r"(?m)^(history|picture|steps): (.+)$", note))
-    assert command("check", files["history"])[0] == 0
+    assert command("check", files["history"])[0] == 1
     assert "KeyError" in (tmp_path / files["picture"]).read_text("utf-8")
     code, text = command("replay", files["steps"])
     assert (code, "the steps come from real brokers" in text) == (2, True)

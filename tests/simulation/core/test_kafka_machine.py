@@ -11,6 +11,7 @@ from hypothesis.errors import InvalidArgument
 from hypothesis.stateful import initialize, rule, run_state_machine_as_test
 
 from support.sizes import seeds, size
+from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
 from tautolog.testing.stateful.model.violations import Violation
 from tautolog.testing.stateful.scenarios import IDLE_MS
@@ -66,6 +67,24 @@ def test_quiet_example_outlasts_the_retention_of_offsets():
     machine.outlast_the_expiries("kill", 0, IDLE_MS, ["writer", "reader-1", "reader-2"] * 3)
     machine.teardown()
     assert machine.cluster._session.model.incomplete_topics() == {"background-input": "committed offsets have expired"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("request_name", "response", "timer"),
+    [("SyncGroup", False, "_sync_overdue"), ("JoinGroup", True, "_reservation_over")],
+)
+def test_client_that_is_lost_half_way_fires_the_timers_of_a_rebalance(request_name, response, timer, monkeypatch):
+    fired, fire = [], getattr(Rebalances, timer)
+    monkeypatch.setattr(Rebalances, timer, lambda *arguments: fired.append(fire(*arguments)))
+    for seed in range(30):
+        machine = KafkaMachine(SimulatedKafka(1, check_invariants=True))
+        machine.start(seed, "quiet groups")
+        machine.outlast_the_expiries("kill", 0, 8000, [], ((request_name, None), response))
+        machine.teardown()
+        if fired:
+            break
+    assert fired
 
 
 def test_subclass_has_only_the_rules_of_the_kinds_that_it_asks_for():
@@ -132,7 +151,7 @@ class PowerCuts(only("power_off", "kill", "fail_over_and_inspect", "heal", "tran
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("brokers", [1, 3])
+@pytest.mark.parametrize("brokers", size([3], [1, 3]))
 def test_power_cuts_with_the_shipped_syncs_tear_no_transaction_and_let_no_group_skip(brokers):
     run(lambda: PowerCuts(SimulatedKafka(brokers, fsync="interval", check_invariants=True)), size(4, 9), size(10, 30))
 

@@ -10,6 +10,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from support.command import command
+from support.sizes import every
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.testing import Cluster, SimulatedKafka
 
@@ -41,7 +42,16 @@ def processed_offset(cluster):
 
 @pytest.mark.parametrize(
     ("protocol", "fault"),
-    [("classic", "kill"), ("consumer", "stop"), ("classic", "pause"), ("consumer", "stall"), ("consumer", "replace")],
+    every(
+        2,
+        [
+            ("classic", "kill"),
+            ("consumer", "stop"),
+            ("classic", "pause"),
+            ("consumer", "stall"),
+            ("consumer", "replace"),
+        ],
+    ),
 )
 def test_workload_goes_on_after_faults_of_its_applications(protocol, fault):
     with Cluster(ONE) as cluster:

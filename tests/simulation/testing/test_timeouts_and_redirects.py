@@ -1,7 +1,5 @@
 """With `check_invariants`, a timer must have its effect in time, and a client must be sent to the right broker."""
 
-from functools import partialmethod
-
 import pytest
 
 from support.sizes import size
@@ -126,7 +124,7 @@ OF_A_CLUSTER = [
     (
         3,
         "quorum.follower.Follower._expect",
-        partialmethod(Follower._expect, delay_ms=60_000),
+        lambda follower, *_, expect=Follower._expect: expect(follower, 60_000),
         lambda cluster: (cluster.wait(1000), cluster.fault("pause", "controller")),
         "knows no active controller",
     ),

@@ -291,3 +291,14 @@ def test_unknown_feature_is_refused_with_the_known_names():
         Workload(features="codec")
     with Cluster(SimulatedKafka(1)) as cluster, pytest.raises(ValueError, match=r"no feature 'codec'.*codecs"):
         cluster.start_workload(features=["codec"])
+
+
+def test_last_stable_offset_may_pass_the_deleted_records_of_an_open_transaction():
+    with Cluster(SimulatedKafka(1)) as cluster:
+        cluster.start_workload(applications=[], partitions=1, features=["offsets by time", "delete records"])
+        cluster.start_producer("shop", transactional_id="shop")
+        cluster.send("shop", "background-input")
+        for feature in ["delete records", *["offsets by time"] * 10]:
+            cluster.take_turn(feature, 100)
+        assert cluster.features["delete records"]
+        assert cluster.commit_transaction("shop").ok

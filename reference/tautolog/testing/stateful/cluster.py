@@ -502,7 +502,8 @@ class Cluster:
         In `late_percent` of its turns, a request of an application is held for some seconds, as by `hold`.
         `features` adds static members, operators and more; [the reference](stateful-test.md#features) lists them.
         The call leaves out those in `lacks`.
-        With `applications`, only these run, and without a processor there is no output topic. The input has `partitions`.
+        With `applications`, only these run, and without a processor there is no output topic.
+        The input topic has `partitions`.
         `rebalance_ms` is the rebalance timeout of the members, by default as long as their sessions.
         """
         session, configs = self._session, topic_config({} if config is None else config)

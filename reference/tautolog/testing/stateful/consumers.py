@@ -104,7 +104,7 @@ class RecordedConsumer(RecordedClient):
         self._commits: dict[int, tuple[Operation, list[Commit]]] = {}
         self._results: dict[int, CallResult] = {}
         self._rebalance_ms: int | None = options.pop("rebalance_ms", None)
-        """Replaces the rebalance timeout in its requests. With the usual one, a session ends first, or the member leaves."""
+        """Replaces the rebalance timeout in its requests. With the usual one, a session mostly ends first."""
         session_ms = SESSION_MS * around.transport.time_scale
         super().__init__(
             around,

@@ -40,7 +40,7 @@ from tautolog.testing.stateful.rules import (
     rule_of,
     when,
 )
-from tautolog.testing.stateful.scenarios import BUSY, IDLE_MS, KINDS, LENGTHS_MS, NARROW, QUIET, Scenario
+from tautolog.testing.stateful.scenarios import BUSY, IDLE_MS, KINDS, LENGTHS_MS, NARROW, QUIET, SubsystemScenario
 from tautolog.testing.stateful.search import search
 from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.subclassing import Overrides, choose_kinds, overrides_of
@@ -63,8 +63,8 @@ _STOCK_TARGET: Final = SimulatedKafka(check_invariants=True)
 class KafkaMachine(RuleBasedStateMachine):
     """A state machine of Hypothesis that sends, polls, commits, changes topics and injects faults. Subclass it to add rules.
 
-    Each example has a new `Cluster` in `self.cluster`, and is of [one of three kinds](stateful-test.md#kinds-of-examples).
-    A busy example has:
+    Each example has a new `Cluster` in `self.cluster`, and is of
+    [one of three kinds](stateful-test.md#kinds-of-examples). A busy example has:
 
     - the topic `orders`, which has two partitions and keeps all records;
     - the topic `events`, which has one partition, and which rules compact, let expire, delete and create;
@@ -114,7 +114,7 @@ class KafkaMachine(RuleBasedStateMachine):
         self._seed = self._outlasted_faults = 0
         self._in_transaction = self._deleted = self._has_stock_clients = False
         self._drawn_workload: Workload | None = None
-        self._drawn_scenario: Scenario | None = None
+        self._drawn_scenario: SubsystemScenario | None = None
         self._started_cluster: Cluster | None = None
 
     @property
@@ -134,7 +134,7 @@ class KafkaMachine(RuleBasedStateMachine):
         """Choose the seed, and the workload of a busy example or the name of another one, such as `narrow log`."""
         self._seed = seed
         if isinstance(workload, str):
-            self._drawn_scenario = Scenario(workload, seed)
+            self._drawn_scenario = SubsystemScenario(workload, seed)
         else:
             self._drawn_workload = workload
         if self._has_stock_clients:  # by a subclass
@@ -573,7 +573,7 @@ class KafkaMachine(RuleBasedStateMachine):
         self.cluster.send("idempotent", *to, key="b", timeout_ms=timeout_ms)
         self._end_if_failed()
 
-    def __running_scenario(self) -> Scenario | None:
+    def __running_scenario(self) -> SubsystemScenario | None:
         """None when its time is over. A precondition cannot say that, because Hypothesis always needs a next rule."""
         scenario, now_ms = self._drawn_scenario, self.cluster._session.now_ms()  # noqa: SLF001  # not for users
         return scenario if scenario is not None and now_ms < LENGTHS_MS[scenario.kind] else None

@@ -13,7 +13,7 @@ from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful import progress, strategies
 from tautolog.testing.stateful.admin import ClusterAdmin
 from tautolog.testing.stateful.real.transport import faults_of
-from tautolog.testing.stateful.scenarios import BROKER_CONFIGS, BUSY, NARROW, QUIET, Scenario
+from tautolog.testing.stateful.scenarios import BROKER_CONFIGS, BUSY, NARROW, QUIET, SubsystemScenario
 from tautolog.testing.stateful.simulator import SLOW_DISK, faults_in
 from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.subclassing import Overrides
@@ -53,7 +53,7 @@ class RuleOptions(NamedTuple):
     left_out: Collection[str]
     admin: Callable[[], ClusterAdmin]
     workload: Workload | None
-    scenario: Scenario | None
+    scenario: SubsystemScenario | None
 
     # the target
 

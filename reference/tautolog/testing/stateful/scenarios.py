@@ -60,7 +60,7 @@ _CLEANUPS: Final[dict[str, dict[str, object]]] = {
 _START_MS: Final = 200
 
 
-class Scenario:
+class SubsystemScenario:
     """One such example. Its `name` is a kind and a subsystem, as in `narrow log`."""
 
     def __init__(self, name: str, seed: int) -> None:

@@ -72,7 +72,8 @@ class OffsetsByTime(_OfOffsets):
         asked = f"ListOffsets of {self._client_name} with {_ISOLATION[isolation]} on broker {state.leader_id}"
         known = [sent for offset, sent in records.log(place).items() if offset < end.offset]
         for sent in known if isolation else ():
-            if sent.transaction is not None and sent.transaction.state == "open":
+            # The last stable offset is never below the start of the log, which may be inside an open transaction.
+            if sent.transaction is not None and sent.transaction.state == "open" and not records.may_have_expired(sent):
                 self._passed.setdefault(sent, f"{asked} got the end {end.offset}")
         if not known or not records.keeps_timestamps(place[0]):
             return
