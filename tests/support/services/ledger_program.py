@@ -1,6 +1,7 @@
 """A consumer that posts each order to the HTTP server at $LEDGER_ADDRESS: `python ledger_program.py MODE`.
 
-* `careless` takes any response for success, and ends at a broken connection. A timer commits.
+* `careless` takes any response for success, and ends at a broken connection. It commits when it has been idle for
+  1.2 s, because a timer could fire between two faults by chance.
 * `impatient` drops an order after six tries.
 * `backs-off` retries for ever, after a pause of 10 s.
 * `crashes` ends at each error.
@@ -18,8 +19,6 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 mode = sys.argv[1]
 own = {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False, "fetch.wait.max.ms": 20}
-if mode == "careless":
-    own |= {"enable.auto.commit": True, "enable.auto.offset.store": False, "auto.commit.interval.ms": 1500}
 kafka = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
 consumer, producer = Consumer(kafka | own), Producer(kafka) if mode == "unawaited" else None
 consumer.subscribe(["orders"])
@@ -54,10 +53,14 @@ def handle(order):
     return True
 
 
+commit_at = None
 while True:
-    if (order := consumer.poll(0.05)) is None or order.error() or not handle(order):
-        continue
-    if mode == "careless":
-        consumer.store_offsets(order)
-    else:
+    if (order := consumer.poll(0.05)) is None or order.error():
+        if commit_at and time.monotonic() > commit_at:
+            consumer.commit(asynchronous=False)
+            commit_at = None
+    elif mode == "careless":
+        handle(order)
+        commit_at = time.monotonic() + 1.2
+    elif handle(order):
         consumer.commit(order, asynchronous=False)
