@@ -9,9 +9,12 @@ from contextlib import suppress
 from datetime import datetime
 from itertools import count
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Final, Self
 
 from tautolog.local.python import module
+
+ENDED: Final = "the brokers have ended"
+"""How the error begins if the supervisor has died. Only its log says why."""
 
 
 class Supervised:
@@ -75,5 +78,5 @@ class Supervised:
             if not answer:
                 self.stop()
         if "result" not in answer:
-            raise RuntimeError(f"{answer.get('error', 'the brokers have ended')} (log: {self.log})")
+            raise RuntimeError(f"{answer.get('error', ENDED)} (log: {self.log})")
         return answer["result"]

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from support.command import command
 from tautolog.cli.testing.application import command as application
+from tautolog.local.supervised import ENDED
 from tautolog.testing.application.passwords import Passwords
 
 GREEN = '<testsuites><testsuite tests="1" errors="0" failures="0"/></testsuites>'
@@ -97,6 +98,14 @@ def test_report_fails_while_the_test_runs(tmp_path, monkeypatch):
     monkeypatch.setattr(application, "_test", run)
     assert command("test", "--results", "done", "--junit-xml", report, "true")[0] == 0
     assert (seen, ET.parse(report).find("testsuite").get("errors")) == (["1"], "0")
+
+
+def test_logs_stay_if_the_brokers_end(monkeypatch, tmp_path):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setattr(application, "_service", lambda _: Mock(kafka=Mock(side_effect=RuntimeError(ENDED))))
+    _, text = command("test", "--results", "done", "true")
+    [folder] = tmp_path.iterdir()
+    assert f"the logs in {folder}" in text
 
 
 def test_announcements_go_to_standard_error_at_once_and_without_passwords(capsys):

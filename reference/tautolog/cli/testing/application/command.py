@@ -441,6 +441,8 @@ def _passwords(options: dict[str, Any]) -> Passwords:
 
 def _test(options: dict[str, Any]) -> Verdict:
     """The folder has the logs, so it stays after a failure."""
+    from tautolog.local.supervised import ENDED
+
     seeds, service = _seeds(options), _service(options)
     folder, code = Path(tempfile.mkdtemp(prefix="tautolog-")), DONE
     try:
@@ -451,6 +453,11 @@ def _test(options: dict[str, Any]) -> Verdict:
             _add_servers(verdict, program)
             verdict.warnings += kafka.notices()
             code = verdict.code
+    except RuntimeError as error:
+        if not str(error).startswith(ENDED):
+            raise
+        code = UNKNOWN
+        raise RuntimeError(f"{ENDED}: the logs in {folder} may say why") from None
     finally:
         if code == DONE:
             shutil.rmtree(folder, ignore_errors=True)
