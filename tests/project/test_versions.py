@@ -5,6 +5,7 @@ import sys
 import tomllib
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 
 from tautolog.common.extras import how_to_install
@@ -44,9 +45,22 @@ def test_locked_versions_satisfy_pyproject():
     assert stale == [], "run make update"
 
 
-def test_advice_installs_the_requirements_of_each_extra_without_a_clone():
+@pytest.mark.parametrize(
+    ("has_pip", "config", "installer"),
+    [
+        (True, "uv = 0.14.0", [sys.executable, "-m", "pip", "install"]),
+        (False, "uv = 0.14.0", ["uv", "pip", "install", "--python", sys.executable]),
+        (False, "", ["pip", "--python", sys.executable, "install"]),
+    ],
+)
+def test_advice_installs_the_requirements_of_each_extra_without_a_clone(
+    has_pip, config, installer, tmp_path, monkeypatch
+):
+    (tmp_path / "pyvenv.cfg").write_text(f"home = /usr/bin\n{config}\n", encoding="utf-8")
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr("tautolog.common.extras.find_spec", lambda _: has_pip)
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     for extra, requirements in project["optional-dependencies"].items():
         command = shlex.split(how_to_install(extra).split("`")[1])
-        assert command[:4] == [sys.executable, "-m", "pip", "install"]
-        assert set(map(Requirement, command[4:])) == set(map(Requirement, requirements))
+        assert command[: len(installer)] == installer
+        assert set(map(Requirement, command[len(installer) :])) == set(map(Requirement, requirements))

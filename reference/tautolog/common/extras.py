@@ -3,6 +3,8 @@
 import re
 import shlex
 import sys
+from importlib.util import find_spec
+from pathlib import Path
 
 EXTRAS = {
     "aiokafka": "worker",
@@ -33,11 +35,23 @@ def how_to_install(extra: str) -> str:
     """The advice for a missing extra: a command that works in any directory.
 
     It names the libraries, because the user may have no clone, and the name `tautolog` on PyPI is not this project's.
-    It names the interpreter, because the `pip` on the path may belong to another environment.
     """
     if libraries := _requirements(extra):
-        return f"run `{shlex.quote(sys.executable)} -m pip install {' '.join(libraries)}` for the {extra} extra"
+        return f"run `{_install_command()} {' '.join(libraries)}` for the {extra} extra"
     return f"run `pip install '.[{extra}]'` in the source directory of Tautolog"
+
+
+def _install_command() -> str:
+    """Return the command that installs libraries into this environment, which may have no pip of its own.
+
+    It names the interpreter, because the `pip` on the path may belong to another environment.
+    """
+    python, config = shlex.quote(sys.executable), Path(sys.prefix, "pyvenv.cfg")
+    if find_spec("pip"):
+        return f"{python} -m pip install"
+    if config.is_file() and b"\nuv = " in config.read_bytes():
+        return f"uv pip install --python {python}"
+    return f"pip --python {python} install"
 
 
 def _requirements(extra: str) -> list[str]:
@@ -56,7 +70,7 @@ def missing_extra(error: BaseException | None) -> str | None:
     """Return the sentence for the user if the cause of this error is a library that an extra installs.
 
     >>> missing_extra(ModuleNotFoundError(name="z3"))
-    'this command needs z3: run `... -m pip install "z3-solver>=..."` for the prove extra'
+    'this command needs z3: run `... "z3-solver>=..."` for the prove extra'
     """
     while error is not None:
         library = (error.name or "").partition(".")[0] if isinstance(error, ModuleNotFoundError) else ""

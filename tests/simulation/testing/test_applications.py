@@ -276,7 +276,7 @@ def test_missing_extra_is_one_sentence(failure, tmp_path, place):
             await (world.redis() if place == "world" else import_worker())
 
     extra = "testing" if place == "world" else "worker"
-    assert re.fullmatch(rf".* needs .*: run `.* -m pip install .*` for the {extra} extra\.", failure(test))
+    assert re.fullmatch(rf".* needs .*: run `.*pip install .*` for the {extra} extra\.", failure(test))
     assert list(tmp_path.iterdir()) == []
 
 
