@@ -603,3 +603,30 @@ def test_voter_with_a_damaged_snapshot_copies_the_metadata_after_its_advice():
     world.remove_folder(2)
     process.start()
     assert world.serves_with(FIRST | SECOND)
+
+
+@pytest.mark.parametrize(
+    "moved", [slice(3), slice(2, 3), slice(1, 2), slice(1)], ids=["all", "last", "middle", "first"]
+)
+def test_only_voter_loses_nothing_if_moved_segments_are_copied_back(moved):
+    world = Ledger(1, changes=[SECOND])
+    for change in ({"max.message.bytes": "3000000"}, FIRST):
+        world.begin_segment(1)
+        world.configure(change)
+    world.run(1000)
+    process = world.processes[1]
+    process.stop()
+    files = sorted(item for item in world.copy_folder(1).items() if item[0].endswith(".log"))[moved]
+    for path, _ in files:
+        process.disk.remove(path)
+    with pytest.raises(StorageError, match="were moved, copy them back"):
+        process.start()
+    process.kill()
+    for path, content in files:
+        process.disk.append(path, content)
+    if moved == slice(1, 2):  # the failed start has set the last segment aside
+        assert accept_as_advised(world).lost_changes == 0
+        assert world.serves_with(FIRST | SECOND, "removals-paused")
+    else:
+        process.start()
+        assert world.serves_with(FIRST | SECOND)

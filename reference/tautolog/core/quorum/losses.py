@@ -73,7 +73,8 @@ class UnreadableMetadataError(StorageError):
     def with_advice(self, directory: str) -> str:
         """Return the text, and what helps in this data directory."""
         return (
-            f"{self}. If another voter is intact, move only the folder {METADATA_FOLDER} out "
+            f"{self}. If its files were moved, copy them back. "
+            f"If another voter is intact, move only the folder {METADATA_FOLDER} out "
             "of the data directory, and start this node again. Otherwise copy the data directory, "
             f"and discard the damaged changes: {accepting_command(directory)}"
         )

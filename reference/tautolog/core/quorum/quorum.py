@@ -152,7 +152,10 @@ class Quorum(Member):
             raise StorageError("its metadata log does not name the voters: set controller.quorum.voters")
         if self.log.has_loss:
             if self.is_voter and not self.contacts() and self.log.losses.voters <= 1:
-                advice = f"To continue, copy the data directory, and discard the damaged changes: {self._accepting}"
+                advice = (
+                    "If files of that log were moved, copy them back and start again. "
+                    f"If that does not help, copy the data directory, and discard the damaged changes: {self._accepting}"
+                )
                 if self.log.losses.is_older_copy:
                     advice = f"{_OLDER_COPY}: {self._accepting}"
                 raise StorageError(f"it {self._loss}, and there is no other voter. {advice}")
