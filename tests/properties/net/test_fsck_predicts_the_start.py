@@ -135,6 +135,12 @@ def compare(result, broker):
             assert len(found) == one["records"]
 
 
+def test_consecutive_missing_segments_are_one_finding(root):
+    for path in sorted(root.glob("closed-*/*.log"))[:3]:
+        path.unlink()
+    assert ": offsets 0 to 17 are missing" in command("fsck", root)[1]
+
+
 def test_directory_after_kill_9_has_no_damage(killed):
     assert command("fsck", killed) == (
         0,

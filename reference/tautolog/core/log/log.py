@@ -138,7 +138,7 @@ class Log:
         if loaded.was_damaged:
             self.integrity.load()
         for offset in loaded.suspicions:
-            self.integrity.suspect(offset)
+            self.integrity.suspect(offset, always=True)
         self._work.logs[checkpoints] = None  # after the last pause, because the owner may give up there
         if local.segments and local.end_offset > self.manifest_entry.noted_end:
             self.manifest_entry.grown()

@@ -3,8 +3,8 @@
 An attempt surveys the suspicions, asks each other replica for each damaged range, and surveys the range again. Damage counts as repaired
 only after that. If some is left, the next attempt follows after a pause, because a replica may return, catch up or be repaired itself.
 
-Missing first segments are repaired like other damage. That fails if the file of the leader epochs is lost, or if the indexes are gone,
-too, and the start offset lies inside a batch.
+Missing first segments are repaired like other damage. That fails if the file of the leader epochs is lost, or if the checkpoint and
+the indexes are gone, too, and the start offset lies inside a batch.
 """
 
 from __future__ import annotations
@@ -219,8 +219,14 @@ class Repairs:
                 return
         yield from self._leaving_to_the_store(case)
         case.obstacle = f"there is no good copy: {', '.join(obstacles) or 'the partition has no other replica'}"
-        while integrity.unrepaired and set(self._config.get_list(DISCARD)).issuperset(_names(case)):
-            yield from self._discarding(case)
+        while integrity.unrepaired and (segments := self._segments_to_discard(case)):
+            for segment in segments:
+                yield from self._discarding(case, segment)
+
+    def _segments_to_discard(self, case: _Case) -> list[Segment]:
+        """Return the first damaged segments, if the operator has given them up."""
+        entries = set(self._config.get_list(DISCARD))
+        return next((segments for names, segments in _discard_choices(case) if entries.issuperset(names)), [])
 
     def _leaving_to_the_store(self, case: _Case) -> Repairing[None]:
         """Delete the local records up to damage that is in remote segments. The other replicas may have deleted theirs long ago.
@@ -244,8 +250,8 @@ class Repairs:
                 return
             yield partial(self._runtime.after, _STORE_CHECK[1])
 
-    def _discarding(self, case: _Case) -> Repairing[None]:
-        segment, replacement = case.log.integrity.unrepaired[0].segment, self._replacement(case)
+    def _discarding(self, case: _Case, segment: Segment) -> Repairing[None]:
+        replacement = self._replacement(case)
         self._report(case)
         yield from replacement.closing(segment)
         case.discarded = segment
@@ -296,15 +302,16 @@ class Repairs:
         """Write a line for each range that is new, and for each one that is gone."""
         integrity = case.log.integrity
         known = integrity.unrepaired
+        unchanged = set(known).intersection(case.reported)  # spares a quadratic search if many segments are missing
         for damage in known:
-            if not any(_overlap(damage, old) for old in case.reported):
+            if damage not in unchanged and not any(_overlap(damage, old) for old in case.reported):
                 self.found += 1
                 self._runtime.report(
                     "error",
                     f"a log is damaged: {damage}; the broker will try to repair it from another replica; check the disk",
                 )
         for old in case.reported:
-            if not any(_overlap(damage, old) for damage in known):
+            if old not in unchanged and not any(_overlap(damage, old) for damage in known):
                 deleted = old.end.offset <= case.log.start_offset or old.start.offset >= case.log.end_offset
                 deleted |= old.segment is case.discarded and old.segment not in case.log.segments
                 self.repaired += not deleted
@@ -320,21 +327,33 @@ class Repairs:
             self._runtime.report("error", f"{case.log.folder} is still damaged, and {case.obstacle}. {_advice(case)}")
 
 
-def _names(case: _Case) -> list[str]:
-    """The entries of `DISCARD` for the first damaged segment. Its ranges can only go together."""
+def _discard_choices(case: _Case) -> Iterator[tuple[list[str], list[Segment]]]:
+    """Yield entries of `DISCARD`, with the first damaged segments that they cover. The widest choice comes first.
+
+    One entry covers consecutive missing segments. The ranges of one segment can only go together.
+    """
     partition, damages = case.partition, case.log.integrity.unrepaired
-    return [
-        f"{partition.topic}-{partition.index}:{damage.start.offset}-{damage.end.offset - 1}"
-        for damage in damages
-        if damage.segment is damages[0].segment
-    ]
+
+    def name(first: Damage, last: Damage) -> str:
+        return f"{partition.topic}-{partition.index}:{first.start.offset}-{last.end.offset - 1}"
+
+    missing: list[Damage] = []
+    for damage in damages:
+        if damage.segment.size or (missing and missing[-1].end.offset != damage.start.offset):
+            break
+        missing.append(damage)
+    if missing:
+        yield [name(missing[0], missing[-1])], [damage.segment for damage in missing]
+    segment = damages[0].segment
+    yield [name(damage, damage) for damage in damages if damage.segment is segment], [segment]
 
 
 def _advice(case: _Case) -> str:
+    names, _ = next(_discard_choices(case))
     others = "Start or upgrade the other replicas, so that the broker can repair the log from them. "
     return (
         f"Check the disk. {others if len(case.partition.replicas) > 1 else ''}If no intact copy can be brought "
-        f"back, discard these records with: tautolog cluster config {DISCARD}+={','.join(_names(case))}"
+        f"back, discard these records with: tautolog cluster config {DISCARD}+={','.join(names)}"
     )
 
 

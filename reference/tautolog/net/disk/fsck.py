@@ -215,7 +215,10 @@ class Inspection:
     def _verify(self, folder: str, start: int, end: int, complete_from: int, log: Log | None = None) -> int:
         """Read a recovered log, and count its intact records. Below `complete_from`, compaction may have removed offsets."""
         storage, records = self._runtime.storage, 0
-        segments = _segments(storage, folder)
+        segments: list[tuple[int, str]] = []
+        for base, path in _segments(storage, folder):
+            if not segments or storage.size(path) or storage.size(segments[-1][1]):  # adjacent empty files are one gap
+                segments.append((base, path))
         unbroken = {segment.log_path for segment in log.segments if segment.needs_last_offset} if log else set()
         for index, (expected, path) in enumerate(segments):
             limit = segments[index + 1][0] if index + 1 < len(segments) else end

@@ -63,10 +63,52 @@ def test_moved_file_of_a_sole_replica_is_put_back_without_losing_newer_records()
     world.fill()
     files = restart_damaged(world, "old segment removed")
     world.run(3000)
-    assert world.said("put only these files back")
+    assert world.said("copy them back, replacing only empty files")
     world.write((b"k", b"new"))
     put_back(world, files)
     assert {offset for start in (0, 8, 16) for offset in world.fetch(start)[1]} == set(range(25))
+
+
+def restart_without_segments(world, count, *, start=0, kept=0):
+    """Write `count` segments and an active one. Move the leader's old segments away, except the first `kept` ones."""
+    for _ in range(count):
+        world.write((b"k", b"x"), (b"l", b"y"))
+        world.roll(*world.processes)
+    world.write((b"k", b"last"))
+    log, disk = world.log(world.first), world.processes[world.first].disk
+    log.retention.delete_before(start)
+    world.run(3000)
+    files = {one.log_path: bytes(disk.read(one.log_path, 0, one.size)) for one in log.segments[kept:-1]}
+    paths = [path.replace(".log", suffix) for path in files for suffix in (".log", ".index", ".timeindex")]
+    world.restart(world.first, meanwhile=lambda: [disk.remove(path) for path in paths])
+    world.run(1000)
+    return files
+
+
+@pytest.mark.parametrize(("start", "kept"), [(0, 0), (3, 0), (0, 1)], ids=["first", "after a deletion", "middle"])
+def test_several_moved_segments_get_one_error_and_return_to_the_log(start, kept):
+    world = DamagedCluster(brokers=1)
+    files = restart_without_segments(world, 4, start=start, kept=kept)
+    world.write((b"k", b"new"))
+    put_back(world, files)
+    assert all(offset in world.fetch(offset)[1] for offset in range(start, 10))
+    (error,) = world.said("the files with the offsets")
+    assert f"offsets {start + 2 * kept} to 7 are missing" in str(error)
+
+
+@pytest.mark.parametrize("kept", [0, 1])
+def test_many_missing_segments_are_all_repaired_without_a_read(kept):
+    world = DamagedCluster()
+    restart_without_segments(world, 70, kept=kept)
+    assert world.run(5000, lambda: world.stored(world.first) == world.stored(world.second))
+
+
+@pytest.mark.parametrize("kept", [0, 1])
+def test_one_entry_discards_consecutive_missing_segments(kept):
+    world = DamagedCluster(brokers=1, log_damage_discard=f"t-0:{2 * kept}-7")
+    restart_without_segments(world, 4, kept=kept)
+    assert (world.problems(world.first), world.fetch(8)) == ([], (0, [8]))
+    assert world.fetch(0)[1][:2] == [0, 1] or not kept
 
 
 def put_back(world, files):

@@ -154,11 +154,8 @@ def test_first_segment_that_is_missing_is_repaired_and_the_others_keep_theirs(st
     repaired = world.run(3000, lambda: world.said("a log is repaired"))
     assert world.said(f"the files with the offsets {start} to 7 are missing")
     assert [world.log(one).start_offset for one in (victim, world.second, world.third)] == [start] * 3
-    if start == 3 and ".index" in suffixes:  # nothing says any more where the first batch began
-        assert (world.fetch(start, victim), len(world.problems(victim))) == (REFUSED, 1)
-    else:
-        assert repaired
-        assert (world.fetch(start, victim), world.problems(victim)) == (served, [])
+    assert repaired
+    assert (world.fetch(start, victim), world.problems(victim)) == (served, [])
 
 
 def test_diverging_replica_is_no_copy():

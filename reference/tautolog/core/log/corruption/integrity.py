@@ -109,9 +109,9 @@ class Integrity:
         """The corrupt ranges that clients may want to read."""
         return [damage for damage in self.damages if damage.end.offset > self.log.start_offset]
 
-    def suspect(self, offset: int) -> None:
-        """Ask for a survey at this offset."""
-        if offset not in self.suspicions and len(self.suspicions) < _MOST_SUSPICIONS:
+    def suspect(self, offset: int, *, always: bool = False) -> None:
+        """Ask for a survey at this offset. Without `always`, a long queue drops it, because reads are retried."""
+        if offset not in self.suspicions and (always or len(self.suspicions) < _MOST_SUSPICIONS):
             self.suspicions[offset] = None
             self.watch.suspected(self.log.folder)
 

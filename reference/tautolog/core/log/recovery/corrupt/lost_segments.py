@@ -31,28 +31,32 @@ from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 
 def add_placeholders(folder: LogFolder, facts: LogFacts, missing: list[int]) -> list[int]:
-    """Create an empty file for each `missing` segment, and one for missing first segments. Return the base offsets of all segments."""
+    """Create an empty file for each `missing` segment, and for each missing first one. Return all base offsets.
+
+    Each segment keeps its name, and so its place in the checkpoint's list. Otherwise a file that the operator copies
+    back would count as foreign, or as left over from a deletion.
+    """
     bases, start = folder.offsets(LOG), facts.start_offset
     if facts.restorable and bases and start < bases[0] <= folder.checkpoint.segment:
         # A later start offset would look like retention. If this replica led, its followers would delete the same records.
-        first = max((base for base in folder.offsets(INDEX) if base <= start), default=start)
-        _add_placeholder(folder, facts, first, start, bases[0])
-        bases.insert(0, first)
+        known = folder.checkpoint.segments or folder.offsets(INDEX)
+        first = max((base for base in known if base <= start), default=start)
+        missing = [first, *(base for base in known if first < base < bases[0]), *missing]
+    gaps: dict[int, int] = {}  # the end offset of consecutive missing segments -> their first offset
     for base in missing:
-        _add_placeholder(folder, facts, base, base, bases[bisect_right(bases, base)])
+        folder.storage.append(folder.file(base), b"")
+        folder.remove(base, INDEX)
+        folder.remove(base, TIMEINDEX)
+        folder.suspicions.append(max(base, start))
+        gaps.setdefault(bases[bisect_right(bases, base)], max(base, start))
+    for end_offset, first_offset in gaps.items():
+        # A file that is no longer empty has been repaired, and the cleaner may have merged newer records into it.
+        folder.report(
+            "error",
+            f"{folder.path}: the files with the offsets {first_offset} to {end_offset - 1} are missing; if they were "
+            f"moved, stop the broker and copy them back, replacing only empty files; otherwise {advice(facts)}",
+        )
     return sorted([*bases, *missing])
-
-
-def _add_placeholder(folder: LogFolder, facts: LogFacts, base: int, first_offset: int, end_offset: int) -> None:
-    folder.storage.append(folder.file(base), b"")
-    folder.remove(base, INDEX)
-    folder.remove(base, TIMEINDEX)
-    folder.report(
-        "error",
-        f"{folder.path}: the files with the offsets {first_offset} to {end_offset - 1} are missing; "
-        f"if they were moved, stop the broker and put only these files back; otherwise {advice(facts)}",
-    )
-    folder.suspicions.append(first_offset)
 
 
 def compare_sizes(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -> None:
