@@ -332,6 +332,8 @@ def _of_leader(replica: Replica, config: Callable[[str], int]) -> Iterator[Due]:
             if end < replica.end:
                 limit_ms = config("replica.lag.time.max.ms") * 3 // 2  # the leader looks twice in this time
                 yield f"replica {node_id} stays at offset {end} and in the ISR {epochs}", limit_ms
+        elif partition.remote.start_offset < 0 and partition.starts_after(partition.start_offset_of(node_id)):
+            continue  # it must first adopt the start of the log, which it may learn only when its fetch times out
         elif end >= replica.end and (node_id, state.progress[node_id].broker_epoch) in active:
             yield f"replica {node_id} has all records and is not proposed for the ISR {epochs}", 0
     enough = len(partition.isr) >= min(replica.log.config.min_insync_replicas, len(partition.replicas))
