@@ -31,7 +31,6 @@ test-slow: $(SLOW_READY)
 	@$(PYTEST) -n5 --dist=worksteal -m "slow and not apache_kafka"
 
 # The tests have all extras, so they cannot show what a user's installation lacks. The README's extras are added to one without any.
-# The state machine needs the same packages for any cluster, so its costliest case is left to `make test`.
 USERS := build/users-venv
 USERS_INSTALL := $(USERS)/bin/python -m pip install --no-compile --quiet --disable-pip-version-check --constraint $(LOCK)
 test-installs:
@@ -40,7 +39,7 @@ test-installs:
 	@$(USERS)/bin/tautolog simulate --profile swarm --seeds 0..5 --jobs 1 --out build/users-seeds
 	@$(USERS_INSTALL) '.[worker,testing]'
 	@$(USERS)/bin/tautolog simulate --profile swarm --seeds 6..11 --jobs 1 --out build/users-seeds
-	@$(USERS)/bin/python -m pytest -m "not slow" -k "not 3-classic" tests/simulation/core/test_kafka_machine.py
+	@$(USERS)/bin/python -m pytest -m "not slow" tests/simulation/core/test_kafka_machine.py
 
 # `@simulated` depends on the internals of Python, so its quick tests also run on the newest one.
 NEWEST_PYTHON ?= python3.14

@@ -18,19 +18,27 @@ from tautolog.testing.stateful.scenarios import IDLE_MS
 from tautolog.testing.stateful.subsystems import RECREATE, SUBSYSTEMS
 
 
+def run_machine(brokers, protocol, examples, steps):
+    class Machine(KafkaMachine):
+        target = SimulatedKafka(brokers, check_invariants=True)
+        group_protocol = protocol
+
+    options = settings(max_examples=examples, stateful_step_count=steps, suppress_health_check=list(HealthCheck))
+    run_state_machine_as_test(Machine, settings=options)
+
+
+def test_short_examples_hold():
+    """`make test-installs` runs this with only the libraries of the README."""
+    run_machine(1, "classic", examples=2, steps=3)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("brokers", "protocol"),
     size([(3, "classic"), (1, "consumer")], [(3, "classic"), (3, "consumer"), (1, "classic"), (5, "consumer")]),
 )
 def test_simulated_brokers_keep_the_guarantees_of_the_model(brokers, protocol):
-    class Machine(KafkaMachine):
-        target = SimulatedKafka(brokers, check_invariants=True)
-        group_protocol = protocol
-
-    options = settings(
-        max_examples=size(3, 9), stateful_step_count=size(20, 50), suppress_health_check=list(HealthCheck)
-    )
-    run_state_machine_as_test(Machine, settings=options)
+    run_machine(brokers, protocol, examples=size(3, 9), steps=size(20, 50))
 
 
 @pytest.mark.slow
