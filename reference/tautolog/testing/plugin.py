@@ -6,7 +6,7 @@ pytest loads this module in every project that has Tautolog installed. So it imp
 from __future__ import annotations
 
 import warnings
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -22,6 +22,7 @@ pytest_plugins = [
     "tautolog.testing.plain_imports",
 ]
 """The options and hooks for simulated tests, the options for programs under faults, the progress of long tests, and quicker imports."""
+PROGRAMS = "_tautolog_programs"
 USED = "_tautolog_used"
 """The attribute of a test with the Kafkas that it uses. pytest's `stash` is the better place, but pytest 6 does not have it."""
 BEGUN = "_tautolog_begun"
@@ -193,10 +194,27 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         for kafka in vars(item).get(USED, []):
             report.sections.append(("Kafka", kafka.report()))
             report.sections += [(f"Output of {program.name}", program.report()) for program in kafka.programs]
-        if programs := [program for kafka in vars(item).get(USED, []) for program in kafka.programs]:
-            from tautolog.testing.application.program import passwords_of  # noqa: PLC0415  # other tests need not load it
+    # The JUnit report takes the captured output from the teardown, which has passed, and has closed the programs.
+    programs = vars(item).pop(PROGRAMS, set())
+    programs.update(program for kafka in vars(item).get(USED, []) for program in kafka.programs)
+    if programs and report.when != "teardown":
+        vars(item)[PROGRAMS] = programs
+    if programs and (report.failed or report.sections):
+        from tautolog.testing.application.program import passwords_of  # noqa: PLC0415  # other tests need not load it
 
-            passwords = passwords_of(programs)
-            report.sections = [(passwords.hide(title), passwords.hide(text)) for title, text in report.sections]
-            if passwords.occur_in(report.longreprtext):  # a traceback shows source lines and arguments
-                report.longrepr = passwords.hide(report.longreprtext)
+        passwords = passwords_of(programs)
+        report.sections = [(passwords.hide(title), passwords.hide(text)) for title, text in report.sections]
+        if report.failed and passwords.occur_in(report.longreprtext):  # a traceback shows source lines and arguments
+            config = item.config
+            data = config.hook.pytest_report_to_serializable(config=config, report=report)
+            data["longrepr"] = _masked(data["longrepr"], passwords.hide)
+            report.longrepr = config.hook.pytest_report_from_serializable(config=config, data=data).longrepr
+
+
+def _masked(data: Any, hide: Callable[[str], str]) -> Any:
+    """Mask a serialized traceback. It keeps its structure, from which pytest takes the summary of a failure."""
+    if isinstance(data, dict):
+        return {key: part if key in {"type", "style"} else _masked(part, hide) for key, part in data.items()}
+    if isinstance(data, list | tuple):
+        return [_masked(part, hide) for part in data]
+    return hide(data) if isinstance(data, str) else data

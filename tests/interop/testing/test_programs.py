@@ -199,10 +199,14 @@ def test_bad_arguments_and_a_program_that_never_fetches_are_named(kafka, tmp_pat
 def test_failed_test_shows_the_output_of_a_program_that_ends_at_each_start_without_its_password(pytester):
     pytester.makepyfile("""
         def test_it(kafka):
+            print("s3cret")
             kafka.run("echo no database at $URL; exit 3", env={"URL": "db://shop:s3cret@db"}).assert_survives("orders", list, timeout=600)
     """)
-    result = pytester.runpytest_subprocess(*AS_A_USER, "-p", "no:cacheprovider", "--junitxml=report.xml")
-    assert "s3cret" not in result.stdout.str() + (pytester.path / "report.xml").read_text(encoding="utf-8")
+    junit = ["--junitxml=report.xml", "-o", "junit_logging=all"]
+    result = pytester.runpytest_subprocess(*AS_A_USER, "-p", "no:cacheprovider", *junit)
+    report = (pytester.path / "report.xml").read_text(encoding="utf-8")
+    assert "s3cret" not in result.stdout.str() + report
+    assert '<failure message="tautolog.testing.application.check.Interrupted: the program has ended' in report
     result.stdout.fnmatch_lines(
         ["*ended 5 times in a row*", "*Output of echo*", "no database at db://shop:*@db", "*(exit code 3)"]
     )

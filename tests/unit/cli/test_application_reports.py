@@ -42,6 +42,11 @@ def test_password_is_hidden_in_its_place_and_wherever_it_is_printed(text):
     assert Passwords([text]).hide("the login s3cret fails") == "the login *** fails"
 
 
+def test_parts_of_a_password_are_hidden_where_pytest_has_shortened_a_value():
+    hide = Passwords([], {"DB_PASSWORD": "s3cret-and-long"}).hide
+    assert hide("'login s3cret-a...nd-long fails' waits...") == "'login ***...*** fails' waits..."
+
+
 def test_password_of_the_environment_is_hidden():
     variables = {"DB_PASSWORD": "two words", "URL": "amqp://shop:p%40ssword@queue", "PWD": "/home/shop"}
     assert Passwords([], variables).hide("two words, p@ssword, /home/shop") == "***, ***, /home/shop"

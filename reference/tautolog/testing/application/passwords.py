@@ -10,7 +10,7 @@ history of a failure before either sees them. Files that a rerun reads, such as 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 from urllib.parse import unquote
 
@@ -83,6 +83,7 @@ class Passwords:
         # A password such as `postgres` is also the name of the user. Hiding that word everywhere would tell the password.
         words = set(re.findall(r"\b[a-z]{1,8}\b", _in_places(" ".join(["tautolog test", *texts]))))
         secrets = sorted((text for text in known - words if len(text) >= _SHORTEST and _is_secret(text)), key=len)
+        self._secrets = secrets
         self._known = [
             re.compile(re.escape(text) if len(text) > 2 * _SHORTEST else rf"(?<![^\W_]){re.escape(text)}(?![^\W_])")
             for text in reversed(secrets)
@@ -93,12 +94,21 @@ class Passwords:
 
     def occur_in(self, text: str) -> bool:
         """Whether a text has one of the passwords of the options or the variables."""
-        return any(secret.search(text) for secret in self._known)
+        return any(secret.search(text) for secret in self._known) or any(self._cut_in(text))
+
+    def _cut_in(self, text: str) -> Iterator[tuple[str, str]]:
+        """Yield the parts of passwords that remain where pytest has shortened a value, with and without its dots."""
+        for secret in self._secrets if "..." in text else ():
+            for length in range(len(secret) - 1, _SHORTEST - 1, -1):
+                start, end = secret[:length], secret[-length:]
+                yield from (pair for pair in ((f"{start}...", start), (f"...{end}", end)) if pair[0] in text)
 
     def hide(self, text: str, mask: Callable[[str], str] = lambda _: HIDDEN) -> str:
         """Return the text with stars, or another `mask`, in the place of each password."""
         for secret in self._known:
             text = secret.sub(lambda found: mask(found[0]), text)
+        for with_dots, part in self._cut_in(text):
+            text = text.replace(with_dots, with_dots.replace(part, mask(part)))
         return _in_places(text, mask)
 
     def distinct_masks(self) -> Callable[[str], str]:
