@@ -277,3 +277,16 @@ def test_record_of_an_error_is_settled_by_its_commit_its_result_or_its_dead_lett
             (script.results if end == "result" else script.dead_letters).append(3)
         script.look()
     assert (by_id.check.unsettled_ids, waiting.is_settled()) == (set(), True)
+
+
+@pytest.mark.parametrize(("require", "is_settled"), [([], True), (["recovery"], False)])
+def test_result_before_a_failed_commit_does_not_show_that_its_partition_has_recovered(require, is_settled):
+    error = "fail_commit@before_commit"
+    script = Compared(error, require=require)
+    items, expected = list(map(Item, range(1, 9))), View().of(lines_of("out", range(1, 9)))
+    task = Task("", items, expected=expected, effects=Effects(fields=[Field("out", "1")]))
+    waiting = Waiting(script.check.runs[-1], task, Baseline())
+    script.fault(error, lambda: script.send().fetch().results.append(3)).look()
+    assert waiting.is_settled() == is_settled
+    script.commit().look()
+    assert waiting.is_settled()

@@ -123,6 +123,17 @@ def test_partition_does_not_hang_while_a_slow_service_works_through_an_older_bac
     assert sorted(script.check.hangs.to_kill(script.wait(TIMEOUT).now)) == [("orders", 0), ("orders", 1)]
 
 
+def test_new_records_do_not_cost_an_older_backlog_its_turn():
+    script = with_waiting_partition(ById().send(60).fetch().fault(RESET).look()).look().send().look()
+    script.wait(TIMEOUT + 9, lambda: script.results.append(len(script.results) + 1))
+    assert script.check.hangs.to_kill(script.now) == []
+
+
+def test_partition_hangs_if_its_records_from_before_the_error_are_never_fetched(after):
+    script = after(KILL).send(2).fault(RESET).look().wait(TIMEOUT + 1)
+    assert script.check.hangs.to_kill(script.now) == [("orders", 0)]
+
+
 def test_commit_after_the_error_does_not_hide_a_later_hang(after):
     script = after(RESET).process(2).send(4).fetch().wait(TIMEOUT + 1)
     assert script.check.hangs.to_kill(script.now) == [("orders", 0)]
@@ -161,6 +172,22 @@ def test_dead_letters_count_only_when_the_backoff_after_an_outage_is_over():
     script = give_up(ById(require=["recovery"]).fault(OUTAGE))
     assert (script.failure(), script.check.awaits_recovery) == (None, True)
     assert isinstance(give_up(script.wait(40)).failure(), NotRecovered)
+
+
+@pytest.mark.parametrize(
+    ("fault", "outage_s", "open_s"),
+    [
+        ("fail_request@before_request:db#1 for 10 s", 10, 10 + TIMEOUT),
+        ("fail_request@before_request:db#1 for 10 s", 60, 120),
+        (f"{OUTAGE} rejecting orders.dlq", 40, 80),
+    ],
+)
+def test_circuit_breaker_that_an_outage_excuses_may_stay_open_after_shorter_errors(after, fault, outage_s, open_s):
+    early, late = (
+        give_up(after(fault, require=["recovery"], outage_s=outage_s).wait(seconds)) for seconds in (open_s - 5, open_s)
+    )
+    assert early.failure() is None
+    assert isinstance(late.failure(), NotRecovered)
 
 
 @pytest.mark.parametrize("fault", [OUTAGE, "fail_request@before_request:db#1 for 40 s"])

@@ -69,12 +69,12 @@ class Member:
         return first
 
 
-def begin(monkeypatch, member, partitions=None, other_places=list, deadline_s=math.inf, **settings):
+def begin(monkeypatch, member, partitions=None, other_places=list, deadline_s=math.inf, results=None, **settings):
     monkeypatch.setattr(real, "time", member)
     check = IdCheck(CheckSettings(topics=["orders"], timeout_s=30, start_timeout_s=60, **settings))
     driving = Driver(member.ask, member.control, check, [], real.Deadline(deadline_s))
     driving.begin(partitions or {})
-    watcher = Watcher(driving, Reading(check, None), lambda: member.done)
+    watcher = Watcher(driving, Reading(check, None), results or (lambda: member.done))
     load = Load(member.ask, "orders", 1, "{n}", None, {})
     return driving, Survival(driving, watcher, feeder.Feeder(driving, watcher, load, other_places))
 
@@ -310,3 +310,16 @@ def test_next_fault_waits_for_the_commit_of_a_record_that_an_error_has_left_behi
     member.now += 9
     with pytest.raises(Unfinished, match="deadline of 8 s"):
         driving.deadline.note("")
+
+
+@pytest.mark.parametrize(("require", "waits"), [([], False), (["recovery"], True)])
+def test_next_fault_cannot_end_a_hang_that_only_records_after_the_error_show(monkeypatch, require, waits):
+    """Of the records after the error, only the first gets its result within 20 s."""
+    member = Member(0, 0)
+    _, seeds = begin(
+        monkeypatch, member, require=require, results=lambda: member.done[: 1 if member.now < 20 else None]
+    )
+    monkeypatch.setattr(feeder.Feeder, "steady_load", lambda *_: iter(lambda: member.sleep(1), StopIteration))
+    monkeypatch.setattr(IdCheck, "unsettled_ids", set())  # this clock gives the error and these records the same time
+    seeds._strike(Strike(Fault("fail_commit", "before_commit")))
+    assert (member.now >= 20) == waits

@@ -128,6 +128,7 @@ class Setting(NamedTuple):
             tolerates_doubts=arguments.faults is None and not has_dependencies,
             seeds=self.forecast.seeds,
             results_topics=list(map(self.kafka.real_name, arguments.deciding_topics)),
+            outage_s=arguments.outage_length_s,
         )
 
     def driver(self, check: Check) -> Driver:

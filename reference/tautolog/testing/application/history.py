@@ -53,6 +53,8 @@ class CheckSettings:
     """The seeds that must end. A history of 0.8 does not name them."""
     results_topics: Sequence[str] = ()
     """The topics of results that can let the test pass by themselves."""
+    outage_s: float = 0.0
+    """The length of an outage."""
 
 
 @attrs.frozen

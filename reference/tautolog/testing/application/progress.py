@@ -178,6 +178,18 @@ class Progress:
         """The end of the last fault, or the later time until which an outage excuses the service."""
         return max((struck.excuses_until for struck in self.struck), default=-math.inf)
 
+    @property
+    def may_give_up_until(self) -> float:
+        """The time until which an open circuit breaker may turn new inputs into dead letters.
+
+        An outage excuses it for twice its length. Lasting errors and a repeated outage open the same breaker, but they
+        end sooner, and `--outage` does not prolong them. So they excuse it for at least as long.
+        """
+        last, settings = self.struck[-1] if self.struck else None, self.settings
+        if last is None or not (last.fault.lasts_s and last.fault.is_follow_up):
+            return self.backs_off_until
+        return max(self.backs_off_until, last.excuses_until + settings.timeout_s, last.ended_at + 2 * settings.outage_s)
+
     def undisturbed_since(self, now: float) -> float:
         """Return the time from which no fault is an excuse. Repetitions count only from then on."""
         return now if self._is_held_up else self.backs_off_until

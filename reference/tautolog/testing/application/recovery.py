@@ -78,19 +78,21 @@ def refused_commits(progress: Progress, now: float) -> NotRecovered | None:
 
 
 class _Wait(NamedTuple):
-    """A partition in which records wait. It `has_new` records if some have come after the last error."""
+    """A partition in which records wait, and have seen no work `since` some time."""
 
     committed: int
-    has_new: bool
     since: float
+    due_since: float
+    """Since when it has records that are not fetched, or have come after the last error. Infinite if it has none."""
 
 
 class Hangs:
     """Finds the partitions that hang after an error, and the kills of their readers. It takes each entry after `progress`.
 
     A partition hangs if records wait in it, and for the timeout none of them gets a result, a dead letter or a commit.
-    Some must have come after the error, because a service may leave a failed commit to the next record. Work in another
-    partition excuses it only if that partition has waited at least as long, because a slow service takes them in turn.
+    Some must be unfetched or have come after the error, because a service may leave a failed commit to the next record.
+    Work in another partition excuses it only if that partition has waited at least as long, because a slow service
+    takes them in turn.
 
     The supervisor also kills a process that commits nothing because it has nothing to do. So a kill counts only if a
     partition hangs. `finished` returns the partitions whose records are known to need no more work.
@@ -144,13 +146,14 @@ class Hangs:
         for standing in progress.backlog:
             place, is_done = standing[:2], standing.is_done if progress.commits else standing.is_fetched
             if standing.is_read and not is_done and place not in finished:
-                has_new, last = standing.end > self._ends.get(place, 0), before.get(place)
-                since = last.since if last and last.has_new == has_new else now
-                self._waiting[place] = _Wait(standing.committed, has_new, since)
+                last = before.get(place, _Wait(standing.committed, now, now))
+                is_due = not standing.is_fetched or standing.end > self._ends.get(place, 0)
+                due_since = min(last.due_since, now) if is_due else math.inf
+                self._waiting[place] = _Wait(standing.committed, last.since, due_since)
 
     def _hanging(self, now: float, share: float) -> list[Place]:
         """Return the partitions that have waited for a share of the timeout."""
         latest = now - share * self._progress.settings.timeout_s
         if self._progress.undisturbed_since(now) > latest:
             return []
-        return [place for place, wait in self._waiting.items() if wait.has_new and wait.since <= latest]
+        return [place for place, wait in self._waiting.items() if max(wait.since, wait.due_since) <= latest]

@@ -130,7 +130,7 @@ class Run:
 
     def _given_up_after_faults(self) -> list[Setback]:
         """The inputs between two faults are meant for the second one, so only those after the last fault are healthy."""
-        since = self.progress.undisturbed_since(self.now)
+        since = max(self.progress.undisturbed_since(self.now), self.progress.may_give_up_until)
         healthy = {number for number, seconds in self._healthy_at.items() if seconds >= since}
         is_given_up = self.progress.struck and healthy and healthy <= self.outcome.given_up
         return [dead_letters_after(self.progress, len(healthy))] if is_given_up else []

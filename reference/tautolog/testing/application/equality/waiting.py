@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import Final
 
 from tautolog.testing.application import blocked
-from tautolog.testing.application.check import Circling, NotProcessed, Unfinished
+from tautolog.testing.application.check import RECOVERY, Circling, NotProcessed, Unfinished
 from tautolog.testing.application.comparison import as_text
 from tautolog.testing.application.equality.lines import Line, Lines, View
 from tautolog.testing.application.equality.run import Run
@@ -50,9 +50,16 @@ class Waiting:
         return missing, self.effects.awaited(missing, fates)
 
     def is_settled(self) -> bool:
-        """Whether no crash can repair what the last error has lost: the input is committed, or has its results."""
+        """Whether no crash can repair what the last error has lost: the input is committed, or has its results.
+
+        A crash would also end a hang, and a result may be older than the error. So a test that requires recovery waits
+        for the commit, unless that would cost the interval of a timer.
+        """
         run, progress = self._run, self._run.progress
-        if self._task.expected is None or progress.is_committed or self._has_results_so_far(self._task.expected):
+        if self._task.expected is None or progress.is_committed:
+            return True
+        needs_commit = RECOVERY in self._settings.require and progress.commits and not self._baseline.has_timer
+        if not needs_commit and self._has_results_so_far(self._task.expected):
             return True
         if progress.commits or not progress.is_fetched:
             return False

@@ -217,7 +217,7 @@ class Feeder:
             self.work()
         check, now = self._watcher.check, self._driver.now
         while check.awaits_recovery and not facts.progress.has_timed_out(now()):  # it has only dead letters until now
-            if now() < facts.progress.backs_off_until:
+            if now() < facts.progress.may_give_up_until:
                 for _ in self.single_records(1):
                     pass
             else:

@@ -186,7 +186,7 @@ class IdCheck:
             with_results = {name for place in facts.ids_by_place() for name in place}
             if not with_results.isdisjoint(facts.outcomes_since(progress.struck[-1].ended_at)):
                 self.awaits_recovery = False
-            elif len(given_up := facts.outcomes_since(progress.backs_off_until)) >= DEAD_LETTERS_IN_A_ROW:
+            elif len(given_up := facts.outcomes_since(progress.may_give_up_until)) >= DEAD_LETTERS_IN_A_ROW:
                 self.awaits_recovery = False
                 self._given_up_after.append(dead_letters_after(progress, len(given_up)))
 

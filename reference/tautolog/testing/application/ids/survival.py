@@ -14,7 +14,7 @@ from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS, UNDER_LOAD
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import evidence
-from tautolog.testing.application.check import LATE_START
+from tautolog.testing.application.check import LATE_START, RECOVERY
 from tautolog.testing.application.comparison import id_of, ids_of
 from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.dead_letters import doubt_about
@@ -186,6 +186,8 @@ class Survival:
         if fault.kind in ERRORS:
             with driver.outside_deadline():
                 feeder.until_settled()
+                if RECOVERY in driver.settings.require:  # a crash at the next fault would end the hang of a partition
+                    feeder.until_idle()
         if self._may_kill_retries and check.has_postponed_record:
             self._kill_before_retry()
         began = driver.now()
