@@ -106,12 +106,13 @@ def check_kafka(
             limit = str(reached)
     anomalies = {name: found.counts[name] for name in CLASSES if name in found.counts}
     forbidden = tuple(name for name in anomalies if name in kafka.rules.forbidden and name in found.examples)
+    quoted = run_events.finding(kafka)
+    if quoted is not None and not kafka.system_events("final-read"):
+        # A run that ends at its finding leaves records unread, which shows no loss.
+        forbidden = tuple(name for name in forbidden if name not in {"unseen", "unprocessed"})
     opening = min(forbidden, key=lambda name: name in SYMPTOMS, default=None)
     cause = None if opening is None else found.examples[opening][0]
-    quoted = run_events.finding(kafka)
-    # A run that ends at its finding leaves records unread, which shows no loss.
-    is_cut_short = opening in {"unseen", "unprocessed"} and not kafka.system_events("final-read")
-    if quoted is not None and (cause is None or is_cut_short):
+    if quoted is not None and cause is None:
         cause = attrs.evolve(quoted, text=f"{quoted.text} ({QUOTED})")
     outcome, reason = _decide(kafka, cause, limit)
     return Verdict(
@@ -124,7 +125,7 @@ def check_kafka(
         anomalies=anomalies,
         forbidden=forbidden,
         examples={name: found.examples.get(name) or found.allowed_examples[name] for name in anomalies},
-        partitions=_partitions(kafka, found, complete=not limit),
+        partitions=_partitions(kafka, found, forbidden, complete=not limit),
         witness=() if cause is None else cause.operations,
         operations=kafka.operations,
         quoted=quoted,
@@ -147,10 +148,15 @@ def _decide(kafka: KafkaHistory, cause: Anomaly | None, limit: str) -> tuple[Out
     return Outcome.HOLDS, "no forbidden anomaly"
 
 
-def _partitions(kafka: KafkaHistory, found: Anomalies, *, complete: bool) -> dict[Any, Outcome]:
-    """The verdict of each partition. Without an anomaly it is unknown if a limit ended the checks."""
+def _partitions(
+    kafka: KafkaHistory, found: Anomalies, forbidden: tuple[str, ...], *, complete: bool
+) -> dict[Any, Outcome]:
+    """The verdict of each partition. It is unknown if a limit ended the checks, or the run ended before its read."""
     partitions = {}
     for key in sorted(kafka.partitions, key=lambda key: (type(key).__name__, key)):
         broken = found.by_key.get(key, set()) & kafka.rules.forbidden
-        partitions[key] = Outcome.VIOLATED if broken else Outcome.HOLDS if complete else Outcome.UNKNOWN
+        if broken.intersection(forbidden):
+            partitions[key] = Outcome.VIOLATED
+        else:
+            partitions[key] = Outcome.HOLDS if complete and not broken else Outcome.UNKNOWN
     return partitions

@@ -155,6 +155,7 @@ def _summary(verdict: Verdict) -> str:
         ("model", verdict.model),
         ("algorithm", verdict.algorithm),
         ("rules", verdict.rules),
+        ("not checked", abridged("; ".join(f"{topic}, because {why}" for topic, why in verdict.left_out.items()))),
         ("witness", ", ".join(map(str, verdict.witness[:20])) + "…" * (len(verdict.witness) > 20)),
         ("supporting", ", ".join(map(str, verdict.supporting[:20])) + "…" * (len(verdict.supporting) > 20)),
     ]

@@ -38,6 +38,7 @@ def test_check_says_what_it_has_found_what_it_quotes_and_what_it_lacks(retention
     assert any("quoted from the run" in line and "moved-record" in line for line in text.splitlines())
     assert ("found in the operations: no forbidden anomaly" not in text) is is_checked
     assert ("not checked: the topic orders, because retention may" not in text) is is_checked
+    assert ("orders, because retention may" not in Path("page.html").read_text("utf-8")) is is_checked
     (result,) = json.loads(command("check", history, "--json")[1])["files"]
     assert (result["quoted"].startswith("moved-record"), "left_out" not in result) == (True, is_checked)
 
@@ -47,6 +48,32 @@ def test_history_of_a_failed_assertion_of_the_test_does_not_hold():
         raise KeyError
     code, text = command("check", *Path().glob("*/*.jsonl"))
     assert (code, "test-failed: KeyError (quoted from the run" in text) == (1, True)
+
+
+def check_with_finding(finding, *, polls):
+    calls = [("send", ["send", "t-0", 1], ["send", "t-0", [0, 1]])]
+    if polls:
+        calls.append(("poll", ["poll"], ["poll", {"t-0": [[0, 1]]}]))
+    events = [
+        {"process": 0, "type": kind, "f": function, "value": [value]}
+        for function, *values in calls
+        for kind, value in zip(("invoke", "ok"), values, strict=True)
+    ]
+    events.append({"process": "cluster", "type": "info", "f": "finding", "value": finding})
+    Path("run.jsonl").write_text("\n".join(map(json.dumps, events)), encoding="utf-8")
+    return command("check", "run.jsonl", "--rules", "at-least-once", "--html", "page.html")
+
+
+@pytest.mark.parametrize("finding", [{"name": "lost", "text": "it is gone"}, "it is gone"])
+def test_finding_of_any_shape_is_quoted(finding):
+    code, text = check_with_finding(finding, polls=True)
+    assert (code, "it is gone (quoted" in text) == (1, True)
+
+
+def test_records_that_a_run_had_no_time_to_read_are_not_called_a_finding():
+    code, text = check_with_finding({"name": "wrong", "text": "a step", "guarantee": "steps are right"}, polls=False)
+    assert (code, "found in the operations: no forbidden anomaly" in text) == (1, True)
+    assert "1 record was" not in Path("page.html").read_text("utf-8")
 
 
 @pytest.mark.filterwarnings("ignore:this Kafka refuses")

@@ -36,9 +36,10 @@ def _guarantee(named: object) -> str:
 def finding(history: KafkaHistory) -> Anomaly | None:
     """What the run itself has found. It has seen more than its history has, so no check can refute that."""
     for event in history.system_events("finding"):
-        match event.value:
-            case {"name": str(name), "text": str(text), "guarantee": str(named)}:
-                return Anomaly(name, None, (), text, guarantee=_guarantee(named) or "the run's own checks must hold")
+        fields = event.value if isinstance(event.value, dict) else {}  # a finding of any shape is a failure
+        name, text = str(fields.get("name", "finding")), str(fields.get("text", event.value))
+        guarantee = _guarantee(fields.get("guarantee")) or "the run's own checks must hold"
+        return Anomaly(name, None, (), text, guarantee=guarantee)
     return None
 
 
