@@ -9,6 +9,8 @@ from tautolog.testing.stateful.scenarios import BUSY, KINDS
 
 _UNUSED_RULE: Final = object()
 """Unlike None, a further subclass gets this rule back if it asks for its kind of examples."""
+_DEFAULT_KINDS: Final = (BUSY,)
+"""A base class with this very object has made no choice, so it does not hide the choice of another base."""
 
 
 class Overrides(NamedTuple):
@@ -57,8 +59,8 @@ def choose_kinds(subclass: Any, stock: type) -> None:
 
     It then lacks the rules of the other kinds. Even with a false precondition, they would change what a seed draws.
     """
-    owners = [base for base in subclass.__mro__ if base is not stock and "example_kinds" in vars(base)]
-    kinds = subclass.example_kinds = owners[0].example_kinds if owners else (BUSY,)
+    choices = (vars(base).get("example_kinds", _DEFAULT_KINDS) for base in subclass.__mro__ if base is not stock)
+    kinds = subclass.example_kinds = next((own for own in choices if own is not _DEFAULT_KINDS), _DEFAULT_KINDS)
     if not isinstance(kinds, Collection) or not kinds or not all(kind in KINDS for kind in kinds):
         raise ValueError(f"example_kinds={kinds!r}: expected a list with some of {', '.join(KINDS)}")
     for name, rule in vars(stock).items():
