@@ -6,6 +6,7 @@ from support.sizes import size
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.partition.fetch.fetches import BY_RACK
 from tautolog.core.quorum.follower import Follower
+from tautolog.core.replication import membership
 from tautolog.testing import SimulatedKafka
 from tautolog.testing.stateful.report.trial import TrialCluster
 
@@ -103,6 +104,7 @@ OF_ONE_BROKER = [
     (1, "transactions.markers.Markers._written", nothing, transact, "is decided and not complete"),
     (1, "log.producers.states.ProducerStates.expiring", no_work, transact, "the expired producer"),
     (1, "partition.fetch.fetches.Fetches._preferred_replica", lambda *_: 1, follow, "not a follower in the ISR"),
+    (1, "api.metadata.controller_id", lambda _: 9, transact, "broker 9 as the controller"),
 ]
 OF_A_CLUSTER = [
     (
@@ -151,3 +153,55 @@ def test_time_does_not_count_while_the_coordinator_has_a_fault():
         cluster.fault("pause", 1, for_ms=9000)
         cluster.wait(10_000)
     assert not cluster.findings.is_violated
+
+
+def test_follower_that_is_removed_before_its_lag_time_is_found(monkeypatch):
+    def run():
+        cluster.wait(1000)
+        cluster.send("shop", "orders")
+        cluster.fault("pause", 2 if cluster.leader("orders").value == 3 else 3)
+        cluster.send("shop", "orders")
+
+    monkeypatch.setattr(membership, "lagging", lambda *values, find=membership.lagging: find(*values[:-1], 100))
+    cluster = started(3)
+    cluster.start_producer("shop")
+    with pytest.raises(AssertionError, match="ms after it had all records"):
+        run()
+
+
+def test_follower_may_stay_out_of_the_isr_until_its_fetch_brings_the_new_start(monkeypatch):
+    opening, beat = [], Lifecycle._beat
+    config = {"log.retention.check.interval.ms": 50, "replica.fetch.wait.max.ms": 2900}
+
+    def beat_fenced(lifecycle):
+        lifecycle._opening = lambda: bool(opening)
+        beat(lifecycle)
+
+    monkeypatch.setattr(Lifecycle, "_beat", beat_fenced)
+    with TrialCluster(SimulatedKafka(check_invariants=True, config=config), 0, None) as cluster:
+        cluster.create_topic("orders", config={"retention.ms": 100})
+        cluster.start_producer("shop")
+        opening.append(True)
+        cluster.fault("kill", 2 if cluster.leader("orders").value == 3 else 3, for_ms=100)
+        cluster.wait(1500)
+        cluster.send("shop", "orders")
+        cluster.wait(300)
+        opening.clear()
+        cluster.wait(4000)
+    assert not cluster.findings.is_violated
+
+
+def test_past_fault_does_not_excuse_the_expired_offset_of_a_living_group():
+    """KAFKA-4682, without the checks inside the brokers."""
+    config = {"offsets.retention.minutes": 1, "offsets.retention.check.interval.ms": 1000}
+    cluster = TrialCluster(SimulatedKafka(config=config, without=["KIP_211_ACTIVE_GROUP_OFFSETS"]), 0, None)
+    cluster.create_topic("orders")
+    cluster.start_producer("shop")
+    cluster.send("shop", "orders")
+    cluster.start_consumer("member", "billing", ["orders"])
+    cluster.poll("member")
+    cluster.commit("member")
+    cluster.fault("pause", 2, for_ms=100)
+    for _ in range(32):
+        cluster.poll("member", timeout_ms=2000)
+    assert cluster._finish(None).cause.name == "lost-commit"

@@ -11,7 +11,7 @@ from tautolog.testing.stateful.model.groups import Owner
 from tautolog.testing.stateful.results import NumberedRecord
 
 PLACE = "t", 0
-SIMULATED = KnownSettings(syncs_always=True, offsets_retention_ms=60_000)
+SIMULATED = KnownSettings(brokers=3, syncs_always=True, offsets_retention_ms=60_000)
 
 
 class Story:
@@ -289,6 +289,8 @@ def test_topic_is_incomplete_only_if_its_config_can_have_removed_a_record(story,
         (SIMULATED, "cut-off", [0]),
         (SIMULATED, "power-off", [0]),
         (SIMULATED, "isolate", [0, 3]),
+        (SIMULATED, "clock-ahead", [0]),
+        (SIMULATED._replace(brokers=1), "pause", [0]),
         (SIMULATED._replace(syncs_always=False), "power-off", [0, 1, 3]),
         (None, "kill", [0, 1, 3]),
     ],
@@ -327,3 +329,36 @@ def test_offset_may_expire_only_after_its_group_was_empty_for_the_retention(abse
     story.commit(2)
     story.fetch(None)
     assert story.found() == ["lost-commit"]
+
+
+@pytest.mark.parametrize(("age_ms", "found"), [(59_000, ["lost-commit"]), (60_000, [])])
+def test_no_fault_lets_an_offset_expire_that_is_younger_than_the_retention(age_ms, found):
+    story = Story(SIMULATED)
+    story.model.faults.began("pause")
+    story.now_ms = 100_000
+    story.commit(1)
+    story.now_ms += age_ms
+    story.fetch(None)
+    assert story.found() == found
+
+
+@pytest.mark.parametrize(("topics", "found"), [(["t", "other"], ["lost-commit"]), (["other"], [])])
+def test_offset_of_a_living_group_may_expire_only_without_a_subscription(topics, found):
+    story = Story(SIMULATED)
+    story.commit(1)
+    story.model.groups.joins("g", "classic", topics)
+    for story.now_ms in (30_000, 60_000):
+        story.model.groups.session_renewed("g", 1, story.now_ms, 6000)
+    story.fetch(None)
+    assert story.found() == found
+
+
+@pytest.mark.parametrize(("position", "found"), [(0, []), (1, ["wrong-offset"]), (2, ["wrong-offset"])])
+def test_retention_excuses_only_the_positions_that_it_can_have_passed(position, found):
+    story = Story(SIMULATED)
+    story.model.records.configure("t", {"retention.ms": "1000"})
+    story.send(1, 0)
+    story.now_ms = 2000
+    story.send(2, 1)
+    story.model.records.out_of_range(PLACE, position, story.model.moment())
+    assert story.found() == found

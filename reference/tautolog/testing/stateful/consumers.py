@@ -160,7 +160,7 @@ class RecordedConsumer(RecordedClient):
             stay()
 
         self.topics = topics
-        self._model.groups.joins(str(self.group), self.protocol)
+        self._model.groups.joins(str(self.group), self.protocol, topics)
         self._act(subscribe)
 
     @property
@@ -318,7 +318,7 @@ class RecordedConsumer(RecordedClient):
 
     def _sending(self, request: Request) -> None:
         self._requests[request.token] = self._model.moment(), self._model.now_ms()
-        self._presence.sending(request)
+        self._presence.sending(request, self._around.transport)
         body: Any = request.body
         if self._rebalance_ms is not None and getattr(body, "rebalance_timeout_ms", -1) > 0:
             body.rebalance_timeout_ms = self._rebalance_ms * self._around.transport.time_scale

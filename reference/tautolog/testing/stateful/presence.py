@@ -9,6 +9,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.sim.clients.link import Failure, Outcome
 from tautolog.testing.stateful.model import Model
+from tautolog.testing.stateful.transport import Transport
 
 _OF_MEMBERS: Final = (keys.SYNC_GROUP, keys.HEARTBEAT, keys.CONSUMER_GROUP_HEARTBEAT)
 _REMOVED: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.FENCED_INSTANCE_ID)
@@ -22,9 +23,13 @@ class Presence:
     def __init__(self, model: Model, group: str, member: int, session_ms: int) -> None:
         self._groups, self._group = model.groups, group
         self._member, self._session_ms = member, session_ms
+        self._to_current_coordinator: Request | None = None
+        """The last request that cannot have gone to a stale coordinator."""
 
-    def sending(self, request: Request) -> None:
+    def sending(self, request: Request, transport: Transport) -> None:
         """A request to leave may take effect at once, with or without a response."""
+        if request.key in _OF_MEMBERS and transport.agrees_on_coordinators():
+            self._to_current_coordinator = request
         body: Any = request.body
         if request.key == keys.LEAVE_GROUP or (request.key == keys.CONSUMER_GROUP_HEARTBEAT and body.member_epoch < 0):
             self._groups.left(self._group, self._member)
@@ -40,4 +45,5 @@ class Presence:
             session_ms = self._session_ms
             if request.key == keys.CONSUMER_GROUP_HEARTBEAT:
                 session_ms = min(session_ms, _HEARTBEATS_IN_A_SESSION * response.heartbeat_interval_ms)
-            self._groups.session_renewed(self._group, self._member, sent_ms, session_ms)
+            is_current = request is self._to_current_coordinator
+            self._groups.session_renewed(self._group, self._member, sent_ms, session_ms, is_current=is_current)

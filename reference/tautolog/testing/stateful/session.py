@@ -22,7 +22,7 @@ from tautolog.testing.stateful.deadlines import BrokerDeadline
 from tautolog.testing.stateful.features import DEPENDENTS
 from tautolog.testing.stateful.history import ClusterHistory, key_of
 from tautolog.testing.stateful.model import Model
-from tautolog.testing.stateful.model.faults import DOWN, LEAVE_NO_STALE_BROKER, KnownSettings
+from tautolog.testing.stateful.model.faults import DOWN, KnownSettings
 from tautolog.testing.stateful.model.records import SentRecord
 from tautolog.testing.stateful.nemesis import Nemesis
 from tautolog.testing.stateful.placement import Placement
@@ -361,7 +361,7 @@ class Session:
             results.append(self.admin.committed(group, place))
             return results[-1].ok
 
-        if self.repeat(answered, timeout_ms) and self.model.faults.none_since(asked, LEAVE_NO_STALE_BROKER):
+        if self.repeat(answered, timeout_ms) and self.model.faults.none_stale_since(asked):
             with self.model.violations.seen_by(ADMIN, "OffsetFetch"):
                 self.model.groups.fetched_offset(group, place, results[-1].value, asked)
         return results[-1]
@@ -372,7 +372,7 @@ class Session:
         seen, faults = model.seen_records(names), self.model.faults
         polled = [sent for sent in seen if sent.was_read]
         deadline = BrokerDeadline(timeout_ms, self.now_ms, self.refusals)
-        awaited = polled if faults.none_since(asked, LEAVE_NO_STALE_BROKER) else []
+        awaited = polled if faults.none_stale_since(asked) else []
         ends = self.end_offsets(names, timeout_ms, seen if faults.none_since(asked) or last else awaited)
         if ends is None:
             return CallResult(

@@ -13,6 +13,7 @@ import attrs
 from tautolog.campaign.swarm.settings import small_limits
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import REPLICATION_FACTORS
+from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.protections import Protection
@@ -39,7 +40,7 @@ from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.stateful.features import api_name
 from tautolog.testing.stateful.inside.health import BrokerHealth
 from tautolog.testing.stateful.inside.redirects import Redirects
-from tautolog.testing.stateful.inside.timeouts import Timeouts
+from tautolog.testing.stateful.inside.timeouts import LagTime, Timeouts
 from tautolog.testing.stateful.model.faults import KnownSettings
 from tautolog.testing.stateful.placement import Placement
 from tautolog.testing.stateful.targets import SimulatedKafka
@@ -178,7 +179,7 @@ class SimulatorTransport:
         self._cluster = Cluster(self.world, target.brokers, settings, self.fsync, make, racks=racks)
         self._checks: AttachedChecks | None = None
         self._health = BrokerHealth(self.world, self._cluster.brokers)
-        rules = partial(Timeouts, health=self._health), Redirects
+        rules = partial(Timeouts, health=self._health), LagTime, Redirects
         self._observer = steps.observer(self.fsync, self.world, *rules) if target.check_invariants else None
         self.faults: Collection[str] = faults_in(target)
         if self._observer is not None:
@@ -204,7 +205,7 @@ class SimulatorTransport:
             watch.attach(self.world)
         self._cluster.start()
         retention_minutes = self._cluster.brokers[0].node.config.get_int("offsets.retention.minutes")
-        self.known_settings = KnownSettings(self.fsync is Fsync.ALWAYS, 60_000 * retention_minutes)
+        self.known_settings = KnownSettings(target.brokers, self.fsync is Fsync.ALWAYS, 60_000 * retention_minutes)
 
     def now_ns(self) -> int:
         """Simulated time."""
@@ -342,6 +343,14 @@ class SimulatorTransport:
         for fault in self._active:
             if fault.kind in {"cut", "cut-one-way"}:  # two isolated brokers share a link, which was just healed
                 FAULTS[fault.kind].begin(self.world, fault)
+
+    def agrees_on_coordinators(self) -> bool:
+        epochs = set()
+        for process in self._cluster.brokers:
+            if process.node is None or (topic := process.node.image.topics.get(OFFSETS_TOPIC)) is None:
+                return False
+            epochs.add(tuple(partition.leader_epoch for partition in topic.partitions))
+        return len(epochs) == 1
 
     def stopping_brokers(self) -> list[int]:
         return [node_id for node_id, process in enumerate(self._cluster.brokers, 1) if process.is_stopping]

@@ -80,6 +80,9 @@ class Transport(Protocol):
     def repair(self, faults: Mapping[int, Collection[str]]) -> None:
         """End the faults of these brokers."""
 
+    def agrees_on_coordinators(self) -> bool:
+        """Whether all brokers are known to run, and to name the same coordinators of groups. Then none is stale."""
+
     def stopping_brokers(self) -> list[int]:
         """Those whose clean shutdown is not over, so that `repair` could not start them yet. Clients may see no sign of that."""
 

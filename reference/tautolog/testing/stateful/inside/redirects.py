@@ -25,7 +25,7 @@ _LOGS_OF_COORDINATORS: Final = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_T
 
 
 class Redirects(Rule):
-    """Checks leaders (also those of KIP-951), coordinators, read replicas (KIP-392), and their addresses."""
+    """Checks leaders (also those of KIP-951), coordinators, controllers, read replicas (KIP-392), and their addresses."""
 
     requests = (
         MetadataRequest,
@@ -45,6 +45,8 @@ class Redirects(Rule):
                 _check_coordinator(node, asked.body.key_type, getattr(found, "key", asked.body.key), found.node_id)
         elif isinstance(asked.body, MetadataRequest):
             named = answer.brokers
+            if node.request is asked:  # a response that has waited may be older
+                _check_controller(node, answer.controller_id)
             for topic in answer.topics:
                 for part in topic.partitions:
                     _check_leader(node, asked, topic.name, part.partition_index, part)
@@ -78,6 +80,12 @@ def _check_leader(node: Node, asked: Asked, topic: str, index: int, named: Any) 
     if is_current and (named.leader_id, named.leader_epoch) != (state.leader, state.leader_epoch):
         text = f"broker {named.leader_id} as the leader of {topic}-{index} in epoch {named.leader_epoch}"
         _fail(node, f"{text}, but broker {state.leader} leads in epoch {state.leader_epoch}")
+
+
+def _check_controller(node: Node, broker: int) -> None:
+    """Any broker forwards requests to the controller, so it only has to be reachable."""
+    if broker >= 0 and ((known := node.broker.image.brokers.get(broker)) is None or known.fenced):
+        _fail(node, f"broker {broker} as the controller, which is unknown or fenced")
 
 
 def _check_coordinator(node: Node, key_type: int, key: str, broker: int) -> None:

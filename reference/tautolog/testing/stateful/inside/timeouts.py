@@ -3,19 +3,22 @@
 Each function here yields what a broker still owes, with a time limit and the other brokers that it needs. The time
 counts only while all of them are healthy, and begins again after each fault of one of them.
 
-`tautolog.invariants` checks that nothing expires too early. Its `progress` has the limits that need no knowledge of the
-faults: those of rebalances, open transactions, transactional ids, offsets, brokers' sessions and lagging followers.
+`LagTime` and `tautolog.invariants` check that nothing expires too early. `tautolog.invariants.progress` has the limits
+that need no knowledge of the faults: those of rebalances, open transactions, transactional ids, offsets, brokers'
+sessions and lagging followers.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import MemberState
 from tautolog.core.metadata import disks
+from tautolog.core.partition.leader.session import FollowerSession
+from tautolog.core.partition.partition import Partition
 from tautolog.core.transactions.transaction import DECIDED
 from tautolog.invariants.coordinators.fences import HEARTBEATS
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
@@ -25,6 +28,7 @@ from tautolog.protocol.messages.join_group import JoinGroupRequest
 from tautolog.protocol.messages.offset_commit import OffsetCommitRequest
 from tautolog.protocol.messages.sync_group import SyncGroupRequest
 from tautolog.protocol.messages.txn_offset_commit import TxnOffsetCommitRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 from tautolog.testing.stateful.inside.health import BrokerHealth
 
@@ -171,6 +175,37 @@ class Timeouts(Rule):
     def _replica(self, broker: int, topic: str, index: int) -> Replica | None:
         node = self.observer.nodes.get(broker)
         return None if node is None else node.replicas.get((topic, index))
+
+
+class LagTime(Rule):
+    """A follower that has fetched at the end of the log may stay in the ISR for `replica.lag.time.max.ms`."""
+
+    def watch(self, node: Node) -> None:
+        caught_up: dict[tuple[Partition, int], tuple[object, int]] = {}
+
+        def progress_of(partition: Partition, follower: int) -> object:
+            """It is another object after an election, a reassignment or a restart of the follower."""
+            return None if partition.in_sync is None else partition.in_sync.progress.get(follower)
+
+        def fetched(count: Callable[..., None], session: FollowerSession, partition: Partition, offset: int) -> None:
+            is_at_end = offset >= partition.log_end_offset
+            count(session, partition, offset)
+            if is_at_end:
+                caught_up[partition, session.node_id] = progress_of(partition, session.node_id), node.now_ms
+
+        def proposing(propose: Callable[..., None], partition: Partition, members: list[int]) -> None:
+            limit_ms = node.broker.config.get_int("replica.lag.time.max.ms")
+            for follower in sorted({*partition.isr} - {*members}):
+                progress, since_ms = caught_up.get((partition, follower), (None, 0))
+                lag_ms = node.now_ms - since_ms
+                if progress is not None and progress is progress_of(partition, follower) and lag_ms < limit_ms:
+                    text = f"{partition.topic}-{partition.index}: the leader asks to remove replica {follower}"
+                    node.fail(f"{text} from the ISR {lag_ms} ms after it had all records", Guarantee.NO_EARLY_EXPIRY)
+            propose(partition, members)
+
+        replication = node.broker.replicas.replication
+        probes.FOLLOWERS_ACKNOWLEDGED.around(probes.followers_of(replication), fetched)
+        probes.ISR_CHANGES_PROPOSE.around(probes.isr_changes_of(replication), proposing)
 
 
 def _retries_ms(node: Node) -> int:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 OF_CLIENTS: Final = frozenset({"cut-off", "lose-responses"})
 """These faults change nothing between the brokers."""
 DOWN: Final = frozenset({"stop", "kill", "power-off", "wipe"})
-LEAVE_NO_STALE_BROKER: Final = DOWN | OF_CLIENTS
+_LEAVE_NO_STALE_BROKER: Final = DOWN | OF_CLIENTS | {"clock-ahead", "clock-behind"}
 """After any other fault, a deposed leader or coordinator may still run, and respond with old state."""
 DROP_UNSYNCED_WRITES: Final = ("power-off", "fail-sync")
 CLOCK_ERROR_MS: Final = 60_000
@@ -25,6 +25,7 @@ SIMULATED_CLOCK_ERROR_MS: Final = 100
 class KnownSettings(NamedTuple):
     """What the model needs of the settings of simulated brokers."""
 
+    brokers: int
     syncs_always: bool
     offsets_retention_ms: int
 
@@ -63,9 +64,21 @@ class FaultsModel:
     @property
     def no_broker_is_stale(self) -> bool:
         """Whether none of those can have left a deposed leader or coordinator running."""
-        return LEAVE_NO_STALE_BROKER.issuperset(self.unhealed)
+        return self._has_one_broker or _LEAVE_NO_STALE_BROKER.issuperset(self.unhealed)
 
-    def first_since(self, moment: int, harmless: Collection[str] = ()) -> int | None:
+    @property
+    def _has_one_broker(self) -> bool:
+        return self.settings is not None and self.settings.brokers == 1
+
+    def stale_from(self, moment: int) -> int | None:
+        """The beginning of the first fault that can have left such a broker running at this moment or later."""
+        return None if self._has_one_broker else self._first_since(moment, _LEAVE_NO_STALE_BROKER)
+
+    def none_stale_since(self, moment: int) -> bool:
+        """Whether each response since this moment has come from a current leader or coordinator."""
+        return self.stale_from(moment) is None
+
+    def _first_since(self, moment: int, harmless: Collection[str] = ()) -> int | None:
         """The beginning of the first fault that has lasted until this moment or longer, unless it is `harmless`."""
         ignored = () if self.settings is None else harmless
         lasting = (period for period in self._periods if period.healed >= moment)
@@ -73,7 +86,7 @@ class FaultsModel:
 
     def none_since(self, moment: int, harmless: Collection[str] = ()) -> bool:
         """Whether there is no such fault."""
-        return self.first_since(moment, harmless) is None
+        return self._first_since(moment, harmless) is None
 
     @property
     def may_have_shortened_logs(self) -> bool:

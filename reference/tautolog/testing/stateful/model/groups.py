@@ -7,7 +7,7 @@ partition of another member only in a higher generation.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from math import inf
 from typing import NamedTuple
 
@@ -62,6 +62,7 @@ class Commit:
     transaction: Transaction | None = None
     in_log_at: float = 0
     """The last moment at which the log is known to have reached the offset."""
+    sent_ms: int = 0
 
     pending_since: float = inf
     """The moment at which the coordinator acknowledged it as a part of its transaction."""
@@ -101,6 +102,8 @@ class GroupsModel:
         """The last time at which each group has certainly had a member."""
         self._expirable_until: dict[str, int] = {}
         """The last moment at which each group may have been empty for the retention of its offsets."""
+        self._common_topics: dict[str, set[str]] = {}
+        """The topics to which all members that each group has ever had were subscribed."""
         self._now_ms, self._faults = now_ms, faults
         self.progress: dict[tuple[str, TopicPartition], GroupPartition] = defaultdict(GroupPartition)
         self._generations: dict[str, Generations] = defaultdict(Generations)
@@ -118,8 +121,9 @@ class GroupsModel:
     def has_comparable_generations(self, group: str) -> bool:
         return self._generations[group].are_comparable
 
-    def joins(self, group: str, protocol: str) -> None:
+    def joins(self, group: str, protocol: str, topics: Collection[str]) -> None:
         """A new member asks to join. A group that changes its protocol may count in another way."""
+        self._common_topics.setdefault(group, set(topics)).intersection_update(topics)
         if self._protocols.setdefault(group, protocol) != protocol:
             self._generations[group].are_comparable = False
 
@@ -127,10 +131,15 @@ class GroupsModel:
         """The groups that have had a partition."""
         return list(dict.fromkeys(name for name, _ in self.progress))
 
-    def session_renewed(self, group: str, member: int, sent_ms: int, session_ms: int) -> None:
-        """A coordinator has accepted a request of the member that has started at the moment `member`."""
+    def session_renewed(
+        self, group: str, member: int, sent_ms: int, session_ms: int, *, is_current: bool = False
+    ) -> None:
+        """A coordinator has accepted a request of the member that has started at the moment `member`.
+
+        A stale coordinator proves nothing about the group. `is_current` rules that out, even before a fault is healed.
+        """
         self._generations[group].confirmed(member, sent_ms + session_ms, self._now_ms())
-        if self._faults.no_broker_is_stale:
+        if is_current or self._faults.no_broker_is_stale:
             self._note_absence(group)
             self._occupied_ms[group] = max(sent_ms, self._occupied_ms.get(group, 0))
 
@@ -227,7 +236,9 @@ class GroupsModel:
         """A member asks to commit an offset, perhaps as a part of a transaction."""
         progress = self.progress[owner.group, owner.place]
         successor = next((other for other in progress.owners if self._has_replaced(other, owner)), None)
-        progress.commits.append(Commit(offset, self._moment(), inf, inf, owner, successor, transaction))
+        progress.commits.append(
+            Commit(offset, self._moment(), inf, inf, owner, successor, transaction, sent_ms=self._now_ms())
+        )
         is_in_log = offset <= self._records.topics[owner.place[0]].partitions[owner.place[1]].end
         progress.commits[-1].in_log_at = progress.commits[-1].began if is_in_log else owner.assigned
         if transaction is not None:
@@ -276,8 +287,7 @@ class GroupsModel:
                 for pending in progress.commits:
                     pending.was_bypassed |= pending.pending_since < asked and newest < pending.began
                 return
-        self._note_absence(group)
-        if offset is None and last.began < self._expirable_until.get(group, 0):
+        if offset is None and self._may_have_expired(group, place[0], last):
             self.topics_with_expired_offsets.add(place[0])
             return
         suspicions: list[Suspicion] = []
@@ -295,11 +305,21 @@ class GroupsModel:
         violation = self._violated("lost-commit", text, place, tuple(suspicions), since)
         progress.jumps.append((range(*sorted([offset or 0, last.offset or 0])), violation))
 
+    def _may_have_expired(self, group: str, topic: str, commit: Commit) -> bool:
+        """An old offset expires if its group was empty for the retention (KIP-211), or has left its topic (KIP-496)."""
+        self._note_absence(group)
+        was_empty = commit.began < self._expirable_until.get(group, 0)
+        may_be_unsubscribed = topic not in self._common_topics.get(group, {topic})
+        return self._is_past_retention(commit.sent_ms) and (was_empty or may_be_unsubscribed)
+
     def _note_absence(self, group: str) -> None:
-        """Offsets expire when their group has been empty for their retention (KIP-211), if that is known."""
-        absent_ms = self._now_ms() - self._occupied_ms.get(group, 0) + self._faults.clock_error_ms
-        if (settings := self._faults.settings) is not None and absent_ms >= settings.offsets_retention_ms:
+        if self._is_past_retention(self._occupied_ms.get(group, 0)):
             self._expirable_until[group] = self._moment()
+
+    def _is_past_retention(self, since_ms: int) -> bool:
+        """Only simulated brokers have a known retention of offsets."""
+        settings, age_ms = self._faults.settings, self._now_ms() - since_ms + self._faults.clock_error_ms
+        return settings is not None and age_ms >= settings.offsets_retention_ms
 
     def _seen(self, commit: Commit) -> None:
         """A commit without a result must last, too, once a client has got its offset back."""

@@ -12,7 +12,7 @@ import attrs
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing.stateful.contents import Content
 from tautolog.testing.stateful.history import key_of
-from tautolog.testing.stateful.model.faults import LEAVE_NO_STALE_BROKER, FaultsModel
+from tautolog.testing.stateful.model.faults import FaultsModel
 from tautolog.testing.stateful.model.transactions import Transaction
 from tautolog.testing.stateful.model.violations import Sighting, Suspicion, Violation, Violations
 from tautolog.testing.stateful.results import NumberedRecord, Status
@@ -353,13 +353,18 @@ class RecordsModel:
             return not faults.none_since(asked) or bool(self.why_shortened(place[0]))
         if self.reuses_offsets(place[0]) or (faults.may_have_shortened_logs and not faults.none_since(asked)):
             return True
-        if position < partition.deleted_below or any(map(self._is_past_retention, partition.sent.values())):
+        if position < partition.deleted_below or self._may_have_expired_through(place, position):
             return True
         # A deposed leader lacks only what was written after the fault that has deposed it.
-        began = faults.first_since(asked, LEAVE_NO_STALE_BROKER)
+        began = faults.stale_from(asked)
         return began is not None and position > max(
             (sent.least_offset for sent in partition.sent.values() if sent.moment < began), default=0
         )
+
+    def _may_have_expired_through(self, place: TopicPartition, offset: int) -> bool:
+        """Retention removes only the beginning of a log, so it cannot pass a record that must stay."""
+        has_begun = any(map(self._is_past_retention, self._partition(place).sent.values()))
+        return has_begun and all(map(self.may_be_removed, self.durable(place, 0, offset + 1)))
 
     def seen_records(self, names: Iterable[str]) -> list[SentRecord]:
         """The records of these topics that a client has seen at an offset."""
@@ -393,7 +398,7 @@ class RecordsModel:
         A deposed leader may report an old end, but it has all records below that end.
         """
         if self._faults.settings is not None:
-            is_current = self._faults.none_since(asked, LEAVE_NO_STALE_BROKER)
+            is_current = self._faults.none_stale_since(asked)
             owed = [sent for sent in polled if is_current or (sent.offset or 0) < ends.get(sent.place, 0)]
             self.require_found(owed, records, ends)
 

@@ -331,6 +331,10 @@ class SocketTransport:
 
     # faults
 
+    def agrees_on_coordinators(self) -> bool:
+        """The test cannot look into real brokers."""
+        return False
+
     def stopping_brokers(self) -> list[int]:
         """None, because the user's function returns when the broker has stopped."""
         return []
