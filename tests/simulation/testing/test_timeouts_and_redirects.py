@@ -78,7 +78,18 @@ def follow(cluster):
     cluster.start_workload(applications=[], features=["read uncommitted", "follower fetching"])
 
 
+def share_slowly(cluster):
+    cluster.start_workload(applications=["background-writer"], features=["share groups"], every_ms=20_000)
+    for name in ["background-writer", "share groups"] * 15:
+        cluster.take_turn(name, wait_ms=200)
+
+
+def postpone_locks(leader, shared):
+    shared.timer = leader._runtime.after(60_000, nothing)
+
+
 OF_ONE_BROKER = [
+    (1, "share.leader.ShareLeader._expire", postpone_locks, share_slowly, "keeps a record of .* locked"),
     (1, "groups.classic.rebalances.Rebalances._expire_session", renew_classic, silence("classic"), "the silent member"),
     (
         1,

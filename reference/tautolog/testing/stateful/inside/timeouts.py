@@ -93,6 +93,7 @@ class Timeouts(Rule):
 
     def _owed(self, node: Node) -> Iterator[Owed]:
         yield from self._of_groups(node)
+        yield from _of_share_locks(node)
         majority = self._health.majority()
         controller = self.observer.nodes.get(node.broker.quorum.controller_id)
         if (
@@ -206,6 +207,16 @@ class LagTime(Rule):
         replication = node.broker.replicas.replication
         probes.FOLLOWERS_ACKNOWLEDGED.around(probes.followers_of(replication), fetched)
         probes.ISR_CHANGES_PROPOSE.around(probes.isr_changes_of(replication), proposing)
+
+
+def _of_share_locks(node: Node) -> Iterator[Owed]:
+    limit_ms = node.broker.config.get_int("group.share.record.lock.duration.ms")
+    for partitions in probes.share_partitions_of(node.broker.share_fetches.leader).values():
+        for key, shared in partitions.items():
+            deadline_ms = shared.in_flight.next_deadline() if shared.in_flight is not None else None
+            if deadline_ms is not None and shared.current:
+                text = f"share group {key.group_id} keeps a record of {shared.partition.topic}-{key.partition} locked"
+                yield Owed(text, limit_ms, deadline_ms)
 
 
 def _retries_ms(node: Node) -> int:
