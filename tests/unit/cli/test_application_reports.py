@@ -113,17 +113,27 @@ def test_logs_stay_if_the_brokers_end(monkeypatch, tmp_path):
     assert f"the logs in {folder}" in text
 
 
-def test_announcements_go_to_standard_error_at_once_and_without_passwords(capsys):
+def test_announcements_go_to_standard_error_at_once(capsys):
     def assert_survives(*_, **__):
         say = program.report_to.call_args.args[-1]
         say("about 2 minutes")
-        say(program._passwords.hide("violated: s3cret\n  is lost"))
-        assert capsys.readouterr() == ("", "about 2 minutes\nviolated: ***\n  is lost\n")
+        assert capsys.readouterr() == ("", "about 2 minutes\n")
         return {}
 
     program = Mock(assert_survives=assert_survives)
-    options = application.test.make_context("test", ["--json", "--env", "PASSWORD=s3cret", "true"]).params
+    options = application.test.make_context("test", ["--json", "true"]).params
     assert application._run(program, Mock(), 1, options, list).code == 0
+
+
+@pytest.mark.slow
+def test_announcements_have_no_passwords(monkeypatch):
+    def announce(setting):
+        setting.deadline.say("violated: s3cret is lost")
+        raise RuntimeError("enough")
+
+    monkeypatch.setattr("tautolog.testing.application.checks.by_ids", announce)
+    options = ["--topic", "orders", "--results", "done", "--env", "PASSWORD=s3cret", "sleep", "60"]
+    assert "violated: *** is lost" in CliRunner().invoke(application.test, options).output
 
 
 HUNG = "the service hung after reset at before_request of db"

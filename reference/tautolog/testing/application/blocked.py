@@ -16,6 +16,7 @@ from tautolog.history.consumption import Event, is_crash
 from tautolog.testing.application import fixes
 from tautolog.testing.application.check import ROUNDS, Blocked
 from tautolog.testing.application.history import Sent
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.progress import Progress
 from tautolog.testing.application.story import tell
 
@@ -147,7 +148,11 @@ def failure(progress: Progress, now: float, sent: Iterable[Sent]) -> Blocked | N
     events = [event for event in progress.events if event.topic in {"", first.topic}]
     headline = f"partition {first.partition} of {first.topic} is blocked at offset {first.first}"
     story = tell(headline, [record or Sent(first.seconds, *place)], events)
-    value = f" Its value is {record.value.decode(errors='backslashreplace')!r:.80}." if record and record.value else ""
+    value = (
+        f" Its value is {short_repr(record.value.decode(errors='backslashreplace'))}."
+        if record and record.value
+        else ""
+    )
     return Blocked(
         f"{story}\n{what} in {now - first.seconds:.0f} s, while no fault was "
         f"active.{value}{cause} If the service waits there on purpose, raise --timeout above that wait.\n{fixes.BLOCKED}",

@@ -14,6 +14,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, NamedTuple, Protocol
 
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.fixtures.record import Record
 
 Id = Callable[[Record], object] | str | None
@@ -65,7 +66,7 @@ def id_of(record: Record, how: Id) -> str | None:
         try:
             return _field(record.value, how)
         except (ValueError, KeyError, TypeError):
-            value = f"{record.value!r:.80}"
+            value = short_repr(record.value)
             raise ValueError(
                 f"id={how!r}: the value {value} in {record.topic} is no JSON object with this field"
             ) from None
@@ -142,7 +143,9 @@ def ids_of(results: Any, how: Id) -> list[str]:
             f"the results are a {type(results).__name__}, which cannot show a duplicate: return a list with an id for each result"
         )
     if not isinstance(results, Iterable):
-        raise TypeError(f"the function for the results returned {results!r:.80}: expected a list of ids or values")
+        raise TypeError(
+            f"the function for the results returned {short_repr(results)}: expected a list of ids or values"
+        )
     return [name for result in results if (name := id_of_result(result, how)) is not None]
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 from tautolog.sim.clients.batches import murmur2
 from tautolog.testing.application import placeholders
 from tautolog.testing.application.comparison import Id, id_of
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.fixtures.record import Record, as_record
 
 Part = Callable[[int], object] | str
@@ -123,7 +124,7 @@ class Load:
         for name in filter(None, (id_of(record, how) for record in sent)):
             if name in self._ids or name in earlier:
                 raise ValueError(
-                    f"two records of the load have the id {name!r:.80}: put the number of a record into its id"
+                    f"two records of the load have the id {short_repr(name)}: put the number of a record into its id"
                 )
             self._ids.add(name)
         return sent

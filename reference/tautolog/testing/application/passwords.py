@@ -64,6 +64,20 @@ def _in_places(text: str, mask: Callable[[str], str] = lambda _: HIDDEN) -> str:
     return text
 
 
+def shortened(text: str, length: int) -> str:
+    """Cut a text of the user for a message. The dots let `Passwords` find a password that was cut.
+
+    >>> Passwords(["--password hunter2hunter"]).hide(shortened("sent hunter2hunter", 14))
+    'sent ***...'
+    """
+    return text if len(text) <= length else f"{text[:length]}..."
+
+
+def short_repr(value: object, length: int = 80) -> str:
+    """Return the representation of a value for a message."""
+    return shortened(repr(value), length)
+
+
 class Passwords:
     """The passwords in the `texts` of the options, and in some sets of `variables`.
 
@@ -97,7 +111,7 @@ class Passwords:
         return any(secret.search(text) for secret in self._known) or any(self._cut_in(text))
 
     def _cut_in(self, text: str) -> Iterator[tuple[str, str]]:
-        """Yield the parts of passwords that remain where pytest has shortened a value, with and without its dots."""
+        """Yield the parts of passwords that remain where a value was shortened, with and without its dots."""
         for secret in self._secrets if "..." in text else ():
             for length in range(len(secret) - 1, _SHORTEST - 1, -1):
                 start, end = secret[:length], secret[-length:]

@@ -12,6 +12,7 @@ from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import NAMES
 from tautolog.testing.application.comparison import Input
+from tautolog.testing.application.passwords import short_repr
 
 MOST_STEPS: Final = 30
 MOST_IN_A_ROW: Final = 6
@@ -135,7 +136,7 @@ def tell(headline: str, records: Sequence[Input], events: Sequence[Event]) -> St
     `events` has the events of the records' topic, and the events without a topic.
     """
     first = records[0]
-    key = "" if first.key is None else f"key {first.key.decode(errors='backslashreplace')!r:.40}, "
+    key = "" if first.key is None else f"key {short_repr(first.key.decode(errors='backslashreplace'), 40)}, "
     places = " and ".join(f"offset {one.offset} of partition {one.partition}" for one in records[:2])
     found = {step.event: step for record in records[:2] for step in _steps(record, events)}
     if found:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from tautolog.testing.application.equality.lines import KEY, Field, Line, Lines, View, name_of
+from tautolog.testing.application.passwords import shortened
 
 SHOWN: Final = 4
 """How many lines of each kind a message shows."""
@@ -43,7 +44,9 @@ class Difference(NamedTuple):
         found = []
         for title, lines in ((missing, self.missing), (extra, self.extra + self.doubtful)):
             for line, count in list(lines.items())[:SHOWN]:
-                found.append(f"  {title} in {line.place}: {line.text:.200}{f' ({count} times)' * (count > 1)}")
+                found.append(
+                    f"  {title} in {line.place}: {shortened(line.text, 200)}{f' ({count} times)' * (count > 1)}"
+                )
             if len(lines) > SHOWN:
                 found.append(f"  … and {len(lines) - SHOWN} more")
         return "\n".join(found)

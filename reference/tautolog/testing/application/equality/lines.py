@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from tautolog.testing.application.comparison import as_text
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.fixtures.record import Record
 
 KEY, VALUE = "@key", "@value"
@@ -108,7 +109,7 @@ def lines_of(place: str, results: Any) -> list[Line]:
     if isinstance(results, Mapping):
         results = results.items()
     if not isinstance(results, Iterable):
-        raise TypeError(f"the function for the results returned {results!r:.80}: expected a list or a dict")
+        raise TypeError(f"the function for the results returned {short_repr(results)}: expected a list or a dict")
     return [
         of_record(place, one.key, one.value) if isinstance(one, Record) else of_text(place, _text(one))
         for one in results

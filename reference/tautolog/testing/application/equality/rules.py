@@ -41,6 +41,7 @@ from tautolog.testing.application.equality.lines import Field, Line, Lines, View
 from tautolog.testing.application.equality.links import Links
 from tautolog.testing.application.equality.references import References
 from tautolog.testing.application.equality.task import Baseline, Outcome, Task
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.progress import late_start
 from tautolog.testing.application.story import when
 
@@ -112,7 +113,8 @@ class EqualityCheck:
         bounds, half = self._references.bounds(self.items), self.items[middle:]
         if self._allows_duplicates and (repeated := _repeated(self._view.of(bounds[0]))):
             self.coverage.warn(
-                f"equal results such as {repeated[0].text!r:.80} in {repeated[0].place} come several times without faults, so a "
+                f"equal results such as {short_repr(repeated[0].text)} in {repeated[0].place} "
+                "come several times without faults, so a "
                 "duplicate of one could hide the loss of another. To rule that out, compare a field that tells them apart."
             )
         references = self._references.required(self.items)
@@ -320,7 +322,8 @@ class EqualityCheck:
         if len(outcome.strangers) > len(self._references.usual(found.task.items).strangers):
             letter = outcome.strangers[-1]
             return (
-                f"results are missing, and the dead letter {letter.value!r:.80} in {letter.topic} does not identify its input. "
+                f"results are missing, and the dead letter {short_repr(letter.value)} in {letter.topic} "
+                "does not identify its input. "
                 f"So it is not known which {self.source.noun}s were given up. Put the input, or its {{uuid}}, into the dead letter."
             )
         names = {line.place for line in outcome.lines}
@@ -360,4 +363,4 @@ def halves(faults: Sequence[Fault]) -> list[Sequence[Fault]]:
 
 
 def _example(lines: Sequence[Line], place: str) -> str:
-    return next(f"{line.text!r:.200} in {line.place}" for line in lines if place in {"", line.place})
+    return next(f"{short_repr(line.text, 200)} in {line.place}" for line in lines if place in {"", line.place})

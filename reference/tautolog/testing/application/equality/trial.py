@@ -34,6 +34,7 @@ from tautolog.testing.application.history import (
     Started,
 )
 from tautolog.testing.application.load import produce
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.places import Places
 from tautolog.testing.application.real import IDLE, POLL_S
 from tautolog.testing.application.schedule import COMMITS, needs_a_batch, requests_for
@@ -101,7 +102,7 @@ class Trial:
         if left := self._setup.view.of(self._begin()) & self._baseline.added:
             line = next(iter(left))
             raise Interrupted(
-                f"the results of the run before are still there, such as {line.text!r:.80} in {line.place}. "
+                f"the results of the run before are still there, such as {short_repr(line.text)} in {line.place}. "
                 "Give a `reset` that deletes all results and all other state of the program."
             )
         if task.delays is not None:

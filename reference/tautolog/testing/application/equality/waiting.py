@@ -18,6 +18,7 @@ from tautolog.testing.application.equality.lines import Line, Lines, View
 from tautolog.testing.application.equality.run import Run
 from tautolog.testing.application.equality.task import QUIET_S, TIMER_S, Baseline, Task
 from tautolog.testing.application.history import CheckSettings
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.progress import since_last_commit
 from tautolog.testing.application.recovery import refused_commits
 from tautolog.testing.application.story import named, tell, tell_run
@@ -110,7 +111,9 @@ class Waiting:
             return failure
         events, outcome = run.outcome.all_events(), run.outcome
         if run.copies is not None and (item := outcome.sent.get(run.copies.number)):
-            headline = f"{'record' if item.record else 'request'} {as_text(item.value)!r:.80} circles without a result"
+            headline = (
+                f"{'record' if item.record else 'request'} {short_repr(as_text(item.value))} circles without a result"
+            )
             own = [event for event in events if item.record and event.topic in {"", item.record.topic}]
             story = tell(headline, [item.record], own) if item.record else tell_run(headline, run.copies.topic, events)
             return (Circling if outcome.lines else Unfinished)(  # without any result, all may wait for a server
@@ -120,9 +123,8 @@ class Waiting:
             )
         last = f" The last fault was {named(outcome.struck[-1])}." if outcome.struck else ""
         if missing := self.missing()[1]:
-            last += (
-                f" It still lacks {len(missing)} of its results, such as {missing[0].text!r:.80} in {missing[0].place}."
-            )
+            example = f"{short_repr(missing[0].text)} in {missing[0].place}"
+            last += f" It still lacks {len(missing)} of its results, such as {example}."
         why = "An open transaction hides some results." if run.is_hidden else run.progress.work_left()
         return Unfinished(
             f"in {run.started.name}, the program has done nothing for {timeout_s:g} s. {why}{last}{since_last_commit(events)}"

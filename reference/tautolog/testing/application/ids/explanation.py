@@ -21,6 +21,7 @@ from tautolog.testing.application.check import (
 from tautolog.testing.application.comparison import Input, id_fields
 from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.ids.facts import Facts
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.progress import late_start, since_last_commit, waited_in_vain
 from tautolog.testing.application.recovery import refused_commits
 from tautolog.testing.application.story import tell
@@ -31,7 +32,7 @@ OTHER_SHAPE: Final = "If the program filters, splits, joins or sums its records 
 
 
 def _failure(facts: Facts, kind: type[NotProcessed], name: str, what: str, *lines: str) -> NotProcessed:
-    story = tell(f"record {name!r:.80} {what}", facts.comparison.records[name], facts.traffic.events)
+    story = tell(f"record {short_repr(name)} {what}", facts.comparison.records[name], facts.traffic.events)
     return kind("\n".join([str(story), *filter(None, lines)]), story)
 
 
@@ -41,7 +42,7 @@ def anomaly(facts: Facts, kind: type[NotProcessed], name: str, others: Sequence[
         return _unexpected(facts, name, seen_at)
     what, lines = {Lost: _lost, Duplicated: _duplicated, Reordered: _reordered}[kind](facts, name)
     if others:
-        named = ", ".join(f"{other!r:.40}" for other in others[:NAMED])
+        named = ", ".join(f"{short_repr(other, 40)}" for other in others[:NAMED])
         lines.append(f"The same happened to {len(others)} more: {named}{', …' * (len(others) > NAMED)}")
     is_early = kind is not Reordered and _is_before_faults(facts, facts.last_record(name))
     if is_early and facts.earlier_results and kind is Lost:
@@ -126,13 +127,15 @@ def _reordered(facts: Facts, name: str) -> tuple[str, list[str]]:
     found = facts.comparison
     early = next(reordering.early for reordering in found.reorderings if reordering.late == name)
     if _partition_of_result(facts, name) != _partition_of_result(facts, early):
-        what = f"has its result in another partition than {early!r:.80}, so the two have no order"
+        what = f"has its result in another partition than {short_repr(early)}, so the two have no order"
         return what, ["Both have the same key. Give their results the same key too, or allow reordering."]
     advice = (
         "Both have the same key. Check that your query or function lists the results in the order of processing. "
         "If it cannot, or if the order does not matter, allow reordering."
     )
-    return f"was processed after {early!r:.80}, which follows it at offset {found.records[early][0].offset}", [advice]
+    return f"was processed after {short_repr(early)}, which follows it at offset {found.records[early][0].offset}", [
+        advice
+    ]
 
 
 def _partition_of_result(facts: Facts, name: str) -> str:
@@ -143,8 +146,9 @@ def _partition_of_result(facts: Facts, name: str) -> str:
 def _unexpected(facts: Facts, name: str, seen_at: float) -> NotProcessed:
     """A generated load has no aborted records. So before the first fault, an unknown id means that the test is set up wrongly."""
     found, settings = facts.comparison, facts.settings
-    example = f", such as {next(iter(found.records))!r:.80}" if found.records else ""
-    text = f"the results have {name!r:.80}, which is not among the {len(found.records)} ids of {settings.topics[0]}{example}"
+    example = f", such as {short_repr(next(iter(found.records)))}" if found.records else ""
+    ids = f"the {len(found.records)} ids of {settings.topics[0]}{example}"
+    text = f"the results have {short_repr(name)}, which is not among {ids}"
     has_faults = any(event.kind == "fault" and event.seconds < seen_at for event in facts.traffic.events)
     if has_faults or not settings.injects_faults:
         return Unexpected(

@@ -24,6 +24,7 @@ from tautolog.testing.application.history import SETTLE_S, Earlier, Errors, Excu
 from tautolog.testing.application.ids.feeder import Feeder
 from tautolog.testing.application.ids.sequence import FaultSequence, Strike, expecting_commits
 from tautolog.testing.application.ids.watcher import Watcher
+from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.real import POLL_S
 from tautolog.testing.application.schedule import needs_a_batch
 from tautolog.testing.fixtures.record import Record
@@ -113,7 +114,8 @@ class Survival:
             name, places = next(iter(searches.undecided.items()))
             self.coverage.undecided.append("whether the errors of Kafka lose records: --dead-letters")
             self.coverage.warn(
-                f"the errors of Kafka have no verdict: {len(searches.undecided)} of the records, such as {name!r:.40}, have no result "
+                f"the errors of Kafka have no verdict: {len(searches.undecided)} of the records, "
+                f"such as {short_repr(name, 40)}, have no result "
                 f"after them. {doubt_about(places)}"
             )
 

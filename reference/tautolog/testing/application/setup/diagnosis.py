@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from tautolog.local.programs.contacts import Contacts
+from tautolog.testing.application.passwords import shortened
 
 MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 LAST_LINES: Final = 15
@@ -109,5 +110,7 @@ def last_lines(output: str, ended: str = "") -> list[str]:
     lines = [line for line in lines if not re.fullmatch(r"--- .* #\d+ (starts.*|has ended .*)", line)]
     shown = list(dict.fromkeys(reversed(lines)))[:LAST_LINES]
     return (
-        ["Its last lines:", *(f"  {line:.400}" for line in reversed(shown))] if shown else ["It has printed nothing."]
+        ["Its last lines:", *(f"  {shortened(line, 400)}" for line in reversed(shown))]
+        if shown
+        else ["It has printed nothing."]
     )

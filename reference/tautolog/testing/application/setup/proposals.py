@@ -21,6 +21,7 @@ from tautolog.local.programs.addresses import DEFAULT_PORTS
 from tautolog.local.programs.faults import LOOPBACK, read_dependencies
 from tautolog.testing.application import servers
 from tautolog.testing.application.equality.lines import lines_of
+from tautolog.testing.application.passwords import shortened
 from tautolog.testing.application.setup.diagnosis import MECHANISMS
 from tautolog.testing.application.setup.findings import id_field, keeps_state, varying
 from tautolog.testing.application.setup.sampling import COMMAND, FILE, TOPIC, Output
@@ -317,7 +318,7 @@ def described(output: Output) -> str:
         return f"{kind}{output.name} has {'changed' if output.results is None else 'got nothing from the sample'}."
     number = count(len(output.results), "record" if output.option == TOPIC else "line")
     example = lines_of(output.name, output.results[:1])[0].text
-    return f"{kind}{output.name} has got {number}, such as: {example:.160}{'…' if len(example) > 160 else '.'}"
+    return f"{kind}{output.name} has got {number}, such as: {shortened(example + '.', 160)}"
 
 
 def _is_for_failures(output: Output) -> bool:
