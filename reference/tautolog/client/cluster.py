@@ -43,7 +43,8 @@ TIMEOUT_SECONDS: Final = 10.0
 BACKOFF_MS: Final = 100
 """The default of `retry.backoff.ms`."""
 LIMIT_HINT: Final = "it may also have reached a connection limit"
-_CLOSED: Final = (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError, ProtocolError)
+# Python 3.11.2, which Debian 12 has, raises `SSLZeroReturnError` where later versions raise `SSLEOFError`.
+_CLOSED: Final = (ssl.SSLEOFError, ssl.SSLZeroReturnError, ConnectionResetError, BrokenPipeError, ProtocolError)
 """The peer has closed the connection. The error depends on whether our request arrived before that."""
 BROKEN: Final = (OSError, ProtocolError, LoginError, SettingsError)
 """The errors of a `Connection`."""
