@@ -1,7 +1,7 @@
 """How much work `KafkaMachine` does in a CPU minute, beside that of an earlier commit: `python -m benchmarks.stateful [COMMIT]`.
 
-Each side runs busy examples with Hypothesis's default settings in a process of its own. The counts come from the histories of
-the examples, so both sides are counted in the same way, and without the work that ends an example.
+Each side runs busy examples with Hypothesis's default settings in a process of its own. The counts come from the
+histories of the examples, so both sides are counted in the same way, and without the work that ends an example.
 
 The counts include Hypothesis's first examples, which `search` leaves out.
 """

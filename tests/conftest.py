@@ -90,7 +90,7 @@ def starts_processes(name):
 
 
 def place_in_parallel_run(item):
-    """The longest tests begin first. The other files are shuffled, always alike, so that some compute while others wait.
+    """The longest tests begin first. The other files get a fixed shuffle, so that some compute while others wait.
 
     In the order of the folders, only tests with real brokers would be left at the end, and the cores would idle.
     """

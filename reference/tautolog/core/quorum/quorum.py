@@ -154,7 +154,8 @@ class Quorum(Member):
             if self.is_voter and not self.contacts() and self.log.losses.voters <= 1:
                 advice = (
                     "If files of that log were moved, copy them back and start again. "
-                    f"If that does not help, copy the data directory, and discard the damaged changes: {self._accepting}"
+                    "If that does not help, copy the data directory, "
+                    f"and discard the damaged changes: {self._accepting}"
                 )
                 if self.log.losses.is_older_copy:
                     advice = f"{_OLDER_COPY}: {self._accepting}"

@@ -3,8 +3,8 @@
 An attempt surveys the suspicions, asks each other replica for each damaged range, and surveys the range again. Damage counts as repaired
 only after that. If some is left, the next attempt follows after a pause, because a replica may return, catch up or be repaired itself.
 
-Missing first segments are repaired like other damage. That fails if the file of the leader epochs is lost, or if the checkpoint and
-the indexes are gone, too, and the start offset lies inside a batch.
+Missing first segments are repaired like other damage. That fails if the file of the leader epochs is lost, or if the
+checkpoint and the indexes are gone, too, and the start offset lies inside a batch.
 """
 
 from __future__ import annotations

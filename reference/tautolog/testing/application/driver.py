@@ -83,7 +83,7 @@ class Driver(Monitor):
         self._awaited: set[str] = set()
         """The commands that begin at the ends of their partitions, so that the input must wait for them."""
         self._may_start_at_end: set[str] = set()
-        """The commands whose fetches have left that open. The input waits for them too, unless that was once in vain."""
+        """The commands whose fetches leave that open. The input waits for them too, unless that was once in vain."""
         self._fetched_at_begin: set[str] = set()
         self._used: set[str] = set()
         """The dependencies that have got a request."""

@@ -7,7 +7,10 @@ from typing import Final
 from tautolog.local.programs.faults import Fault
 
 _FIX: Final = "Usual fix: "
-HANG: Final = f"{_FIX}exit the process when its consumer fails, so that it is started again, or reconnect and resume each partition."
+HANG: Final = (
+    f"{_FIX}exit the process when its consumer fails, so that it is started again, "
+    "or reconnect and resume each partition."
+)
 DEAD_LETTERS: Final = f"{_FIX}after an error, roll back the transaction, and replace a broken connection or producer."
 REFUSED_COMMIT: Final = (
     f"{_FIX}after a refused commit, poll again instead of retrying it, so that the consumer rejoins its group."
@@ -16,7 +19,10 @@ BLOCKED: Final = f"{_FIX}move the consumer past each record that is processed or
 DUPLICATE: Final = (
     f"{_FIX}store the id of each record in one transaction with its result, and skip the ids that are stored."
 )
-EARLY_COMMIT: Final = f"{_FIX}commit an offset only after the results of all records before it are stored, and turn auto-commit off if it comes earlier."
+EARLY_COMMIT: Final = (
+    f"{_FIX}commit an offset only after the results of all records before it are stored, "
+    "and turn auto-commit off if it comes earlier."
+)
 EARLY_MARK: Final = f"{_FIX}mark a record as done only in the transaction that stores its result, and never before."
 _DUAL_WRITE: Final = (
     f"{_FIX}store the event in one transaction with the row, and let a relay send it to Kafka (an outbox)."
@@ -41,7 +47,10 @@ _OF_MOMENTS: Final = {
 def for_loss(fault: Fault) -> str:
     """Return the fix for a record that a fault has lost. A pause or a cut-off has no usual one."""
     if fault.dead_letters:
-        return f"{_FIX}commit only when Kafka has acknowledged the record in {fault.dead_letters}, and retry or exit if it has not."
+        return (
+            f"{_FIX}commit only when Kafka has acknowledged the record in {fault.dead_letters}, "
+            "and retry or exit if it has not."
+        )
     if words := _OF_FAULTS.get("outage" if fault.lasts_s else fault.kind):
         return _FIX + words.format(dependency=fault.dependency)
     if fault.kind != "kill":

@@ -276,7 +276,7 @@ class Program:
 
         """
         __tracebackhide__ = True
-        from tautolog.testing.application import checks, evidence, history_file  # noqa: PLC0415  # other tests need not load it
+        from tautolog.testing.application import checks, evidence, history_file  # noqa: PLC0415  # slow to import
         from tautolog.testing.application.arguments import Arguments  # noqa: PLC0415  # same
         from tautolog.testing.application.forecast import Forecast  # noqa: PLC0415  # same
         from tautolog.testing.application.history import SeedEnded  # noqa: PLC0415  # same

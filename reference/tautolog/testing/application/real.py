@@ -94,7 +94,7 @@ class Deadline:
 
     @contextmanager
     def not_counting(self, waits_s: float) -> Iterator[None]:
-        """The time of the block does not count. It must still end, so it gets its `waits_s` and a deadline of its own."""
+        """The time of the block does not count. It must still end, so it gets its `waits_s` and its own deadline."""
         __tracebackhide__ = True
         began, before_s = time.monotonic(), self._extension_s
         self.extend(waits_s + self._seconds)

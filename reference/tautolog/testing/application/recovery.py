@@ -87,7 +87,9 @@ class _Wait(NamedTuple):
 
 
 class Hangs:
-    """Finds the partitions that hang after an error, and the kills of their readers. It takes each entry after `progress`.
+    """Finds the partitions that hang after an error, and the kills of their readers.
+
+    It takes each entry after `progress`.
 
     A partition hangs if records wait in it, and for the timeout none of them gets a result, a dead letter or a commit.
     Some must be unfetched or have come after the error, because a service may leave a failed commit to the next record.

@@ -533,7 +533,8 @@ class KafkaMachine(RuleBasedStateMachine):
     # what the rules share
 
     def _has_violation(self) -> bool:
-        return self._started_cluster is not None and self._started_cluster._session.has_failed()  # noqa: SLF001  # not for users
+        cluster = self._started_cluster
+        return cluster is not None and cluster._session.has_failed()  # noqa: SLF001  # not for users
 
     def _end_if_failed(self) -> None:
         __tracebackhide__ = True

@@ -56,9 +56,11 @@ KEYS: Final = st.sampled_from(["a", "b"])
 TIMEOUTS_MS: Final = st.sampled_from([2000, 0, 1, 5])
 """The timeouts of requests. With a short timeout, the next rule runs while the request is in flight."""
 DURATIONS_MS: Final = st.sampled_from([100, 100, 400, 1000, 1000, 4000, 4000, 7000])
-"""The last ones outlast the sessions of brokers and consumers. Most are short, because long faults pile up until nothing works."""
+"""The last ones outlast the sessions of brokers and consumers. Most are short, because long faults pile up
+until nothing works."""
 OVERLAPS_MS: Final = st.sampled_from([100, 0, 100, 400, 1000, None])
-"""Without a majority, brokers and clients only retry. It is riskier when a lagging broker returns just as another one fails."""
+"""Without a majority, brokers and clients only retry. It is riskier when a lagging broker returns
+just as another one fails."""
 BROKERS: Final = one_of(RuleOptions.brokers)
 AIMS: Final = one_of(RuleOptions.aims)
 DELAYS: Final = one_of(RuleOptions.delays_us)

@@ -324,7 +324,8 @@ class EqualityCheck:
             return (
                 f"results are missing, and the dead letter {short_repr(letter.value)} in {letter.topic} "
                 "does not identify its input. "
-                f"So it is not known which {self.source.noun}s were given up. Put the input, or its {{uuid}}, into the dead letter."
+                f"So it is not known which {self.source.noun}s were given up. "
+                "Put the input, or its {uuid}, into the dead letter."
             )
         names = {line.place for line in outcome.lines}
         if has_errors and (places := [one for one in outcome.elsewhere if one.rpartition("/")[2] not in names]):

@@ -25,7 +25,7 @@ _LOGS_OF_COORDINATORS: Final = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_T
 
 
 class Redirects(Rule):
-    """Checks leaders (also those of KIP-951), coordinators, controllers, read replicas (KIP-392), and their addresses."""
+    """Checks leaders (also of KIP-951), coordinators, controllers, read replicas (KIP-392), and their addresses."""
 
     requests = (
         MetadataRequest,
