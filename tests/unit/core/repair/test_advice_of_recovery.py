@@ -3,6 +3,8 @@
 import pytest
 
 from support.clusters.damaged_cluster import DamagedCluster
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.recovery.corrupt import lost_segments
 
 ERRORS = {
     "old segment removed": "offsets 8 to 15 are missing",
@@ -96,6 +98,28 @@ def test_several_moved_segments_get_one_error_and_return_to_the_log(start, kept)
     assert f"offsets {start + 2 * kept} to 7 are missing" in str(error)
 
 
+@pytest.mark.parametrize(("count", "start"), [(4, 0), (4, 3), (2, 3)])
+def test_moved_segments_are_kept_as_acknowledged_if_the_checkpoint_has_forgotten_them(monkeypatch, count, start):
+    """Release 0.8 put a single empty file in their place, which it named after the start offset."""
+
+    def add_one_placeholder(folder, facts, _missing):
+        if (bases := folder.offsets(".log")) and facts.start_offset < bases[0]:
+            folder.storage.append(folder.file(facts.start_offset), b"")
+            folder.suspicions.append(facts.start_offset)
+            return [facts.start_offset, *bases]
+        return bases
+
+    world = DamagedCluster(brokers=1)
+    with monkeypatch.context() as old_release:
+        old_release.setattr(lost_segments, "add_placeholders", add_one_placeholder)
+        files = restart_without_segments(world, count, start=start)
+    copy_back(world, files)
+    disk = world.processes[world.first].disk
+    entries = [entry for entry in aside.entries(disk) if entry.acknowledged]
+    saved = {batch.last_offset for entry in entries for batch, _ in aside.batches(disk, entry)}
+    assert saved.union(world.fetch(start)[1]) >= set(range(start | 1, 2 * count, 2))
+
+
 @pytest.mark.parametrize("kept", [0, 1])
 def test_many_missing_segments_are_all_repaired_without_a_read(kept):
     world = DamagedCluster()
@@ -111,7 +135,7 @@ def test_one_entry_discards_consecutive_missing_segments(kept):
     assert world.fetch(0)[1][:2] == [0, 1] or not kept
 
 
-def put_back(world, files):
+def copy_back(world, files):
     process = world.processes[world.first]
     process.stop()
     for path, content in files.items():
@@ -119,4 +143,8 @@ def put_back(world, files):
         process.disk.append(path, content)
     process.start()
     world.run(3000)
+
+
+def put_back(world, files):
+    copy_back(world, files)
     assert world.problems(world.first) == []

@@ -23,6 +23,7 @@ _FOREIGN: Final = aside.Reason(
 _UNMERGED: Final = aside.Reason(
     "the file that has replaced theirs is missing, perhaps because the directory was copied while its broker was running"
 )
+_RETURNED: Final = aside.Reason("their files were missing, and have returned after the log had forgotten their names")
 
 
 def remove_unannounced_swaps(folder: LogFolder) -> None:
@@ -44,7 +45,8 @@ def remove_unannounced_swaps(folder: LogFolder) -> None:
 def set_unlisted_aside(folder: LogFolder) -> Steps[listing.Differences]:
     """Set aside the foreign segments below the recovery point, and return how the files differed from the list."""
     differences = yield from listing.compare(folder)
-    _set_aside(folder, differences.foreign, LOG, _UNMERGED if differences.lacks_merged_file else _FOREIGN)
+    reason = _RETURNED if differences.returned else _UNMERGED if differences.lacks_merged_file else _FOREIGN
+    _set_aside(folder, differences.foreign, LOG, reason)
     return differences
 
 

@@ -5,6 +5,9 @@ its new start offset, a truncation by a lower recovery point, and a replacement 
 
 A copy of a running node can have the list from after a merge, but the first segment from before it. Then no listed file has the offsets
 of the foreign files. That would pass for a gap that the cleaner has left, so these offsets also count as missing.
+
+A list can also have forgotten segments that an operator has moved away: release 0.8 listed one empty file in place of
+all missing first segments. When such a segment returns, it is foreign, but it may be the only copy of its records.
 """
 
 from __future__ import annotations
@@ -26,6 +29,8 @@ class Differences(NamedTuple):
 
     foreign: list[int]
     missing: list[int]
+    returned: list[int]
+    """The foreign files with offsets for which the log has only an empty file."""
 
     @property
     def lacks_merged_file(self) -> bool:
@@ -61,9 +66,14 @@ def compare(folder: LogFolder) -> Steps[Differences]:
     first = containing(sorted(listed), checkpoint.start_offset)
     last = min(max(listed), checkpoint.segment, max(present)) if present else 0
     undoubted = (present & listed) - announced
-    differences = Differences([], [])
+    differences = Differences([], [], [])
     previous = max((base for base in present if base < first), default=None)  # the last file that belongs to the log
     end = None  # of that file, once it is read
+    if previous is not None and first < last and first in present and _is_empty(folder, first):
+        end = yield from _read_end(folder, previous)
+        if end.offset > checkpoint.start_offset:  # so no deletion has left it behind
+            differences.foreign.append(previous)
+            differences.returned.append(previous)
     for base in sorted(base for base in present | listed | announced if first <= base < last):
         if base not in undoubted and previous is not None and end is None:
             end = yield from _read_end(folder, previous)
@@ -74,9 +84,15 @@ def compare(folder: LogFolder) -> Steps[Differences]:
             differences.missing.append(base)
         if is_foreign:
             differences.foreign.append(base)
+            if previous is not None and _is_empty(folder, previous):
+                differences.returned.append(base)
         elif base in present:
             previous, end = base, None
     return differences
+
+
+def _is_empty(folder: LogFolder, base: int) -> bool:
+    return not folder.storage.size(folder.file(base))
 
 
 def _read_end(folder: LogFolder, base: int) -> Steps[FileEnd]:
