@@ -75,9 +75,12 @@ def test_partition_that_is_never_resumed_hangs(billing, check):
         billing("pauses", faults="fail-request", require="recovery", **check)
 
 
-def test_backoff_after_an_outage_does_not_count_against_the_timeout(billing, kafka):
-    """The service pauses for 10 s, so it is silent for more than the timeout after the outage."""
-    assert billing("backs-off", faults="outage", outage=5) == {("outage", "from_request"): 1}
+def test_backoff_after_an_outage_or_shorter_errors_does_not_count_against_the_timeout(billing, kafka, monkeypatch):
+    """The service stays silent for 5 s after the outage, and for 10 s after the errors. The timeout is 4 s."""
+    monkeypatch.setattr("tautolog.testing.application.schedule.ERRORS_S", 5)
+    billing("backs-off", faults=["fail-request", "outage"], outage=10, require="recovery")
+    assert "gets error responses from ledger for 5 s" in kafka.programs[0].output
+    assert "cannot reach ledger for 10 s" in kafka.programs[0].output
     assert "after an error" not in kafka.programs[0].output
 
 

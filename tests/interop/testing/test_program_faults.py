@@ -173,7 +173,7 @@ def test_armed_faults_strike_their_requests_one_after_the_other(kafka):
                         return None
 
             faults = ["reset@before_request:db#2", "reset@before_response:db#1"]
-            program._control("arm", "", faults, 30)
+            program._control("arm", "", faults, 30, 0)
             assert [ask(b"%c\n" % letter) for letter in b"abcd"] == [b"A\nend", None, None, b"D\nend"]
             assert server.lines == [b"a\n", b"c\n", b"d\n"]
             state = program._state()

@@ -3,7 +3,7 @@
 * `careless` takes any response for success, and ends at a broken connection. It commits when it has been idle for
   1.2 s, because a timer could fire between two faults by chance.
 * `impatient` drops an order after six tries.
-* `backs-off` retries for ever, after a pause of 10 s.
+* `backs-off` retries for ever. Like a circuit breaker, it pauses for 15 s after three errors in a row.
 * `crashes` ends at each error.
 * `pauses` never resumes the partition of an error.
 * `unawaited` sends a failed order to the topic `dead`, and does not read the delivery report.
@@ -36,7 +36,7 @@ def post(value):
 
 def handle(order):
     """Return whether the order may be committed."""
-    for _ in range(6) if mode == "impatient" else itertools.count():
+    for attempt in range(6) if mode == "impatient" else itertools.count():
         if post(order.value()):
             break
         if mode in {"crashes", "careless"}:
@@ -49,7 +49,7 @@ def handle(order):
             producer.produce("dead", order.value())
             producer.flush()
             break
-        time.sleep(10 if mode == "backs-off" else 0.1)
+        time.sleep(15 if mode == "backs-off" and attempt >= 2 else 0.1)
     return True
 
 

@@ -96,6 +96,14 @@ class Fault(NamedTuple):
         """Whether a dependency responds with errors for a while."""
         return self.kind == "fail_request" and bool(self.lasts_s)
 
+    def backoff_s(self, outage_s: float) -> float:
+        """Return for how long a program may back off after this fault, in a test whose outages last `outage_s`.
+
+        A backoff that doubles is at most as long as all waits before it. Lasting errors end sooner than an outage, but
+        they open the same circuit breaker, so they get the same time.
+        """
+        return max(self.lasts_s, outage_s) if self.lasts_s else 0.0
+
     @property
     def is_follow_up(self) -> bool:
         """Whether a test adds it only if the program's traffic calls for it, so that no deadline can plan for it."""

@@ -105,7 +105,7 @@ class FaultInjector:
         """The time of day at which the program first had a reason for a dead letter."""
         self._program = program
         self._topic = ""
-        self._health_check_s = 0.0
+        self._health_check_s = self._outage_s = 0.0
         self._waiting: deque[Fault] = deque()
         self._passed = 0
         """How often the moment of the first waiting fault has come."""
@@ -142,9 +142,13 @@ class FaultInjector:
         """Whether a fault has begun, and is not over."""
         return bool(self._striking)
 
-    def arm(self, topic: str, faults: Iterable[Fault], health_check_s: float) -> None:
-        """Let faults wait for their moments. The program reads `topic`, and must commit within `health_check_s` after an error."""
-        self._topic, self._health_check_s, self._waiting = topic, health_check_s, deque(faults)
+    def arm(self, topic: str, faults: Iterable[Fault], health_check_s: float, outage_s: float) -> None:
+        """Let faults wait for their moments.
+
+        The program reads `topic`. After an error, it must commit within `Fault.backoff_s` plus `health_check_s`.
+        """
+        self._topic, self._waiting = topic, deque(faults)
+        self._health_check_s, self._outage_s = health_check_s, outage_s
         self.struck, self.topics_after_error = [], set()
         for activity in self.activities.values():
             activity.requests.clear()
@@ -462,7 +466,7 @@ class FaultInjector:
             self._dead_letters = ""
         if self._refused is not None:
             await self._outlast_refusals(self._refused[0])
-        self._watch(runs, backoff_s=fault.lasts_s)  # a backoff that doubles is at most as long as all waits before it
+        self._watch(runs, fault.backoff_s(self._outage_s))
 
     async def _outlast_refusals(self, run: Run) -> None:
         commits, was_refused = run.commits, self._refused is not None

@@ -214,7 +214,8 @@ class Driver(Monitor):
     def _arm(self, faults: list[str]) -> None:
         self.refresh()  # for the counts that end now
         topics = list(self.settings.topics)
-        self.control("arm", topics[0] if len(topics) == 1 else "", faults, self.settings.timeout_s)
+        topic = topics[0] if len(topics) == 1 else ""
+        self.control("arm", topic, faults, self.settings.timeout_s, self.settings.outage_s)
 
     @property
     def waited_s(self) -> float:
@@ -232,7 +233,7 @@ class Driver(Monitor):
         self._armed_at = self.now()
         self.record(FaultArmed(self._armed_at, fault))
         if fault.lasts_s:
-            self.deadline.extend(2 * fault.lasts_s)  # the service may back off for the same time again
+            self.deadline.extend(fault.lasts_s + fault.backoff_s(self.settings.outage_s))
             send()
         self.expect_change()
         while self.refresh().armed or self.state.striking:

@@ -6,7 +6,7 @@
 * It *rests* if it is ready, and has no work left but the input itself. It may have put a record into another topic, to come back to it.
 * A missing result is *lost* if the service is past its record, and has rested without any progress for the whole timeout.
 * A service that makes no progress for the timeout, and does not rest, is *stuck*. That blames nobody.
-* No timeout runs during a fault. A service may back off during an outage, so then the timeout begins only after the same time again.
+* No timeout runs during a fault. After an outage or lasting errors, it begins only when `Fault.backoff_s` has passed.
 """
 
 from __future__ import annotations
@@ -46,11 +46,8 @@ class Struck(NamedTuple):
     fault: Fault
     armed_at: float
     ended_at: float
-
-    @property
-    def excuses_until(self) -> float:
-        """The time until which the service may back off."""
-        return self.ended_at + self.fault.lasts_s
+    excuses_until: float
+    """The time until which the service may back off."""
 
 
 class Progress:
@@ -136,9 +133,9 @@ class Progress:
         if self._is_held_up or entry.has_struck:
             self.moved(entry.seconds)
         if entry.has_struck:
-            self.struck.append(
-                Struck(entry.fault, entry.seconds if self.armed_at is None else self.armed_at, entry.seconds)
-            )
+            armed_at = entry.seconds if self.armed_at is None else self.armed_at
+            excuses_until = entry.seconds + entry.fault.backoff_s(self.settings.outage_s)
+            self.struck.append(Struck(entry.fault, armed_at, entry.seconds, excuses_until))
         self.last_fault = self.struck[-1].fault if self.struck else None
         self._is_held_up = False
         self._changelogs.wait_again()
