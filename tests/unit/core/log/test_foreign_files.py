@@ -113,6 +113,21 @@ def test_rewritten_file_of_an_earlier_round_replaces_nothing():
     assert (everything(log), set_aside) == (records, stale)
 
 
+def test_merged_file_stays_if_the_start_offset_is_in_a_segment_that_it_has_replaced():
+    tried, older = merged_twice()
+    records, path = everything(tried.log), f"{FOLDER}/{FILE}"
+    tried.close()
+    stale = add_missing(tried, older)
+    merged, known = (0, *(int(name[:20]) for name in stale)), Checkpoint.decode(tried.content(path))
+    segments = tuple(sorted({*merged, *known.segments}))
+    announced = known._replace(start_offset=merged[1], segments=segments, sizes=(), swapping=merged)
+    tried.disk.replace(path, announced.encode())
+    tried.disk.sync_all()
+    log, set_aside = started(tried)
+    assert (everything(log)[-1], log.start_offset, set_aside) == (records[-1], merged[1], stale)
+    assert log.segments[0].base_offset == 0
+
+
 def test_segment_from_before_a_truncation_does_not_end_the_log():
     tried = TryLog(segment_bytes=1000)
     tried.fill(4, 400)

@@ -98,26 +98,32 @@ def test_several_moved_segments_get_one_error_and_return_to_the_log(start, kept)
     assert f"offsets {start + 2 * kept} to 7 are missing" in str(error)
 
 
-@pytest.mark.parametrize(("count", "start"), [(4, 0), (4, 3), (2, 3)])
-def test_moved_segments_are_kept_as_acknowledged_if_the_checkpoint_has_forgotten_them(monkeypatch, count, start):
-    """Release 0.8 put a single empty file in their place, which it named after the start offset."""
+def add_one_placeholder(folder, facts, _missing):
+    """Release 0.8 put a single empty file in place of all first segments, and named it after the start offset."""
+    if (bases := folder.offsets(".log")) and facts.start_offset < bases[0]:
+        folder.storage.append(folder.file(facts.start_offset), b"")
+        folder.suspicions.append(facts.start_offset)
+        return [facts.start_offset, *bases]
+    return bases
 
-    def add_one_placeholder(folder, facts, _missing):
-        if (bases := folder.offsets(".log")) and facts.start_offset < bases[0]:
-            folder.storage.append(folder.file(facts.start_offset), b"")
-            folder.suspicions.append(facts.start_offset)
-            return [facts.start_offset, *bases]
-        return bases
 
-    world = DamagedCluster(brokers=1)
+@pytest.mark.parametrize("is_discarded", [False, True], ids=["waiting", "discarded"])
+@pytest.mark.parametrize(
+    ("start", "returning"), [(0, [0, 2, 4, 6]), (0, [0, 4]), (0, [6]), (3, [2, 4, 6]), (3, [2]), (3, [6])], ids=str
+)
+def test_returned_segments_that_the_checkpoint_has_forgotten_count_as_acknowledged(
+    monkeypatch, start, returning, is_discarded
+):
+    world = DamagedCluster(brokers=1, log_damage_discard=f"t-0:{start}-7" if is_discarded else "")
     with monkeypatch.context() as old_release:
         old_release.setattr(lost_segments, "add_placeholders", add_one_placeholder)
-        files = restart_without_segments(world, count, start=start)
-    copy_back(world, files)
+        files = restart_without_segments(world, 4, start=start)
+    assert bool(world.problems(world.first)) != is_discarded
+    copy_back(world, {path: content for path, content in files.items() if int(path[-24:-4]) in returning})
     disk = world.processes[world.first].disk
     entries = [entry for entry in aside.entries(disk) if entry.acknowledged]
-    saved = {batch.last_offset for entry in entries for batch, _ in aside.batches(disk, entry)}
-    assert saved.union(world.fetch(start)[1]) >= set(range(start | 1, 2 * count, 2))
+    saved = {batch.base_offset for entry in entries for batch, _ in aside.batches(disk, entry)}
+    assert saved.union(world.fetch(start)[1]) >= set(returning)
 
 
 @pytest.mark.parametrize("kept", [0, 1])

@@ -20,10 +20,10 @@ from tautolog.core.log.segments.segment import (
 _FOREIGN: Final = aside.Reason(
     "their files are not part of the log, and may be from an older copy of the directory", acknowledged=False
 )
-_UNMERGED: Final = aside.Reason(
-    "the file that has replaced theirs is missing, perhaps because the directory was copied while its broker was running"
+_UNCOVERED: Final = aside.Reason(
+    "their files are not part of the log, which may lack these records; perhaps the files were moved and put back, "
+    "or the directory was copied while its broker was running"
 )
-_RETURNED: Final = aside.Reason("their files were missing, and have returned after the log had forgotten their names")
 
 
 def remove_unannounced_swaps(folder: LogFolder) -> None:
@@ -45,8 +45,7 @@ def remove_unannounced_swaps(folder: LogFolder) -> None:
 def set_unlisted_aside(folder: LogFolder) -> Steps[listing.Differences]:
     """Set aside the foreign segments below the recovery point, and return how the files differed from the list."""
     differences = yield from listing.compare(folder)
-    reason = _RETURNED if differences.returned else _UNMERGED if differences.lacks_merged_file else _FOREIGN
-    _set_aside(folder, differences.foreign, LOG, reason)
+    _set_aside(folder, differences.foreign, LOG, _UNCOVERED if differences.uncovered else _FOREIGN)
     return differences
 
 

@@ -8,6 +8,7 @@ of the foreign files. That would pass for a gap that the cleaner has left, so th
 
 A list can also have forgotten segments that an operator has moved away: release 0.8 listed one empty file in place of
 all missing first segments. When such a segment returns, it is foreign, but it may be the only copy of its records.
+So a foreign file is a mere leftover only if the log's preceding file covers its first offset.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ class Differences(NamedTuple):
 
     foreign: list[int]
     missing: list[int]
-    returned: list[int]
-    """The foreign files with offsets for which the log has only an empty file."""
+    uncovered: list[int]
+    """The foreign files that may have the only copy of their records."""
 
     @property
     def lacks_merged_file(self) -> bool:
@@ -43,12 +44,18 @@ class FileEnd(NamedTuple):
 
     offset: int
     is_intact: bool
+    empty_offsets: int = 0
+    """How many of the offsets at its end are in batches without records."""
+
+    def covers(self, base: int, *, compacts: bool) -> bool:
+        """Whether the file reaches past `base`. Without compaction, an empty batch stands for discarded records."""
+        return base < (self.offset if compacts else self.offset - self.empty_offsets)
 
 
 def classify(base: int, previous: FileEnd | None, *, listed: bool, announced: bool, present: bool) -> tuple[bool, bool]:
     """Return whether the file `base` is foreign, and whether its offsets are missing. The log's preceding file ends at `previous`."""
     if not listed and not announced:
-        return True, previous == FileEnd(base, is_intact=True)
+        return True, previous is not None and previous.is_intact and previous.offset == base
     if not present:
         # If the previous file has these offsets, the cleaner has merged the two. If its end is corrupt, one repair covers both.
         return False, previous is not None and previous.is_intact and previous.offset <= base
@@ -69,11 +76,11 @@ def compare(folder: LogFolder) -> Steps[Differences]:
     differences = Differences([], [], [])
     previous = max((base for base in present if base < first), default=None)  # the last file that belongs to the log
     end = None  # of that file, once it is read
-    if previous is not None and first < last and first in present and _is_empty(folder, first):
+    if previous is not None and first < last and first in undoubted:
         end = yield from _read_end(folder, previous)
-        if end.offset > checkpoint.start_offset:  # so no deletion has left it behind
+        if end.offset > checkpoint.start_offset:  # so it is not left from a deletion, which recovery would complete
             differences.foreign.append(previous)
-            differences.returned.append(previous)
+            differences.uncovered.append(previous)
     for base in sorted(base for base in present | listed | announced if first <= base < last):
         if base not in undoubted and previous is not None and end is None:
             end = yield from _read_end(folder, previous)
@@ -84,20 +91,18 @@ def compare(folder: LogFolder) -> Steps[Differences]:
             differences.missing.append(base)
         if is_foreign:
             differences.foreign.append(base)
-            if previous is not None and _is_empty(folder, previous):
-                differences.returned.append(base)
+            if end is None or not end.covers(base, compacts=folder.config.compacts):
+                differences.uncovered.append(base)
         elif base in present:
             previous, end = base, None
     return differences
 
 
-def _is_empty(folder: LogFolder, base: int) -> bool:
-    return not folder.storage.size(folder.file(base))
-
-
 def _read_end(folder: LogFolder, base: int) -> Steps[FileEnd]:
-    offset, is_intact = base, True
+    offset, records_end, is_intact = base, base, True
     for _, batch, _ in aside.intact(folder.storage, folder.file(base), 0):
         offset, is_intact = offset if batch is None else batch.next_offset, batch is not None
+        if batch is not None and batch.record_count:
+            records_end = offset
         yield steps.FILE if batch is None else batch_cost(batch)
-    return FileEnd(offset, is_intact)
+    return FileEnd(offset, is_intact, offset - records_end)
