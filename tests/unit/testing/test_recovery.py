@@ -192,10 +192,10 @@ def test_circuit_breaker_that_an_outage_excuses_may_stay_open_after_shorter_erro
 
 @pytest.mark.parametrize(
     ("fault", "outage_s"),
-    [(OUTAGE, 0), (OUTAGE, 40), ("fail_request@before_request:db#1 for 10 s", 40)],
+    [(OUTAGE, 0), (OUTAGE, 40), ("fail_request@before_request:db#1 for 10 s", 25)],
     ids=["history without the setting", "outage", "shorter errors"],
 )
-def test_service_may_back_off_for_the_length_of_an_outage_and_the_timeout(after, fault, outage_s):
+def test_timeout_begins_twice_the_length_of_an_outage_after_the_fault_has_begun(after, fault, outage_s):
     script = after(fault, require=["recovery"], outage_s=outage_s).send(6).fetch().wait(40 + TIMEOUT - 3)
     assert "the history ends" in str(script.failure())
     assert "nothing for 30 s" in str(script.wait(4 + SETTLE).failure())

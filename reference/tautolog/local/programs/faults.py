@@ -100,9 +100,9 @@ class Fault(NamedTuple):
         """Return for how long a program may back off after this fault, in a test whose outages last `outage_s`.
 
         A backoff that doubles is at most as long as all waits before it. Lasting errors end sooner than an outage, but
-        they open the same circuit breaker, so they get the same time.
+        they open the same circuit breaker, so they get the same time from their start.
         """
-        return max(self.lasts_s, outage_s) if self.lasts_s else 0.0
+        return max(self.lasts_s, 2 * outage_s - self.lasts_s) if self.lasts_s else 0.0
 
     @property
     def is_follow_up(self) -> bool:

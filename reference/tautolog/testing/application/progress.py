@@ -185,7 +185,8 @@ class Progress:
         last, settings = self.struck[-1] if self.struck else None, self.settings
         if last is None or not (last.fault.lasts_s and last.fault.is_follow_up):
             return self.backs_off_until
-        return max(self.backs_off_until, last.excuses_until + settings.timeout_s, last.ended_at + 2 * settings.outage_s)
+        open_s = max(last.fault.lasts_s + settings.timeout_s, 2 * settings.outage_s)
+        return max(self.backs_off_until, last.ended_at + open_s)
 
     def undisturbed_since(self, now: float) -> float:
         """Return the time from which no fault is an excuse. Repetitions count only from then on."""
