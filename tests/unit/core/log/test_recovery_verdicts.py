@@ -82,6 +82,18 @@ def test_segments_before_restart(checkpoint, bases, obsolete):
 
 
 @situations(
+    "facts, segment, lost_end, is_explained",
+    log_has_restarted=(CRASH, 10, 0, True),
+    loss_is_below_the_start=(CRASH, 10, 10, True),
+    log_has_lost_all_segments=(CRASH, 10, 11, False),
+    checkpoint_is_past_the_first_segment=(CRASH, 11, 0, False),
+    no_checkpoint=(CRASH._replace(has_checkpoint=False), 0, 0, False),
+)
+def test_restart_explains_overlap(facts, segment, lost_end, is_explained):
+    assert verdicts.restart_explains_overlap(facts, Checkpoint(segment=segment), lost_end) == is_explained
+
+
+@situations(
     "facts, offset",
     records_may_be_restored=(POWER_CUT, 10),
     records_are_lost_for_good=(NOT_RESTORABLE, 20),

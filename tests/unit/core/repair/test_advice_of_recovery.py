@@ -120,10 +120,35 @@ def test_returned_segments_that_the_checkpoint_has_forgotten_count_as_acknowledg
         files = restart_without_segments(world, 4, start=start)
     assert bool(world.problems(world.first)) != is_discarded
     copy_back(world, {path: content for path, content in files.items() if int(path[-24:-4]) in returning})
+    assert set_aside_batches(world).union(world.fetch(start)[1]) >= set(returning)
+
+
+def set_aside_batches(world):
+    """The base offsets of the batches that an operator can save, and is told to."""
     disk = world.processes[world.first].disk
     entries = [entry for entry in aside.entries(disk) if entry.acknowledged]
-    saved = {batch.base_offset for entry in entries for batch, _ in aside.batches(disk, entry)}
-    assert saved.union(world.fetch(start)[1]) >= set(returning)
+    return {batch.base_offset for entry in entries for batch, _ in aside.batches(disk, entry)}
+
+
+def test_returned_segment_with_the_start_offset_is_kept_after_a_start_without_any_segment():
+    world = DamagedCluster(brokers=1)
+    world.fill()
+    world.log(world.first).retention.delete_before(3)
+    world.run(3000)
+    files = restart_damaged(world, "all segments removed")
+    world.run(3000)
+    copy_back(world, files)
+    assert set_aside_batches(world) == set(range(2, 24, 2))
+
+
+def test_returned_segment_with_the_start_offset_is_kept_although_the_checkpoint_is_lost(monkeypatch):
+    world = DamagedCluster(brokers=1)
+    with monkeypatch.context() as old_release:
+        old_release.setattr(lost_segments, "add_placeholders", add_one_placeholder)
+        files = restart_without_segments(world, 4, start=3)
+    process, folder = world.processes[world.first], world.log(world.first).folder
+    copy_back(world, files, meanwhile=lambda: process.disk.remove(f"{folder}/log-checkpoint"))
+    assert set_aside_batches(world) == {2, 4, 6, 8}
 
 
 @pytest.mark.parametrize("kept", [0, 1])
@@ -141,9 +166,10 @@ def test_one_entry_discards_consecutive_missing_segments(kept):
     assert world.fetch(0)[1][:2] == [0, 1] or not kept
 
 
-def copy_back(world, files):
+def copy_back(world, files, meanwhile=lambda: None):
     process = world.processes[world.first]
     process.stop()
+    meanwhile()
     for path, content in files.items():
         process.disk.remove(path)
         process.disk.append(path, content)

@@ -168,6 +168,7 @@ def _load_segments(folder: LogFolder, facts: LogFacts, missing: list[int]) -> St
     """Return the facts, whose start offset may have advanced, and the segments. The `missing` ones are listed, but have no file."""
     needed_from = verdicts.first_needed_offset(facts, folder.checkpoint.segment, folder.offsets(LOG))
     bases = lost_segments.add_placeholders(folder, facts, missing)
+    bases = yield from foreign.set_undeleted_aside(folder, facts, bases, needed_from)
     bases = interrupted.remove_obsolete_files(folder, facts, bases)
     verdict = verdicts.head(facts, bases)
     if verdict is HeadVerdict.ADVANCE_START:

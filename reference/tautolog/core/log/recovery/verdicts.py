@@ -74,6 +74,15 @@ def segments_before_restart(facts: LogFacts, checkpoint: Checkpoint, bases: list
     return bases[: bisect_left(bases, checkpoint.segment)] if has_restarted and checkpoint.segment not in bases else []
 
 
+def restart_explains_overlap(facts: LogFacts, checkpoint: Checkpoint, lost_end: int) -> bool:
+    """Whether the log itself may have given up an old segment that reaches past the start offset.
+
+    Only a restart below the old end does that. A log that has lost all its segments has the same checkpoint, but also a
+    `lost_end` in the manifest, and then the old segment is one that an operator has put back.
+    """
+    return facts.has_checkpoint and max(checkpoint.segment, lost_end) <= facts.start_offset
+
+
 def start_of_empty_log(facts: LogFacts) -> int:
     """Return the next offset of a log that has no record left.
 

@@ -9,6 +9,8 @@ from typing import Final
 from tautolog.common.steps import Steps
 from tautolog.common.text import count
 from tautolog.core.log.corruption import aside
+from tautolog.core.log.recovery import verdicts
+from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder, containing
 from tautolog.core.log.recovery.restored import listing
 from tautolog.core.log.segments.segment import (
@@ -49,6 +51,25 @@ def set_unlisted_aside(folder: LogFolder) -> Steps[listing.Differences]:
     return differences
 
 
+def set_undeleted_aside(folder: LogFolder, facts: LogFacts, bases: list[int], needed_from: int) -> Steps[list[int]]:
+    """Check the last of the segments that recovery is about to delete, and return the `bases` that are left.
+
+    By its name, that segment is left from an interrupted deletion. But if it has offsets at or above the start offset,
+    no deletion has removed it: it was missing, another segment has taken its place, and now it has returned.
+    """
+    checkpoint, start = folder.checkpoint, facts.start_offset
+    obsolete = verdicts.segments_before_restart(facts, checkpoint, bases)
+    obsolete = obsolete or bases[: bisect_left(bases, containing(bases, needed_from))]
+    lost_end = folder.watch.manifest.of(folder.path).lost_end
+    if not obsolete or verdicts.restart_explains_overlap(facts, checkpoint, lost_end):
+        return bases
+    end = yield from listing.read_end(folder, obsolete[-1])
+    if end.offset <= start:
+        return bases
+    _set_aside(folder, obsolete[-1:], LOG, _UNCOVERED, from_offset=start)
+    return [base for base in bases if base != obsolete[-1]]
+
+
 def set_overlapping_aside(folder: LogFolder, segments: list[Segment], index: int, end_offset: int) -> None:
     """Take the segments from `index` on out of the log if they begin below `end_offset`, where the scan of the previous segment has ended.
 
@@ -64,12 +85,14 @@ def set_overlapping_aside(folder: LogFolder, segments: list[Segment], index: int
     del segments[index:stop]
 
 
-def _set_aside(folder: LogFolder, bases: list[int], suffix: str, reason: aside.Reason = _FOREIGN) -> None:
+def _set_aside(
+    folder: LogFolder, bases: list[int], suffix: str, reason: aside.Reason = _FOREIGN, *, from_offset: int = 0
+) -> None:
     if not bases:
         return
     files = folder.file(bases[0], suffix) + (f" and {count(len(bases) - 1, 'more file')}" if bases[1:] else "")
     folder.report("warning", f"{files}: not part of the log, perhaps from an older copy of the directory")
-    into = folder.new_aside_folder(bases[0], aside.UNKNOWN_END, reason)
+    into = folder.new_aside_folder(max(bases[0], from_offset), aside.UNKNOWN_END, reason)
     for base in bases:
         folder.storage.mark_dirty(folder.file(base, suffix))
     folder.storage.sync_all()

@@ -76,14 +76,9 @@ def compare(folder: LogFolder) -> Steps[Differences]:
     differences = Differences([], [], [])
     previous = max((base for base in present if base < first), default=None)  # the last file that belongs to the log
     end = None  # of that file, once it is read
-    if previous is not None and first < last and first in undoubted:
-        end = yield from _read_end(folder, previous)
-        if end.offset > checkpoint.start_offset:  # so it is not left from a deletion, which recovery would complete
-            differences.foreign.append(previous)
-            differences.uncovered.append(previous)
     for base in sorted(base for base in present | listed | announced if first <= base < last):
         if base not in undoubted and previous is not None and end is None:
-            end = yield from _read_end(folder, previous)
+            end = yield from read_end(folder, previous)
         is_foreign, is_missing = classify(
             base, end, listed=base in listed, announced=base in announced, present=base in present
         )
@@ -98,7 +93,8 @@ def compare(folder: LogFolder) -> Steps[Differences]:
     return differences
 
 
-def _read_end(folder: LogFolder, base: int) -> Steps[FileEnd]:
+def read_end(folder: LogFolder, base: int) -> Steps[FileEnd]:
+    """Read the whole segment `base`."""
     offset, records_end, is_intact = base, base, True
     for _, batch, _ in aside.intact(folder.storage, folder.file(base), 0):
         offset, is_intact = offset if batch is None else batch.next_offset, batch is not None
