@@ -82,15 +82,17 @@ def test_segments_before_restart(checkpoint, bases, obsolete):
 
 
 @situations(
-    "facts, segment, lost_end, is_explained",
-    log_has_restarted=(CRASH, 10, 0, True),
-    loss_is_below_the_start=(CRASH, 10, 10, True),
-    log_has_lost_all_segments=(CRASH, 10, 11, False),
-    checkpoint_is_past_the_first_segment=(CRASH, 11, 0, False),
-    no_checkpoint=(CRASH._replace(has_checkpoint=False), 0, 0, False),
+    "facts, checkpoint, lost_end, has_marker, is_explained",
+    log_has_restarted=(CRASH, Checkpoint(segment=10), 0, True, True),
+    power_cut_has_taken_the_marker=(CRASH, Checkpoint(segment=10), 10, False, True),
+    log_has_restarted_after_a_loss=(CRASH, Checkpoint(segment=10), 11, True, True),
+    log_has_lost_all_segments=(CRASH, Checkpoint(segment=10), 11, False, False),
+    log_has_new_records_after_give_up=(CRASH, Checkpoint(segment=10, position=70), 0, False, False),
+    checkpoint_is_past_the_first_segment=(CRASH, Checkpoint(segment=11), 0, True, False),
+    no_checkpoint=(CRASH._replace(has_checkpoint=False), Checkpoint(), 0, False, False),
 )
-def test_restart_explains_overlap(facts, segment, lost_end, is_explained):
-    assert verdicts.restart_explains_overlap(facts, Checkpoint(segment=segment), lost_end) == is_explained
+def test_restart_explains_overlap(facts, checkpoint, lost_end, has_marker, is_explained):
+    assert verdicts.restart_explains_overlap(facts, checkpoint, lost_end, has_marker=has_marker) == is_explained
 
 
 @situations(

@@ -18,6 +18,7 @@ from tautolog.core.log.segments.segment import (
     SWAP,
     Segment,
 )
+from tautolog.core.log.truncation import marker
 
 _FOREIGN: Final = aside.Reason(
     "their files are not part of the log, and may be from an older copy of the directory", acknowledged=False
@@ -60,8 +61,8 @@ def set_undeleted_aside(folder: LogFolder, facts: LogFacts, bases: list[int], ne
     checkpoint, start = folder.checkpoint, facts.start_offset
     obsolete = verdicts.segments_before_restart(facts, checkpoint, bases)
     obsolete = obsolete or bases[: bisect_left(bases, containing(bases, needed_from))]
-    lost_end = folder.watch.manifest.of(folder.path).lost_end
-    if not obsolete or verdicts.restart_explains_overlap(facts, checkpoint, lost_end):
+    lost_end, has_marker = folder.watch.manifest.of(folder.path).lost_end, marker.FILE in folder.names
+    if not obsolete or verdicts.restart_explains_overlap(facts, checkpoint, lost_end, has_marker=has_marker):
         return bases
     end = yield from listing.read_end(folder, obsolete[-1])
     if end.offset <= start:
