@@ -119,10 +119,10 @@ def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:
     bases = {leader.end, *(entry.base for entry in entries)}
     for epoch, end in list(ends.items())[-3:]:
         yield position(end, epoch), True
-        if end in bases:  # else the copy lacks a damaged batch, which may be of this epoch
+        if end in bases:  # else the copy lacks a damaged batch, which may be of this epoch or the next
             yield position(end + 1, epoch), False
-        if epoch + 1 < current and epoch + 1 not in ends:
-            yield position(end, epoch + 1), False
+            if epoch + 1 < current and epoch + 1 not in ends:
+                yield position(end, epoch + 1), False
     if leader.first < leader.start:  # the metadata has the epoch of the record before the local log
         if (last := leader.committed.at(leader.start - 1)) is not None:
             yield position(leader.start, last.epoch), True
