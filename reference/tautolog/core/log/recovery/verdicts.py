@@ -77,9 +77,10 @@ def segments_before_restart(facts: LogFacts, checkpoint: Checkpoint, bases: list
 def restart_explains_overlap(facts: LogFacts, checkpoint: Checkpoint, lost_end: int, *, has_marker: bool) -> bool:
     """Whether the log itself may have given up an old segment that reaches past the start offset.
 
-    Only a restart below the old end does that, and it appends nothing until the old files are durably gone. It sets the
-    truncation marker, but a power cut can keep its checkpoint alone. A log that has lost all its segments has the same
-    checkpoint, but also a `lost_end` in the manifest, and then an operator may have put the old segment back.
+    Only a restart below the old end does that, and it appends nothing until the old files are durably gone, unless
+    their removal fails. Like each truncation it sets the marker, but a power cut can keep its checkpoint alone. A log
+    that has lost all its segments has the same checkpoint, but also a `lost_end` in the manifest, and then an operator
+    may have put the old segment back.
     """
     is_empty = facts.has_checkpoint and checkpoint.segment <= facts.start_offset and not checkpoint.position
     return is_empty and (has_marker or lost_end <= facts.start_offset)
