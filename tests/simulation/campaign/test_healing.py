@@ -5,12 +5,13 @@ import json
 import pytest
 
 from support.sizes import seeds
+from tautolog.campaign.healing.brakes import NOTICED_MS
 from tautolog.campaign.healing.ending import HealingEnding
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.campaign.swarm import ending
-from tautolog.campaign.swarm.features import Focus, draw_mix
+from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
 from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.log.checkpoints.manifest_entry import ManifestEntry
@@ -18,6 +19,7 @@ from tautolog.core.log.log import Log
 from tautolog.core.log.recovery import loader
 from tautolog.core.log.retention.start_offset import Retention
 from tautolog.core.partition.losses.synced_ends import SyncedEnds
+from tautolog.core.peers import LEAST_INTERVAL_MS, SOON_MS, Peers
 from tautolog.core.runtime.problems import OwnProblem, Problems
 from tautolog.invariants.logs import LogCopy
 from tautolog.invariants.replicas.durable import DurableRecords
@@ -33,8 +35,8 @@ HEALING = PROFILES["healing"]
 pytestmark = pytest.mark.slow
 
 
-def run(faults, *, brokers=1, focus=Focus.HEALING, clients=("producer-1",), without=(), **configs):
-    mix = draw_mix(Seeded(1), Fsync.ALWAYS, focus=focus, features=[], brokers=brokers, seconds=3)
+def run(faults, *, brokers=1, focus=Focus.HEALING, clients=("producer-1",), without=(), features=(), **configs):
+    mix = draw_mix(Seeded(1), Fsync.ALWAYS, focus=focus, features=features, brokers=brokers, seconds=3)
     configs = {name.replace("_", "."): str(value) for name, value in configs.items()}
     options = {"plan": faults, "clients": clients, "configs": configs, "without": without}
     return Run(Seeded(1), HEALING, None, seed=1, mix=mix, **options).execute()
@@ -187,3 +189,38 @@ def test_copy_is_not_the_last_one_after_the_other_replica_has_fetched_it_again(m
     result = run([Fault(2500, "wipe", ("broker-2",), 10)], brokers=3, clients=("producer-1", "founder", "writer"))
     assert not result.outcome, result.verdict.reason
     assert set(last) == {False}
+
+
+@pytest.mark.parametrize(("missed_rounds", "guarantee"), [(0, None), (1, Guarantee.UNIQUE_IDS)])
+def test_clone_that_learns_of_its_original_late_must_reject_itself_in_the_next_round(
+    monkeypatch, missed_rounds, guarantee
+):
+    def late_namesakes(peers):
+        is_due = peers._runtime.clock.running_ms >= SOON_MS + (missed_rounds + 1) * LEAST_INTERVAL_MS
+        return namesakes(peers) if is_due else []
+
+    namesakes = Peers._namesakes
+    monkeypatch.setattr(Peers, "_namesakes", late_namesakes)
+    result = run([Fault(1000, "clone", ("broker-3",), 2000, 0)], brokers=3)
+    assert (broken_guarantee(result.verdict) if result.outcome else None) == guarantee, result.verdict.reason
+
+
+def test_clone_is_not_blamed_while_no_controller_can_name_its_original(monkeypatch):
+    """The controllers end after the clone has found the cluster, and before it has fetched the metadata."""
+
+    def noting(peers, address, other):
+        met_namesake(peers, address, other)
+        if peers._identity.first is not None:
+            rejected_ms.append(peers._runtime.clock.running_ms)
+
+    rejected_ms, met_namesake = [], Peers._met_namesake
+    monkeypatch.setattr(Peers, "_met_namesake", noting)
+    for delay_ms in range(2, 30, 3):
+        rejected_ms.clear()
+        faults = [Fault(1000 + delay_ms, "kill", (f"broker-{number}",), 1800) for number in (1, 2)]
+        faults.append(Fault(1000, "clone", ("broker-4",), 3500, 0))
+        result = run(faults, brokers=4, features=[Feature.BOOTSTRAP_SERVERS])
+        assert not result.outcome, result.verdict.reason
+        if rejected_ms and rejected_ms[0] > NOTICED_MS:
+            return
+    pytest.fail("no clone has waited for a controller")

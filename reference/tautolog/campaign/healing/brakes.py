@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from tautolog.campaign.healing.ledger import Ledger
 from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord, PartitionRecord
+from tautolog.core.peers import LEAST_INTERVAL_MS, SOON_MS
 from tautolog.core.runtime.node import FOUNDING_MARK
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
@@ -28,7 +29,11 @@ from tautolog.sim.process import State
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 
-NOTICED_MS: Final = 1000
+NOTICED_MS: Final = SOON_MS + LEAST_INTERVAL_MS + SOON_MS
+"""A clone may learn the address of its original just after its first comparisons. Then it asks there in its next round.
+
+The last term is the time for the response, which the protocol expects within the shorter interval.
+"""
 
 
 class Successors(Rule):
@@ -149,8 +154,23 @@ class Clones(Rule):
         calm = original.is_serving and twin.state is State.RUNNING and not world.network.link(twin.host, name).cut
         if not calm or original.node.clock.running_ms < world.now_ms - (since_ms or 0) + 200:
             self._since_ms[twin, twin.runs] = None
+        elif since_ms is not None and not self._can_find_original(twin):
+            self._since_ms[twin, twin.runs] = world.now_ms
         elif since_ms is not None and world.now_ms - since_ms >= NOTICED_MS:
             self._since_ms[twin, twin.runs] = None
             kinds = {problem.kind for one in (original, twin) for problem in one.node.problems.now()}
             if not kinds & {"duplicate-node-id", "other-founding"}:
                 node.fail(f"two processes run as node {node.node_id}, and neither reports it", Guarantee.UNIQUE_IDS)
+
+    def _can_find_original(self, twin: ServerProcess) -> bool:
+        """If neither its configs nor its directory have the address, a clone needs an active controller to learn it."""
+        quorum = twin.node.quorum
+        if quorum.address(quorum.node_id) is not None:
+            return True
+        return any(
+            process.is_serving
+            and process.node.quorum.leader is not None
+            and not self._world.network.link(twin.host, process.host).cut
+            for process in self._world.processes.values()
+            if isinstance(process, ServerProcess)
+        )
