@@ -13,6 +13,8 @@ def with_new_names(recording: Recording, model: str) -> Recording:
     actions, relations = new_names(ACTIONS, model), new_names(RELATIONS, model)
 
     def translated(event: Logged) -> Logged:
+        if not event.chosen and not event.seen and actions.keys().isdisjoint(event.actions):
+            return event
         return attrs.evolve(
             event,
             actions=tuple(actions.get(name, name) for name in event.actions),

@@ -114,12 +114,17 @@ def parse_trace(lines: Iterable[str]) -> Recording:
     return _recording((number, line) for number, line in enumerate(lines, 1) if line.strip())
 
 
-def _recording(lines: Iterable[tuple[int, str]]) -> Recording:
+def recording_of(lines: Iterable[dict[str, Any]]) -> Recording:
+    """The same for lines that are objects already, as a recorder in this process has them."""
+    return _recording(enumerate(lines, 1))
+
+
+def _recording(lines: Iterable[tuple[int, str | dict[str, Any]]]) -> Recording:
     found: Recording | None = None
     events: list[Logged] = []
     for number, line in lines:
         try:
-            document = _object(line)
+            document = _object(line) if isinstance(line, str) else line
             if found is None:
                 found = _header(document)
             elif found.shortened:

@@ -8,19 +8,17 @@ no state is possible.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 import attrs
 
-from tautolog_modelcheck.conform.trace_file import Logged, Recording, Rows, Seen
-from tautolog_modelcheck.explore.compiled import step
-from tautolog_modelcheck.explore.ground import Ground, Instance, picks
+from tautolog_modelcheck.conform.program import program_of
+from tautolog_modelcheck.conform.trace_file import Logged, Recording, Seen
+from tautolog_modelcheck.conform.transitions import Blocked, Stored, Transitions
 from tautolog_modelcheck.old_names import with_new_names
-from tautolog_modelcheck.states import Tuple, holds
-from tautolog_spec.language.formulas import LanguageError, Variable
-from tautolog_spec.language.models import Action, Model
+from tautolog_spec.language.formulas import LanguageError
+from tautolog_spec.language.models import Model
 from tautolog_spec.language.relations import Kind
-from tautolog_spec.language.words import formula_text
 
 MOST_STATES = 100_000
 """The maximum number of possible states.
@@ -30,10 +28,6 @@ With more, the verdict is `unknown`.
 
 ASKED = 100
 """The maximum number of possible states that are used to explain an impossible event."""
-
-Step = Callable[[int], int | None]
-Asked = tuple[str, frozenset[tuple[str, int]], frozenset[tuple[str, Rows]]]
-"""An action, and its logged parameters and choices."""
 
 
 class _TooManyError(Exception):
@@ -50,6 +44,7 @@ class Conformance:
         line: the line of the first impossible event; 0 if there is none.
         reason: why this event is impossible, or why the verdict is unknown.
         states: the number of possible states at the end.
+        detail: the false part of the conjunct in `reason`, with the elements for which it is false, if it has parts.
 
     """
 
@@ -58,6 +53,7 @@ class Conformance:
     line: int = 0
     reason: str = ""
     states: int = 0
+    detail: str = ""
 
 
 class Validator:
@@ -72,24 +68,30 @@ class Validator:
 
     def __init__(self, model: Model, bounds: Mapping[str, int], absent: Mapping[str, str] | None = None) -> None:
         self.absent = absent or {}
-        self.ground = Ground(model, model.sizes(bounds))
-        self.model = self.ground.model
-        self.states = {self.ground.initial}
-        self._steps: dict[Asked, list[tuple[Instance, Step]]] = {}
+        self._whole = model
+        self._bounds = bounds
+        self._transitions = Transitions(model, bounds, ghosts=False)
+        self.model = self._transitions.model
+        self.states = {self._transitions.initial}
+        self._sizes = self._transitions.sizes
+        self._relations = {relation.name: relation for relation in self.model.relations}
+        self._program = program_of(model, ghosts=False)
 
     def run(self, recording: Recording) -> Conformance:
         """Validate all events, starting with the initial state."""
         recording = with_new_names(recording, self.model.name)
-        self.states = {self.ground.initial}
         for one in recording.events:
             try:
                 self._understood(one)
             except LanguageError as error:
                 raise LanguageError(f"line {one.line}: {error}") from error
+        if any(self._relations[seen.relation].kind is Kind.GHOST for event in recording.events for seen in event.seen):
+            self._transitions = Transitions(self._whole, self._bounds, ghosts=True)
+        self.states = {self._transitions.initial}
         accepted = 0
         for batch in _batches(recording.events):
             if batch[0].begins_part:
-                self.states = {self.ground.initial}
+                self.states = {self._transitions.initial}
                 continue
             try:
                 reached = self._through(batch)
@@ -105,12 +107,17 @@ class Validator:
             return Conformance("unknown", accepted, reason=reason, states=len(self.states))
         return Conformance("holds", accepted, states=len(self.states))
 
-    def _through(self, batch: tuple[Logged, ...]) -> dict[tuple[int, ...], set[int]]:
+    def _through(self, batch: tuple[Logged, ...]) -> dict[tuple[int, ...], set[Stored]]:
         """The possible states after each number of events of each node, for every order of the nodes."""
+        if len(batch) == 1:  # nearly all batches, and they need no search
+            after = self._after(batch[0], self.states)
+            if len(after) > MOST_STATES:
+                raise _TooManyError
+            return {(1,): after} if after else {(0,): self.states}
         lanes = _lanes(batch)
         reached = {tuple(0 for _ in lanes): self.states}
         for _ in batch:
-            level: dict[tuple[int, ...], set[int]] = {}
+            level: dict[tuple[int, ...], set[Stored]] = {}
             for place, states in reached.items():
                 for lane, (events, done) in enumerate(zip(lanes, place, strict=True)):
                     after = self._after(events[done], states) if done < len(events) else set()
@@ -124,29 +131,30 @@ class Validator:
             reached = level
         return reached
 
-    def _after(self, one: Logged, states: set[int]) -> set[int]:
+    def _after(self, one: Logged, states: set[Stored]) -> set[Stored]:
         if not one.actions:
             return self._hidden(one.hidden, states)
         reached = self._reached(one, states)
-        return {state for state in reached if all(self._sees(seen, state) for seen in one.seen)}
+        for seen in one.seen:
+            reached = {state for state in reached if self._sees(seen, state)}
+        return reached
 
-    def _reached(self, one: Logged, states: set[int]) -> set[int]:
-        found = set()
-        for name in self._possible(one):
-            for instance, taken in self._instances(name, one.values, one.chosen):
-                if _as_logged(instance.event.chosen, one):
-                    found |= {after for state in states if (after := taken(state)) is not None}
-        return found
+    def _reached(self, event: Logged, states: set[Stored]) -> set[Stored]:
+        return {
+            reached
+            for name in self._possible(event)
+            for state in states
+            for _, reached in self._transitions.after(state, name, event.values, event.chosen)
+        }
 
     def _possible(self, one: Logged) -> list[str]:
         return [name for name in one.actions if name not in self.absent]
 
-    def _hidden(self, most: int, states: set[int]) -> set[int]:
-        everything = [taken for act in self.model.actions for _, taken in self._instances(act.name, {}, {})]
+    def _hidden(self, most: int, states: set[Stored]) -> set[Stored]:
+        anything = Logged(0, tuple(self._program.actions))
         found, frontier = set(states), set(states)
         for _ in range(most):
-            reached = {after for taken in everything for state in frontier if (after := taken(state)) is not None}
-            frontier = reached - found
+            frontier = self._reached(anything, frontier) - found
             found |= frontier
             if len(found) > MOST_STATES:
                 raise _TooManyError
@@ -154,24 +162,14 @@ class Validator:
                 break
         return found
 
-    def _instances(
-        self, name: str, values: Mapping[str, int], chosen: Mapping[str, Rows]
-    ) -> list[tuple[Instance, Step]]:
-        key = name, frozenset(values.items()), frozenset(chosen.items())
-        if key not in self._steps:
-            act = self.model.action(name)
-            self._check(act, values)
-            bits = len(self.ground.bits)
-            self._steps[key] = [(one, step(one, bits)) for one in self.ground.instances(act, values, chosen)]
-        return self._steps[key]
-
-    def _check(self, act: Action, values: Mapping[str, int]) -> None:
+    def _check(self, action: str, values: Mapping[str, int]) -> None:
+        act = self._program.actions.get(action) or self.model.action(action)
         sorts = {one.name: one.sort.name for one in act.parameters}
         for name, number in values.items():
             if name not in sorts:
                 raise LanguageError(f"action {act.name} has no parameter {name}; it has {', '.join(sorts)}")
-            if not 0 <= number < self.ground.sizes[sorts[name]]:
-                size = self.ground.sizes[sorts[name]]
+            if not 0 <= number < self._sizes[sorts[name]]:
+                size = self._sizes[sorts[name]]
                 raise LanguageError(
                     f"action {act.name}: {name} is {number}, but the instance has only {size} elements of {sorts[name]}"
                 )
@@ -179,8 +177,10 @@ class Validator:
     def _understood(self, one: Logged) -> None:
         """Raise an error if the line names something that the model does not have."""
         for name in self._possible(one):
-            self._check(self.model.action(name), one.values)
-        known = {relation.name: relation for relation in self.model.relations}
+            self._check(name, one.values)
+        if not one.seen and not one.chosen:
+            return
+        known = self._relations
         given = [(seen.relation, row, True) for seen in one.seen for row in seen.rows]
         given += [(seen.relation, seen.of, False) for seen in one.seen]
         given += [(name, row, True) for name, rows in one.chosen.items() for row in rows]
@@ -190,30 +190,24 @@ class Validator:
         for seen in one.seen:
             if known[seen.relation].kind is Kind.CHOICE:
                 raise LanguageError(f"{seen.relation} has a new value in every step and is not part of the state")
-        picked = {each.name for name in self._possible(one) for each in picks(self.model.action(name))}
+        picked = {each.name for name in self._possible(one) for each in self._program.picks[name]}
         for name in one.chosen if len(self._possible(one)) == len(one.actions) else ():
             if name not in picked:
                 what = f"{' or '.join(one.actions)} chooses {', '.join(sorted(picked)) or 'no relation'}"
                 raise LanguageError(f"{name} cannot be chosen: {what}")
         for name, row, whole in given:
             sorts = known[name].sorts
-            fits = all(0 <= n < self.ground.sizes[sort.name] for n, sort in zip(row, sorts, strict=False))
+            fits = all(0 <= n < self._sizes[sort.name] for n, sort in zip(row, sorts, strict=False))
             if not fits or (len(row) != len(sorts) if whole else len(row) > len(sorts)):
-                columns = ", ".join(f"{self.ground.sizes[sort.name]} of {sort}" for sort in sorts) or "no columns"
+                columns = ", ".join(f"{self._sizes[sort.name]} of {sort}" for sort in sorts) or "no columns"
                 raise LanguageError(f"{list(row)} is not a tuple of {known[name]} ({columns})")
 
-    def _sees(self, seen: Seen, state: int) -> bool:
-        rigid = self.ground.rigid.get(seen.relation)
-        if rigid is not None:
-            return {row for row in rigid if row[: len(seen.of)] == seen.of} == seen.rows
-        for (name, place), bit in self.ground.bits.items():
-            relevant = name == seen.relation and place[: len(seen.of)] == seen.of
-            if relevant and bool(state >> bit & 1) is not (place in seen.rows):
-                return False
-        return True
+    def _sees(self, seen: Seen, state: Stored) -> bool:
+        rows = self._transitions.rows(state, seen.relation)
+        return {row for row in rows if row[: len(seen.of)] == seen.of} == seen.rows
 
     def _rejected(
-        self, batch: tuple[Logged, ...], place: tuple[int, ...], states: set[int], accepted: int
+        self, batch: tuple[Logged, ...], place: tuple[int, ...], states: set[Stored], accepted: int
     ) -> Conformance:
         """Find the line, and the conjunct or the observation that fails in every possible state.
 
@@ -222,46 +216,35 @@ class Validator:
         lanes = _lanes(batch)
         waiting = [events[done] for events, done in zip(lanes, place, strict=True) if done < len(events)]
         one = min(waiting, key=lambda event: event.line)
-        reason = self._why(one, states)
+        reason, detail = self._why(one, states)
         if len(lanes) > 1:
             reason += f", in every order of the lines with time {one.time}"
-        return Conformance("violated", accepted + sum(place), one.line, reason, len(states))
+        return Conformance("violated", accepted + sum(place), one.line, reason, len(states), detail)
 
-    def _why(self, one: Logged, states: set[int]) -> str:
-        reached = self._reached(one, states)
+    def _why(self, event: Logged, states: set[Stored]) -> Blocked:
+        reached = self._reached(event, states)
         if reached:
-            for seen in one.seen:
-                if not any(self._sees(seen, state) for state in reached):
-                    where = f" of {list(seen.of)}" if seen.of else ""
-                    return f"after {' or '.join(one.actions)}, {seen.relation}{where} cannot be {sorted(seen.rows)}"
-            return f"the observations after {' or '.join(one.actions)} contradict each other"
-        reasons = [f"{name} is impossible: {self.absent[name]}" for name in one.actions if name in self.absent]
-        reasons += [self._blocked(self.model.action(name), one, states) for name in self._possible(one)]
-        return "; ".join(reasons)
+            return self._not_observed(event, reached)
+        asked = sorted(states, key=_sorted_rows)[:ASKED]
+        blocked = [self._transitions.why_not(asked, name, event.values, event.chosen) for name in self._possible(event)]
+        reasons = [f"{name} is impossible: {self.absent[name]}" for name in event.actions if name in self.absent]
+        reasons += [reason for reason, _ in blocked]
+        return Blocked("; ".join(reasons), "; ".join(detail for _, detail in blocked if detail))
 
-    def _blocked(self, act: Action, one: Logged, states: set[int]) -> str:
-        """The first conjunct that is false.
+    def _not_observed(self, event: Logged, reached: set[Stored]) -> Blocked:
+        actions = " or ".join(event.actions)
+        for seen in event.seen:
+            if not any(self._sees(seen, state) for state in reached):
+                where = f" of {list(seen.of)}" if seen.of else ""
+                rows = self._transitions.rows(min(reached, key=_sorted_rows), seen.relation)
+                expected = sorted(row for row in rows if row[: len(seen.of)] == seen.of)
+                reason = f"after {actions}, {seen.relation}{where} cannot be {sorted(seen.rows)}"
+                return Blocked(reason, f"the model has {expected}")
+        return Blocked(f"the observations after {actions} contradict each other", "")
 
-        Among all possibilities for the parts that were not logged, the one with the most true conjuncts counts.
-        """
-        best = -1
-        for number in sorted(states)[:ASKED]:
-            state = self.ground.decode(number)
-            for values, picked in itertools.product(
-                self._values(act, one.values), self.ground.choices(act, one.chosen)
-            ):
-                if _as_logged(picked, one):
-                    there = attrs.evolve(state, facts={**state.facts, **picked})
-                    false = (n for n, formula in enumerate(act.requires) if not holds(formula, there, values))
-                    best = max(best, next(false))
-        shown = ", ".join(f"{name}={number}" for name, number in one.values.items())
-        return f"{act.name}({shown}) is not enabled: {formula_text(act.requires[best])} does not hold"
 
-    def _values(self, act: Action, given: Mapping[str, int]) -> Iterator[dict[Variable, int]]:
-        sizes = self.ground.sizes
-        ranges = [(given[one.name],) if one.name in given else range(sizes[one.sort.name]) for one in act.parameters]
-        for numbers in itertools.product(*ranges):
-            yield dict(zip(act.parameters, numbers, strict=True))
+def _sorted_rows(state: Stored) -> list[list[tuple[int, ...]]]:
+    return [sorted(rows) for rows in state]
 
 
 def _batches(events: tuple[Logged, ...]) -> Iterator[tuple[Logged, ...]]:
@@ -281,11 +264,6 @@ def _lanes(batch: tuple[Logged, ...]) -> list[tuple[Logged, ...]]:
     """The events of a batch, grouped by node."""
     nodes = dict.fromkeys(one.node for one in batch)
     return [tuple(one for one in batch if one.node == node) for node in nodes]
-
-
-def _as_logged(picked: Mapping[str, Iterable[Tuple]], one: Logged) -> bool:
-    """Whether the choice relations agree with the logged ones."""
-    return all(frozenset(picked.get(name, ())) == rows for name, rows in one.chosen.items())
 
 
 def absent_actions(whole: Model, model: Model) -> dict[str, str]:

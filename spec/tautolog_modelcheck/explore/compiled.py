@@ -75,18 +75,6 @@ def predicate(one: Proposition) -> Predicate:
     return holds
 
 
-def step(instance: Instance, bits: int) -> Callable[[int], int | None]:
-    """The function from a state to the next one for an action instance.
-
-    It returns None if the action is not enabled.
-    """
-    after = next_state(instance.changes, (1 << bits) - 1)
-    taken: Callable[[int], int | None] = _function(
-        "step", f"def step(s): return {after} if {code(instance.guard)} else None"
-    )
-    return taken
-
-
 def _function(name: str, source: str) -> Any:
     """Execute generated source code and return the function that it defines."""
     space: dict[str, Any] = {}

@@ -76,15 +76,13 @@ class Ground:
         self.rigid = self.model.rigid_facts(sizes)
         self.kinds = {one.name: one.kind for one in self.model.relations}
         kept = [one for one in self.model.relations if one.kind in {Kind.STATE, Kind.GHOST}]
-        if sum(math.prod(self.sizes[sort.name] for sort in one.sorts) for one in kept) > MOST_BITS:
+        if count_places(self.model, self.sizes) > MOST_BITS:
             raise too_large(self.model, self.sizes)
         places = ((one.name, place) for one in kept for place in tuples(one.sorts, self.sizes))
         self.bits: dict[tuple[str, Tuple], int] = {key: number for number, key in enumerate(places)}
         for number, axiom in enumerate(self.model.axioms, 1):
             if self.proposition(axiom) is not True:
-                raise LanguageError(
-                    f"axiom {number} of {model.name} does not hold for the rigid relations of this instance"
-                )
+                raise broken_axiom(model, number)
         self.initial = self.encode(initial_state(self.model, self.sizes))
 
     def encode(self, state: State) -> int:
@@ -155,37 +153,22 @@ class Ground:
             found.append(part)
         return group(found, every=every)
 
-    def instances(
-        self, act: Action, given: Mapping[str, int] | None = None, chosen: Choices | None = None
-    ) -> Iterator[Instance]:
-        """The instances of an action: one for all values of the parameters that are not `given`, and for all choices.
-
-        Instances that are never enabled are left out, and those that do not agree with `chosen`.
-        """
-        known = given or {}
-        ranges = [
-            (known[one.name],) if one.name in known else range(self.sizes[one.sort.name]) for one in act.parameters
-        ]
-        for numbers in itertools.product(*ranges):
+    def instances(self, act: Action) -> Iterator[Instance]:
+        """The instances of an action, for all parameters and choices. Those that are never enabled are left out."""
+        for numbers in tuples(tuple(parameter.sort for parameter in act.parameters), self.sizes):
             values = dict(zip(act.parameters, numbers, strict=True))
-            for choices in self.choices(act, chosen):
+            for choices in self.choices(act):
                 guard = self.proposition(act.guard, values, choices)
                 if guard is not False:
                     named = {one.name: number for one, number in zip(act.parameters, numbers, strict=True)}
                     event = Event(act.name, named, {name: tuple(sorted(rows)) for name, rows in choices.items()})
                     yield Instance(event, guard, self.changes(act, values, choices))
 
-    def choices(self, act: Action, chosen: Choices | None = None) -> Iterator[dict[str, frozenset[Tuple]]]:
-        """All possible values of the choice relations that an action reads. Those in `chosen` have only this value."""
+    def choices(self, act: Action) -> Iterator[dict[str, frozenset[Tuple]]]:
+        """All possible values of the choice relations that an action reads."""
         read = picks(act)
-        options = [[chosen[one.name]] if chosen and one.name in chosen else self._subsets(one) for one in read]
-        for picked in itertools.product(*options):
+        for picked in itertools.product(*(subsets(relation, self.sizes) for relation in read)):
             yield dict(zip((one.name for one in read), picked, strict=True))
-
-    def _subsets(self, relation: Symbol) -> list[frozenset[Tuple]]:
-        """All sets of tuples of a relation."""
-        places = list(tuples(relation.sorts, self.sizes))
-        return [frozenset(rows) for size in range(len(places) + 1) for rows in itertools.combinations(places, size)]
 
     def changes(self, act: Action, values: Values, choices: Choices) -> dict[int, Proposition]:
         """The new value of every bit that an action may change."""
@@ -233,6 +216,23 @@ def too_large(model: Model, sizes: Mapping[str, int]) -> LanguageError:
     """The error for bounds that would take too long."""
     bounds = " ".join(f"{name}={size}" for name, size in sizes.items())
     return LanguageError(f"model {model.name} with {bounds} is too large to explore: use smaller bounds")
+
+
+def broken_axiom(model: Model, number: int) -> LanguageError:
+    """The error for rigid relations that contradict an axiom."""
+    return LanguageError(f"axiom {number} of {model.name} does not hold for the rigid relations of this instance")
+
+
+def count_places(model: Model, sizes: Mapping[str, int]) -> int:
+    """The number of tuples that the relations of a state can have together."""
+    stored = [relation for relation in model.relations if relation.kind in {Kind.STATE, Kind.GHOST}]
+    return sum(math.prod(sizes[sort.name] for sort in relation.sorts) for relation in stored)
+
+
+def subsets(relation: Symbol, sizes: Mapping[str, int]) -> list[frozenset[Tuple]]:
+    """All sets of tuples of a relation."""
+    places = list(tuples(relation.sorts, sizes))
+    return [frozenset(rows) for size in range(len(places) + 1) for rows in itertools.combinations(places, size)]
 
 
 def picks(act: Action) -> list[Symbol]:

@@ -7,6 +7,7 @@ import pytest
 
 from support.sizes import size
 from tautolog_modelcheck.conform.trace_file import emit, parse_trace
+from tautolog_modelcheck.conform.transitions import Transitions
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_modelcheck.explore.compiled import Compiled
 from tautolog_modelcheck.explore.ground import Ground
@@ -75,10 +76,12 @@ def test_random_traces_conform_and_changed_ones_fail_at_the_right_line(name):
     bounds = smallest(model)
     validator = Validator(model, bounds)
     steps = possible(model, bounds)
+    ground = Ground(model, model.sizes(bounds))
     rejected = 0
     for seed in SEEDS:
         chance = random.Random(seed)
         walk = random_walk(model, bounds, steps=STEPS, seed=seed)
+        assert_same_successors(Transitions(model, bounds, ghosts=True), ground, steps, walk)
         lines = emit(name, bounds, walk, states=True)
         assert validate(validator, lines).verdict == "holds"
         assert validate(validator, emit(name, bounds, walk)).verdict == "holds"
@@ -87,12 +90,27 @@ def test_random_traces_conform_and_changed_ones_fail_at_the_right_line(name):
             assert (found.verdict, found.reason) == ("holds", "")
         for number, mutant in mutations(model, bounds, lines, chance) if len(walk) else ():
             found = validate(validator, mutant)
-            wanted = first_impossible(validator.ground, steps, mutant)
+            wanted = first_impossible(ground, steps, mutant)
             assert (found.verdict, found.line) == (("violated", wanted) if wanted else ("holds", 0)), mutant[number:]
             assert bool(found.reason) is bool(wanted)
             assert not wanted or wanted > number
             rejected += bool(wanted)
     assert rejected >= len(SEEDS)
+
+
+def assert_same_successors(transitions, ground, steps, walk):
+    """In each state of the walk, the validator allows exactly the steps that the explorer takes."""
+    state = transitions.initial
+    assert ground.encode(transitions.decode(state)) == ground.initial
+    for event, following in walk.steps:
+        reached = {
+            (act.name, ground.encode(transitions.decode(after))): after
+            for act in transitions.model.actions
+            for _, after in transitions.after(state, act.name, {}, {})
+        }
+        before = ground.encode(transitions.decode(state))
+        assert reached.keys() == {(taken.action, after) for taken, after in steps(before)}
+        state = reached[event.action, ground.encode(following)]
 
 
 def possible(model, bounds):

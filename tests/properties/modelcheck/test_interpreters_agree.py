@@ -11,10 +11,11 @@ from hypothesis import strategies as st
 
 from support.sizes import size
 from support.small_models import LINKS, RELATIONS, SIZES, TOKEN, actions, formulas, model, states, trees
-from tautolog_modelcheck.explore.compiled import Compiled, predicate, step
+from tautolog_modelcheck.conform.transitions import Transitions
+from tautolog_modelcheck.explore.compiled import Compiled, next_state, predicate
 from tautolog_modelcheck.explore.ground import Ground, Instance
 from tautolog_modelcheck.explore.liveness import check_liveness
-from tautolog_modelcheck.explore.propositions import Bit, group, negate, same, value
+from tautolog_modelcheck.explore.propositions import Bit, code, group, negate, same, value
 from tautolog_modelcheck.explore.search import explore
 from tautolog_modelcheck.prove.translate import Translation
 from tautolog_modelcheck.states import enabled, holds, initial_state, taken, tuples
@@ -46,6 +47,12 @@ def satisfiable(translation, assertions):
     answer = solver.check()
     assert answer != z3.unknown
     return answer == z3.sat
+
+
+def step(instance, bits):
+    """The explorer's code for one instance of an action: from a state to the next one, or to None."""
+    after = next_state(instance.changes, (1 << bits) - 1)
+    return eval(f"lambda s: {after} if {code(instance.guard)} else None")  # it has only numbers
 
 
 def proposition_of(tree):
@@ -129,6 +136,30 @@ def test_compiled_actions_have_the_right_successors(act, state):
         else:
             assert found is None
     assert {after for _, after in Compiled(ground).successors(number)} == expected
+
+
+@pytest.mark.slow
+@given(actions(), states())
+@settings(max_examples=size(150, 3000))
+def test_the_validator_takes_the_steps_of_the_explorer(act, state):
+    text = model(act)
+    ground = Ground(text, SIZES)
+    transitions = Transitions(text, SIZES, ghosts=True)
+    stored = tuple(state.of(relation) for relation in RELATIONS)
+    explored = {
+        tuple(instance.event.values.values()): step(instance, len(ground.bits)) for instance in ground.instances(act)
+    }
+    expected = {numbers: take(ground.encode(state)) for numbers, take in explored.items()}
+    validated = dict(transitions.after(stored, act.name, {}, {}))
+    for numbers in itertools.product(range(SIZES["Animal"]), range(SIZES["Bench"])):
+        if expected.get(numbers) is None:
+            assert numbers not in validated
+            assert (
+                "is not enabled"
+                in transitions.why_not([stored], act.name, dict(zip("ab", numbers, strict=True)), {}).reason
+            )
+        else:
+            assert ground.encode(transitions.decode(validated[numbers])) == expected[numbers]
 
 
 @pytest.mark.slow

@@ -18,8 +18,6 @@ import attrs
 
 from tautolog.core.errors import InvariantBroken
 from tautolog_modelcheck.conform.steps import Steps
-from tautolog_modelcheck.conform.trace_file import Logged
-from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load
 
 ENDED = "ended"
@@ -139,10 +137,9 @@ class Behaviour:
     """A finite instance of a model."""
 
     def __init__(self, name, bounds):
-        self._validator = Validator(load(name), bounds)
-        self._steps = Steps(load(name), bounds)
+        self._steps = Steps(load(name), bounds, ghosts=True)
         self._known = {}
-        self.initial = self._steps._state
+        self.initial = self._steps.state
 
     def after(self, state, moved):
         """Return the state of the model after a step. Raises `WrongStepError`."""
@@ -168,19 +165,26 @@ class Behaviour:
         """Return the state after one event, or None if the model does not allow it."""
         if event.fact is not None and self._holds(event.fact, state):
             return state
-        self._steps._state = state
+        self._steps.state = state
         allowed = any(self._steps.take(action, dict(event.values)) is not None for action in event.actions)
-        after = self._steps._state
+        after = self._steps.state
         if event.necessary and (not allowed or (event.fact is not None and not self._holds(event.fact, after))):
             return None
         return after
 
     def _holds(self, fact, state):
-        return state >> self._steps._ground.bits[fact] & 1
+        self._steps.state = state
+        return self._steps.holds(*fact)
 
     def wrong(self, state, event):
         """Return the error for an event that is not allowed."""
-        return WrongStepError(self._validator._why(Logged(0, event.actions, dict(event.values)), {state}))
+        reasons = []
+        for action in event.actions:
+            self._steps.state = state
+            if self._steps.take(action, dict(event.values)) is not None:
+                return WrongStepError(f"after {action}, {event.fact} does not hold")
+            reasons.append(self._steps.why_not(action, dict(event.values)))
+        return WrongStepError("; ".join(reasons))
 
 
 class Reordered(Behaviour):

@@ -131,6 +131,12 @@ def test_the_first_impossible_event_is_explained(events, line, words):
     assert words in found.reason
 
 
+def test_a_rejection_names_the_element_for_which_a_guard_is_false():
+    result = check(TOKEN, token(do("ask", 0), do("ask", 1), do("grant", 1), do("grant", 0)))
+    assert result.detail == "¬holder(n) is false for n=1"
+    assert check(TOKEN, token(do("ask", 0, state={"waiting": []}))).detail == "the model has [(0,)]"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_changed_state_is_rejected_at_its_line(seed):

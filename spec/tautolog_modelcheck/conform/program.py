@@ -1,0 +1,174 @@
+"""Compiles each action of a model once, into a Python function that serves all bounds and all parameters.
+
+The explorer (`explore/compiled.py`) compiles each instance of an action, which pays if it takes that step in millions
+of states. A trace takes most of its steps once, so there the compiler would need nearly all the time.
+
+A state is a tuple with one set of rows for each relation. The function of an action gets a state, the parameters and
+the values of its choice relations. It returns the next state, or None if the guard is false.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
+from types import CodeType
+
+from tautolog_modelcheck.explore.ground import picks
+from tautolog_spec.language.formulas import (
+    AtMost,
+    Equal,
+    Formula,
+    Holds,
+    Iff,
+    Implies,
+    Junction,
+    Not,
+    Quantified,
+    Truth,
+    Variable,
+    free_variables,
+)
+from tautolog_spec.language.models import Action, Model
+from tautolog_spec.language.relations import Effect, Kind, Update
+
+Names = Mapping[Variable, str]
+"""The Python name of each variable in scope."""
+
+
+class Program:
+    """The code of a model. It reads the global names in `sorts` and `relations`, which an instance defines.
+
+    Attributes:
+        model: without undecided fixes and without history relations.
+        stored: the names of the relations in a state, in order.
+        sorts: the Python name of the elements of each sort.
+        relations: the Python name of the rows of each relation.
+        actions: the actions by name.
+        picks: the choice relations of each action.
+
+    """
+
+    def __init__(self, model: Model, *, ghosts: bool) -> None:
+        self.model = model.without().without_history()
+        kinds = {Kind.STATE, Kind.GHOST} if ghosts else {Kind.STATE}
+        self.stored = tuple(relation.name for relation in self.model.relations if relation.kind in kinds)
+        self.sorts = {sort.name: f"sort{number}" for number, sort in enumerate(model.sorts)}
+        self.relations = {relation.name: f"rows{number}" for number, relation in enumerate(self.model.relations)}
+        self.actions = {act.name: act for act in self.model.actions}
+        self.picks = {act.name: picks(act) for act in self.model.actions}
+        self._compiled: dict[str, CodeType] = {}
+        self.initial = self._function(Action("initial", (), (), self.model.initial, ""))
+        self.axioms = [compile(self._formula(axiom, {}), "<axiom>", "eval") for axiom in self.model.axioms]
+
+    def code(self, action: str) -> CodeType:
+        """The definition of the function `step` for an action."""
+        if action not in self._compiled:
+            self._compiled[action] = self._function(self.model.action(action))
+        return self._compiled[action]
+
+    def _function(self, act: Action) -> CodeType:
+        names = _with_names({}, act.parameters)
+        arguments = ["state", *names.values(), *(self.relations[relation.name] for relation in picks(act))]
+        before = {name: self.relations[name] for name in self.stored}
+        updates = [update for update in act.updates if update.relation.name in before]
+        after = before | {update.relation.name: self._updated(update, names) for update in updates}
+        lines = [
+            f"def step({', '.join(arguments)}):",
+            f"    {_tuple(list(before.values()))} = state",
+            f"    if {self._formula(act.guard, names)}:",
+            f"        return {_tuple(list(after.values()))}",
+        ]
+        return compile("\n".join(lines), f"<{act.name}>", "exec")
+
+    def _updated(self, update: Update, names: Names) -> str:
+        """The rows of a relation after an update."""
+        rows = self.relations[update.relation.name]
+        inner = _with_names(names, update.ranging)
+        row = _tuple([inner[variable] for variable in update.arguments])
+        selected = f"{{{row} {self._loops(update.ranging, _conjuncts(update.condition), inner)}}}"
+        if update.effect is Effect.INSERT:
+            return f"{rows} | {selected}"
+        # Most relations have far fewer rows than their sorts allow, so a removal reads the rows and not the sorts.
+        in_row = dict(names)
+        tests = []
+        for column, variable in enumerate(update.arguments):
+            if variable in in_row:
+                tests.append(f"row[{column}] == {in_row[variable]}")
+            else:
+                in_row[variable] = f"row[{column}]"
+        if update.effect is Effect.REMOVE:
+            tests.append(self._formula(update.condition, in_row))
+        kept = f"{rows}.difference([row for row in {rows} if {' and '.join(tests) or True}])"
+        return kept if update.effect is Effect.REMOVE else f"{kept} | {selected}"
+
+    def _formula(self, formula: Formula, names: Names) -> str:
+        match formula:
+            case Truth(value=value):
+                return str(value)
+            case Holds(relation=relation, arguments=arguments):
+                return f"({_tuple([names[variable] for variable in arguments])} in {self.relations[relation.name]})"
+            case Equal(left=left, right=right):
+                return f"({names[left]} == {names[right]})"
+            case AtMost(left=left, right=right):
+                return f"({names[left]} <= {names[right]})"
+            case Not(body=body):
+                return f"(not {self._formula(body, names)})"
+            case Junction(every=every, parts=parts):
+                return f"({(' and ' if every else ' or ').join(self._formula(part, names) for part in parts)})"
+            case Implies(left=left, right=right):
+                return f"(not {self._formula(left, names)} or {self._formula(right, names)})"
+            case Iff(left=left, right=right):
+                return f"({self._formula(left, names)} == {self._formula(right, names)})"
+            case Quantified(every=True, variables=variables, body=body):
+                return self._formula(Not(Quantified(every=False, variables=variables, body=Not(body))), names)
+            case Quantified(variables=variables, body=body):
+                return f"any(True {self._loops(variables, _conjuncts(body), _with_names(names, variables))})"
+        raise AssertionError(type(formula))
+
+    def _loops(self, variables: Sequence[Variable], conjuncts: Iterator[Formula], names: Names) -> str:
+        """The clauses of a comprehension over all values for which the conjuncts hold.
+
+        Each conjunct is tested as soon as its variables have values, so that it cuts the inner loops short.
+        """
+        levels = {variable: level for level, variable in enumerate(variables, 1)}
+        loops = ["for _ in (0,)", *(f"for {names[name]} in {self.sorts[name.sort.name]}" for name in variables)]
+        for conjunct in conjuncts:
+            level = max((levels.get(variable, 0) for variable in free_variables(conjunct)), default=0)
+            loops[level] += f" if {self._formula(conjunct, names)}"
+        return " ".join(loops)
+
+
+@lru_cache(maxsize=64)
+def program_of(model: Model, *, ghosts: bool) -> Program:
+    """The program of a model. No guard reads a ghost relation, so only an observer of such a relation needs them."""
+    return Program(model, ghosts=ghosts)
+
+
+def _conjuncts(formula: Formula) -> Iterator[Formula]:
+    """Formulas whose conjunction is this one."""
+    match formula:
+        case Junction(every=True, parts=parts):
+            pass
+        case Not(body=Junction(every=False, parts=alternatives)):
+            parts = tuple(map(Not, alternatives))
+        case Not(body=Implies(left=left, right=right)):
+            parts = left, Not(right)
+        case Not(body=Not(body=body)):
+            parts = (body,)
+        case _:
+            yield formula
+            return
+    for part in parts:
+        yield from _conjuncts(part)
+
+
+def _with_names(names: Names, variables: Sequence[Variable]) -> Names:
+    """The scope with more variables. Each gets a name that no outer variable has."""
+    inner = dict(names)
+    for variable in variables:
+        inner.setdefault(variable, f"v{len(inner)}")
+    return inner
+
+
+def _tuple(items: Sequence[str]) -> str:
+    return f"({''.join(f'{item}, ' for item in items)})"
