@@ -4,7 +4,7 @@ import gc
 from contextlib import contextmanager
 from traceback import walk_tb
 
-BROKER = ("tautolog.core.", "tautolog.net.")
+BROKER = ("tautolog.core.", "tautolog.net.", "tautolog.common.lookups")
 FATAL = ("contain", "recover")
 """These functions raise an exception again only if it ends the node."""
 

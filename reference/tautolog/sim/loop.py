@@ -25,6 +25,7 @@ from contextlib import contextmanager, suppress
 from heapq import heappop, heappush
 from typing import Any, Final, NoReturn, TypeVar
 
+from tautolog.common.lookups import Query
 from tautolog.net.disk.cold_reads import ColdRead
 from tautolog.sim.disk import Sync
 from tautolog.sim.machine import LOCAL, LOCAL_NAMES, Machine, Tenant
@@ -409,6 +410,8 @@ class SimLoop(SocketLoop):
         owner = getattr(func, "__self__", None)
         if isinstance(owner, ColdRead):
             return self._read_in_thread(owner)
+        if isinstance(owner, Query):
+            return self._look_up(owner.host, owner.port)
         duration_ns = self.machine.schedule(owner, self.call_now) if isinstance(owner, Sync) else self.machine.sync_ns
         future: SimFuture[T] = self.create_future()
 
@@ -455,7 +458,18 @@ class SimLoop(SocketLoop):
 
     async def getaddrinfo(self, host: Any, port: Any, **_: Any) -> list[Any]:
         """The names of machines are their addresses."""
+        return self._entries(host, port)
+
+    def _entries(self, host: Any, port: Any) -> list[Any]:
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (self.find(host), int(port or 0)))]
+
+    def _look_up(self, host: Any, port: Any) -> asyncio.Future[Any]:
+        future: asyncio.Future[Any] = asyncio.Future(loop=self)
+        try:
+            future.set_result(self._entries(host, port))
+        except socket.gaierror as error:
+            future.set_exception(error)
+        return future
 
     async def getnameinfo(self, sockaddr: Any, flags: int = 0) -> tuple[str, str]:  # noqa: ARG002  # same
         """The names of machines are their addresses."""

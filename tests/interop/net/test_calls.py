@@ -4,7 +4,10 @@ import asyncio
 import contextlib
 import random
 import select
+import socket as sockets
 import ssl
+import threading
+from collections import Counter
 from unittest.mock import Mock
 
 import pytest
@@ -459,3 +462,102 @@ def test_answers_of_any_size_arrive_whole_and_keep_their_bytes(run, monkeypatch,
             return [outcome.message.responses[0].partitions[0].records for outcome in caller.outcomes.values()]
 
     assert run(scenario()) == sent
+
+
+class Resolver:
+    """Replaces the system's resolver. A name in `names` has an address, fails with an error number, or hangs."""
+
+    def __init__(self):
+        self.names, self.asked, self.released = {}, Counter(), threading.Event()
+        self._real = sockets.getaddrinfo
+
+    def getaddrinfo(self, host, *arguments, **options):
+        self.asked[host] += 1
+        if self.names.get(host) == "hangs":
+            self.released.wait()
+        result = self.names.get(host, host)
+        if isinstance(result, int):
+            raise sockets.gaierror(result, "no address")
+        return self._real(result, *arguments, **options | {"flags": sockets.AI_NUMERICHOST})
+
+
+@pytest.fixture
+def resolver(monkeypatch):
+    resolver = Resolver()
+    monkeypatch.setattr(sockets, "getaddrinfo", resolver.getaddrinfo)
+    yield resolver
+    resolver.released.set()
+
+
+async def over_new_connection(caller, **how):
+    return await caller.outcome(caller.heartbeat(1, channel=f"channel-{caller.made}", **how))
+
+
+def test_hung_names_have_one_lookup_each_and_delay_no_other_name(run, resolver):
+    dead = [f"dead-{number}" for number in range(40)]  # more than the threads of any event loop
+    resolver.names = dict.fromkeys(dead, "hangs") | {"alive": "127.0.0.1"}
+
+    async def scenario():
+        async with SmallServer() as server:
+            caller, port = Caller(None), server.addresses["PLAINTEXT"][1]
+            resolver.asked.clear()
+            for attempt in range(3):
+                for name in dead:
+                    caller.address = name, port + attempt
+                    assert (await over_new_connection(caller, timeout_ms=1)).kind is FailureKind.TIMED_OUT
+            caller.address = "alive", port
+            assert isinstance(await over_new_connection(caller), Answer)
+            await until(lambda: len(resolver.asked) > len(dead))
+            caller.calls.close()
+
+    run(scenario())
+    assert resolver.asked == dict.fromkeys([*dead, "alive"], 1)
+
+
+@pytest.mark.parametrize(
+    ("failure", "is_reached"),
+    [("hangs", True), (sockets.EAI_AGAIN, True), (sockets.EAI_FAIL, True), (sockets.EAI_NONAME, False)],
+)
+def test_last_address_serves_until_the_name_is_deleted(run, resolver, monkeypatch, failure, is_reached):
+    monkeypatch.setattr("tautolog.net.server.calls.LOOKUP_S", 0.01 if failure == "hangs" else 60)
+
+    async def scenario():
+        async with SmallServer() as server:
+            caller = Caller(("node", server.addresses["PLAINTEXT"][1]))
+            resolver.names["node"] = "127.0.0.1"
+            assert isinstance(await over_new_connection(caller), Answer)
+            resolver.names["node"] = failure
+            assert isinstance(await over_new_connection(caller), Answer) is is_reached
+            resolver.names["node"] = sockets.EAI_AGAIN
+            assert isinstance(await over_new_connection(caller), Answer) is is_reached
+            caller.calls.close()
+
+    with no_exception_in_a_cycle():
+        run(scenario())
+
+
+def test_lookup_that_outlasts_its_call_gives_the_new_address_to_later_calls(run, resolver, monkeypatch):
+    monkeypatch.setattr("tautolog.net.server.calls.LOOKUP_S", 0.01)
+
+    async def scenario():
+        calls = Calls(Mock())
+        resolver.names["node"] = "127.0.0.2"
+        assert await calls.addresses("node") == ["127.0.0.2"]
+        resolver.names["node"] = "hangs"
+        assert await calls.addresses("node") == ["127.0.0.2"]
+        await until(lambda: resolver.asked["node"] == 2)
+        resolver.names["node"] = "127.0.0.3"
+        resolver.released.set()
+        while await calls.addresses("node") != ["127.0.0.3"]:  # noqa: ASYNC110  # nothing announces the result
+            await asyncio.sleep(0.01)
+        calls.close()
+
+    run(scenario())
+
+
+def test_ip_address_needs_no_lookup(run, resolver):
+    async def scenario():
+        return [await Calls(Mock()).addresses(host) for host in ("127.0.0.1", "fe80::1%eth0")]
+
+    assert run(scenario()) == [["127.0.0.1"], ["fe80::1%eth0"]]
+    assert not resolver.asked

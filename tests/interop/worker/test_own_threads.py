@@ -14,7 +14,7 @@ import uvloop
 
 from support.workers import QUICK, Environment, running, until
 from tautolog.worker import SendError, Worker
-from tautolog.worker.connections import lookups, tokens
+from tautolog.worker.connections import tokens
 from tautolog.worker.connections.own_threads import own_threads
 from tautolog.worker.handling.attempt_threads import note_default_threads
 
@@ -68,7 +68,7 @@ class Dns:
         self.failure, self.lookups, self.ended = None, 0, threading.Event()
         self._real = socket.getaddrinfo
         monkeypatch.setattr(socket, "getaddrinfo", self._getaddrinfo)
-        monkeypatch.setattr(lookups, "SLOW_SECONDS", 0.05)
+        monkeypatch.setattr("tautolog.worker.connections.own_threads.SLOW_SECONDS", 0.05)
 
     def _getaddrinfo(self, host, *arguments, **options):
         if host != "kafka.test":
@@ -114,7 +114,7 @@ def test_last_address_serves_during_an_outage_of_dns(broker, dns, new_loop, fail
 
 @loops
 def test_deleted_name_loses_its_address(broker, dns, new_loop, monkeypatch):
-    monkeypatch.setattr(lookups, "SLOW_SECONDS", 60)
+    monkeypatch.setattr("tautolog.worker.connections.own_threads.SLOW_SECONDS", 60)
     with pytest.raises(SendError):
         send_twice(broker, dns, new_loop, socket.EAI_NONAME, 500)
 

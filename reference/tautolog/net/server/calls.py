@@ -18,8 +18,10 @@ import ssl
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from ipaddress import ip_address
 from typing import Any, Final, NamedTuple, cast
 
+from tautolog.common.lookups import Lookups, look_up_in_own_thread
 from tautolog.core.quorum import discovery
 from tautolog.core.runtime.node import Address, Answer, Call, Failure, FailureKind, Outcome
 from tautolog.core.runtime.queues import LINK_BYTES
@@ -45,6 +47,8 @@ LARGEST_FORWARDED: Final = 16 << 20
 """The limit for the request of a client: twice the largest batch of metadata. Other calls have the limit of the listener."""
 PROGRESS_S: Final = 0.2
 """The interval at which the node learns that an answer still arrives."""
+LOOKUP_S: Final = 0.2
+"""A connection waits this long for a new address if it has an older one. An election can afford it."""
 CONNECT_S: Final = 3.0
 """The kernel waits longer and longer between its attempts to connect. A new attempt notices sooner that a network works again."""
 MOST_REFUSALS: Final = 10
@@ -87,6 +91,7 @@ class Calls:
         self.loop = asyncio.get_running_loop()
         self.shared_buffer = memoryview(bytearray(READ_BYTES))
         self._channels: dict[Destination, _Channel] = {}
+        self._lookups = Lookups(look_up_in_own_thread, LOOKUP_S)
 
     def send(self, call: Call) -> None:
         """Send a request, over a new connection if there is none."""
@@ -101,6 +106,17 @@ class Calls:
             channel = self._channels[destination] = _Channel(self, destination)
         channel.send(call)
 
+    async def addresses(self, host: str) -> list[str]:
+        """The IP addresses of a host.
+
+        Each node stays connected to the others (`tautolog.core.peers`), so it knows them before a failover needs them.
+        """
+        try:
+            ip_address(host)
+        except ValueError:
+            return [entry[4][0] for entry in await self._lookups.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
+        return [host]
+
     def ended(self, destination: Destination) -> None:
         """A connection has ended."""
         del self._channels[destination]
@@ -110,6 +126,7 @@ class Calls:
         self.answered = lambda _number, _outcome: None
         for channel in list(self._channels.values()):
             channel.end(Failure(FailureKind.RESET))
+        self._lookups.close()
 
 
 class _Pending:
@@ -219,10 +236,10 @@ class _Channel(asyncio.BufferedProtocol):
         if self._security is not None and self._security.tls is not None:
             tls = {"ssl": self._security.tls, "server_hostname": host}
         try:
-            for *_, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+            for address in await self._calls.addresses(host):
                 try:
                     async with asyncio.timeout(CONNECT_S):
-                        await loop.create_connection(lambda: self, str(address[0]), int(address[1]), **tls)
+                        await loop.create_connection(lambda: self, address, port, **tls)
                 except ssl.SSLError as failure:
                     self._not_accepted(explain(failure))
                     return

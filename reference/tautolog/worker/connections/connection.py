@@ -8,8 +8,8 @@ it has been idle, and before its login expires (KIP-368). That costs a handshake
 connection, but also works if the new token names another principal, which a broker refuses there.
 The transactional producers are aiokafka's (`kafka.py`), and log in again only when the broker has closed a connection.
 
-So a new connection must not need what the old one did not: a free thread (`own_threads.py`), DNS (`lookups.py`) or the
-server of the tokens (`tokens.py`).
+So a new connection must not need what the old one did not: a free thread (`own_threads.py`), DNS (`common/lookups.py`)
+or the server of the tokens (`tokens.py`).
 
 A broker may also tell no lifetime, and deny each request once the token has expired, as Strimzi's authorizer does. A
 kept token can be near its end at the login, so its expiry ends a connection, too. But other brokers never look at the

@@ -15,38 +15,20 @@ import asyncio
 import contextlib
 import inspect
 import socket
-import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import Executor, Future
+from concurrent.futures import Executor
 from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any, TypeVar, cast
 
-from tautolog.worker.connections.lookups import Lookups
+from tautolog.common.lookups import Lookups
+from tautolog.common.threads import NewThreads
 
 Result = TypeVar("Result")
 
+SLOW_SECONDS = 2.0
+"""A connection waits this long for a new address or token if an older one may still work. A heartbeat can afford it."""
 IS_OWN_WORK: ContextVar[bool] = ContextVar("tautolog.worker.own_work", default=False)
-
-
-class NewThreads(Executor):
-    """Runs each call in a new daemon thread, or in the caller's if none can start, as during the exit."""
-
-    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        future: Future[Any] = Future()
-
-        def run() -> None:
-            if future.set_running_or_notify_cancel():
-                try:
-                    future.set_result(function(*args, **kwargs))
-                except BaseException as error:  # noqa: BLE001  # the caller decides
-                    future.set_exception(error)
-
-        try:
-            threading.Thread(target=run, name="tautolog.worker", daemon=True).start()
-        except RuntimeError:
-            run()
-        return future
 
 
 async def in_own_thread(function: Callable[..., Result], /, *args: Any, **kwargs: Any) -> Result:
@@ -75,10 +57,10 @@ def wrap_loop() -> None:
     with contextlib.suppress(AttributeError):  # a compiled loop may take no attribute; that of uvloop does
         if any(kind.__module__ == "uvloop" for kind in type(loop).__mro__):
             # uvloop looks up hosts in libuv's few threads, and its `create_connection` does not call `getaddrinfo`.
-            lookups = Lookups(partial(in_own_thread, socket.getaddrinfo))
+            lookups = Lookups(partial(in_own_thread, socket.getaddrinfo), SLOW_SECONDS)
             _wrap(loop, "create_connection", partial(lookups.create_connection, _usual(loop, "create_connection")))
         else:
-            lookups = Lookups(_usual(loop, "getaddrinfo"))
+            lookups = Lookups(_usual(loop, "getaddrinfo"), SLOW_SECONDS)
         _wrap(loop, "run_in_executor", partial(_run_in_executor, _usual(loop, "run_in_executor")))
         _wrap(loop, "getaddrinfo", lookups.getaddrinfo)
 

@@ -28,8 +28,7 @@ from tautolog.common.oauth import (
     TokenFetcher,
     without_tuple,
 )
-from tautolog.worker.connections.lookups import SLOW_SECONDS
-from tautolog.worker.connections.own_threads import in_own_thread, own_threads
+from tautolog.worker.connections.own_threads import SLOW_SECONDS, in_own_thread, own_threads
 from tautolog.worker.connections.refusals import NoAnswerError
 
 log = logging.getLogger("tautolog.worker")

@@ -25,8 +25,8 @@ from collections.abc import Callable, Coroutine
 from types import FrameType
 from typing import Any
 
+from tautolog.common.threads import NewThreads
 from tautolog.worker.connections.kafka import LEAVE_SECONDS
-from tautolog.worker.connections.own_threads import NewThreads
 
 START_SECONDS = 0.001
 
