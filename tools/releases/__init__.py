@@ -15,7 +15,18 @@ STORED = Path(__file__).parents[2] / "tests" / "fixtures" / "releases"
 """Has a folder for each release, named after its commit."""
 INTERFACES = STORED / "interfaces.txt"
 """Has each fact once, in paragraphs. The first line of a paragraph names the releases that have its facts."""
-COMMITS = ("94a5fb4", "7f0d521", "c6bed733", "0a1ab350", "04b2b0d1", "5d0d0964", "9ee32c31", "a15bc0be", "7b44fdc4")
+COMMITS = (
+    "94a5fb4",
+    "7f0d521",
+    "c6bed733",
+    "0a1ab350",
+    "04b2b0d1",
+    "5d0d0964",
+    "9ee32c31",
+    "a15bc0be",
+    "7b44fdc4",
+    "c78e5711",
+)
 """The releases, from the first to the last."""
 FOLDERS = ("reference", "spec", "checkers", "files")
 """Where a checkout has its packages."""
