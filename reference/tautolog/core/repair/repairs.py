@@ -117,6 +117,8 @@ class Repairs:
             partition, (first, *more) = case.partition, case.log.integrity.unrepaired
             others = f" (and {count(len(more), 'more range')})" if more else ""
             text = f"has a damaged log: {first}{others}; {case.obstacle}"
+            if case.log.retention.waits_for_gap:
+                text += "; retention.ms keeps expired records after this range, because its age is unknown"
             yield OwnProblem("damaged-segment", text, _advice(case), ((partition.topic, partition.index),))
 
     # when an attempt runs

@@ -39,15 +39,34 @@ class TestByTime:
         tried.retain(at(1102))
         assert bases(tried) == [2, 4]
 
-    @pytest.mark.parametrize(("wall_ms", "left"), [(1105, [0, 2, 4, 6, 8]), (1106, [6, 8])])
-    def test_missing_segments_expire_with_the_next_one(self, wall_ms, left):
+    @pytest.mark.parametrize("kept_batches", [0, 1])
+    def test_missing_records_count_as_written_at_the_last_start(self, kept_batches):
         tried = grown(retention_ms=100)
         tried.close()
-        for base in (0, 2):
-            tried.disk.remove(tried.path(base))
+        tried.disk.truncate(tried.path(0), kept_batches * tried.disk.size(tried.path(0)) // 2)
+        tried.disk.remove(tried.path(0, ".timeindex"))
         recover(tried)
-        tried.retain(at(wall_ms))
-        assert bases(tried) == left
+        started_ms = tried.now.wall_ms
+        assert finish(tried.log.retention.finding_expired(started_ms + 100)) == 0
+        assert tried.log.retention.waits_for_gap
+        assert finish(tried.log.retention.finding_expired(started_ms + 101)) == 10
+        assert not tried.log.retention.waits_for_gap
+
+    def test_gap_delays_nothing_while_the_next_segment_is_new(self):
+        tried = grown(retention_ms=100)
+        tried.close()
+        tried.disk.remove(tried.path(0))
+        recover(tried)
+        assert finish(tried.log.retention.finding_expired(1103)) == 0
+        assert not tried.log.retention.waits_for_gap
+
+    def test_retention_by_size_removes_a_gap(self):
+        tried = grown(retention_ms=100, retention_bytes=300)
+        tried.close()
+        tried.disk.remove(tried.path(0))
+        recover(tried)
+        tried.retain(tried.now)
+        assert 0 not in bases(tried)
 
     def test_records_without_timestamps_do_not_expire_with_the_next_segment(self):
         tried = TryLog(retention_ms=100)

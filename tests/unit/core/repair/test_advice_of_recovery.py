@@ -286,6 +286,10 @@ def test_removed_oldest_segment_does_not_stop_retention(is_discarded):
     assert bool(world.problems(world.first)) != is_discarded
     world.ask(world.first, requests.alter_configs("t", {"retention.ms": 50_000}), 1)
     world.run(20_000)
+    assert world.log(world.first).start_offset == (16 if is_discarded else 0)
+    world.run(20_000)
+    world.write((b"k", b"newer"))
+    world.run(20_000)  # now the last start is older than the retention
     assert (world.log(world.first).start_offset, world.problems(world.first)) == (16, [])
 
 

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.time_index import loading_times
-from tautolog.core.log.retention.expiry import is_gap, newest_ms
+from tautolog.core.log.retention.expiry import is_discarded, newest_ms
 from tautolog.core.log.segments.segment import Segment
 
 WAIT: Final = -1
@@ -44,7 +44,7 @@ def choose(
             break
         if config.min_compaction_lag_ms:  # without a lag, a record from the future must not stop the cleaner
             yield from loading_times(segment)
-            if now_ms - newest_ms(segment) < config.min_compaction_lag_ms and not is_gap(segment):
+            if now_ms - newest_ms(segment) < config.min_compaction_lag_ms and not is_discarded(segment):
                 break
         chosen.append(segment)
         if following.base_offset <= cleaned_to:

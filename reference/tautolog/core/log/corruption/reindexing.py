@@ -38,7 +38,8 @@ class Reindexing:
     def _save(self, segment: Segment, rebuilds: int, suffix: str) -> None:
         # A rewritten segment gets its index files with its final name, and an active one with the next checkpoint.
         is_old = segment.complete and segment.log_path == segment.path(LOG) and segment in self._segments
-        if not is_old or segment.rebuilds != rebuilds:
+        # The indexes of a shortened file would hide the records that return with the whole file.
+        if not is_old or segment.has_gap or segment.rebuilds != rebuilds:
             return
         try:
             segment.save((suffix,))

@@ -37,6 +37,7 @@ class LogRepair:
         self.overwritten_bytes += len(data)
         grown = max(position + len(data) - segment.size, 0)
         segment.size += grown
+        segment.lacks_entries |= grown > 0
         self._local.size_bytes += grown
         # These timestamps may have come from a corrupt header.
         segment.forget_first_timestamp()

@@ -16,7 +16,7 @@ from tautolog.core.log.compaction.compactor import Compactor
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.integrity import Integrity
 from tautolog.core.log.retention.deletion import SegmentDeletions
-from tautolog.core.log.retention.expiry import FUTURE_MS, count_expired, loading_candidates, newest_ms
+from tautolog.core.log.retention.expiry import FUTURE_MS, count_expired, finding_delay, loading_candidates, newest_ms
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import MAX_OFFSET, Segment
 from tautolog.core.runtime.clock import BEFORE_ALL_MS
@@ -35,6 +35,8 @@ class Retention:
     _deletions: SegmentDeletions
     _warned_about: int = -1
     """The base offset of the last segment that was reported for a timestamp in the future."""
+    waits_for_gap: bool = False
+    """Whether the last check has kept expired segments, because the age of missing records before them is unknown."""
 
     def delete_before(self, offset: int, *, by_leader: bool = False) -> None:
         """Move the start offset up to `offset`, and delete the segments below it. See `Checkpoint.leader_start`."""
@@ -98,7 +100,10 @@ class Retention:
         """Return the offset at which the log would start after `retaining`."""
         local = self._local
         count = yield from self._counting_expired(self._untiered(MAX_OFFSET), expiry_ms)
-        return max(local.start_offset, local.base_offsets[count]) if count < len(local.segments) else local.end_offset
+        offset = max(local.start_offset, local.base_offsets[count]) if count < len(local.segments) else local.end_offset
+        delay = partial(finding_delay, local.segments, local.config, expiry_ms, offset)
+        self.waits_for_gap = yield from restarting(delay, lambda: local.reader.version)
+        return offset
 
     def _untiered(self, below: int) -> Callable[[], int]:
         """Let nothing expire in a tiered log, because only `core/remote/` knows which records the object store has."""

@@ -130,6 +130,11 @@ class Segment:
         """
         return self.rewritten or self.size < max(self.listed_size, 1)
 
+    @property
+    def has_gap(self) -> bool:
+        """Whether the file is empty or has shrunk, or the indexes lack batches. `largest` may then be too old."""
+        return self.lacks_entries or (self.complete and self.size < max(self.listed_size, 1))
+
     def path(self, suffix: str) -> str:
         """Return the path of the file with this suffix."""
         return file_name(self.folder, self.base_offset, suffix)
