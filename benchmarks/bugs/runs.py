@@ -15,7 +15,8 @@ from unittest.mock import patch
 
 from benchmarks.bugs.sets import ROOT, Runs
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Result, Run
+from tautolog.campaign.run import Result, make_run
+from tautolog.campaign.runs.base import BaseRun
 from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
 from tautolog.invariants.choice import Checks
 from tautolog.net.server.node import Fsync
@@ -32,8 +33,8 @@ class Finding(NamedTuple):
     result: Result | None = None
 
 
-def prepare(runs: Runs, seed: int, **options: Any) -> Run:
-    """The run of a profile. `options` are more arguments of `Run`."""
+def prepare(runs: Runs, seed: int, **options: Any) -> BaseRun:
+    """The run of a profile. `options` are more arguments of `make_run`."""
     mix = plan = None
     if (runs.brokers, runs.features, runs.focus, runs.seconds) != (None,) * 4:
         features = None if runs.features is None else list(map(Feature, runs.features))
@@ -44,7 +45,9 @@ def prepare(runs: Runs, seed: int, **options: Any) -> Run:
     checks = None if runs.checks is None else Checks(runs.checks)
     options = {"checks": checks, "mix": mix, "plan": plan, "clients": runs.clients, "configs": runs.configs} | options
     profile = PROFILES[runs.profile]
-    return Run(Seeded(seed), profile, None if profile.fsync is None else Fsync(profile.fsync), seed=seed, **options)
+    return make_run(
+        Seeded(seed), profile, None if profile.fsync is None else Fsync(profile.fsync), seed=seed, **options
+    )
 
 
 def run(runs: Runs, seed: int, without: Sequence[str] = ()) -> Finding:

@@ -25,7 +25,8 @@ from tautolog import __version__
 from tautolog.campaign.digests import old_digest_of
 from tautolog.campaign.old_names import TESTS_OF_DRILLS
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Result, Run
+from tautolog.campaign.run import Result, make_run
+from tautolog.campaign.runs.base import BaseRun
 from tautolog.campaign.swarm.features import Feature, Focus, Mix, draw_mix
 from tautolog.campaign.swarm.shipped import SUBJECTS
 from tautolog.core.broker import Broker
@@ -110,8 +111,10 @@ def run_plan(
     if not isinstance(members, dict) or not all(map(_is_member, members.values())):
         raise PlanError(f"has a wrong setting 'members': {members}")
     checks = plan.settings.get("checks")
-    if checks is not None and (checks != Checks.CLIENTS.value or PROFILES[work["profile"]].swarm):
-        raise PlanError(f"has a wrong setting 'checks': {checks}; a profile with a fixed workload can have 'clients'")
+    if checks is not None and checks != Checks.CLIENTS.value:
+        raise PlanError(f"has a wrong setting 'checks': {checks}; expected 'clients'")
+    if checks is not None and work.get("focus") in (Focus.HEALING, Focus.BLACKOUT):
+        raise PlanError(f"has the setting 'checks', but the focus {work['focus']} needs the checks inside the brokers")
     linearizable = plan.settings.get("linearizable", False)
     if type(linearizable) is not bool:
         raise PlanError(f"has a wrong setting 'linearizable': {linearizable}; expected true or false")
@@ -145,7 +148,7 @@ def run_plan(
             raise PlanError(f"has the fault {fault.name} on the client {fault.target[0]}, but it needs a broker")
     profile = attrs.evolve(PROFILES[work["profile"]], brokers=work["brokers"], seconds=work["seconds"])
     choices = Constant(Seeded(plan.seed), constant)
-    run = Run(
+    run = make_run(
         choices,
         profile,
         Fsync(fsync),
@@ -179,7 +182,7 @@ def run_plan(
     return attrs.evolve(result, plan=ran.with_guarantee(result.plan.settings.get("guarantee")).with_checksums())
 
 
-def _absent(plan: Plan, result: Result, run: Run) -> dict[str, list[str]]:
+def _absent(plan: Plan, result: Result, run: BaseRun) -> dict[str, list[str]]:
     """The names in each entry of the plan that the run does not have. Stored plans have some, so they are no error."""
     named = {**plan.workload, "members": plan.settings.get("members", {})}
     present = {**result.plan.workload, "members": run.participants.configured_members}

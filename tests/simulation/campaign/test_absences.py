@@ -7,7 +7,7 @@ import pytest
 from support.clusters import sim_lab
 from support.sizes import seeds
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
 from tautolog.core.broker import Broker
 from tautolog.core.partition.follower import fetcher
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 
 def run(seed):
     mix = draw_mix(Seeded(seed), focus=Focus.ABSENCES, features=[Feature.RETENTION, Feature.COMPACTION])
-    return Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, clients=["operator-absences"]).execute()
+    return make_run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, clients=["operator-absences"]).execute()
 
 
 @pytest.mark.parametrize("first", seeds(1, 5))

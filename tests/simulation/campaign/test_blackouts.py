@@ -9,7 +9,7 @@ from support.sizes import seeds
 from tautolog.campaign import blackouts
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run, run_seed
+from tautolog.campaign.run import make_run, run_seed
 from tautolog.campaign.swarm.features import Feature, Focus
 from tautolog.core.groups import offset_limits
 from tautolog.core.share.leader import ShareLeader
@@ -169,5 +169,5 @@ def test_fixed_workload_may_lose_records_only_if_its_plan_has_blackouts():
 
 @pytest.mark.parametrize("fsync", [None, *Fsync])
 def test_swarm_has_blackouts_unless_another_mode_is_chosen(fsync):
-    focuses = (Run(Seeded(seed), PROFILES["swarm"], fsync, seed=seed).mix.focus for seed in range(30))
+    focuses = (make_run(Seeded(seed), PROFILES["swarm"], fsync, seed=seed).mix.focus for seed in range(30))
     assert (Focus.BLACKOUT in focuses) == (fsync in {None, Fsync.INTERVAL})

@@ -8,7 +8,7 @@ import pytest
 from support.clusters.damaged_cluster import DamagedCluster
 from tautolog.campaign.applications import SharedState
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.campaign.swarm import repairs
 from tautolog.campaign.swarm.ending import SwarmEnding, _Prober, set_far_clocks
 from tautolog.campaign.swarm.features import Feature, draw_mix
@@ -68,6 +68,6 @@ def test_seed_whose_only_replica_gets_a_new_disk_holds(monkeypatch):
     seed = 5100523
     choices = Seeded(seed)
     mix = draw_mix(choices, features=list(map(Feature, features.split())), brokers=3, seconds=3)
-    result = Run(choices, PROFILES["swarm"], None, seed=seed, mix=mix).execute()
+    result = make_run(choices, PROFILES["swarm"], None, seed=seed, mix=mix).execute()
     assert not result.outcome, result.verdict.reason
     assert b"although it has lost its log" in result.history, "the seed no longer reaches this case"

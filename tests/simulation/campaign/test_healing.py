@@ -9,7 +9,8 @@ from tautolog.campaign.healing.brakes import NOTICED_MS
 from tautolog.campaign.healing.ending import HealingEnding
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run, run_seed
+from tautolog.campaign.run import make_run, run_seed
+from tautolog.campaign.runs.healing import HealingRun
 from tautolog.campaign.swarm import ending
 from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
 from tautolog.core.controller.last_followers import LastFollowers
@@ -39,7 +40,7 @@ def run(faults, *, brokers=1, focus=Focus.HEALING, clients=("producer-1",), with
     mix = draw_mix(Seeded(1), Fsync.ALWAYS, focus=focus, features=features, brokers=brokers, seconds=3)
     configs = {name.replace("_", "."): str(value) for name, value in configs.items()}
     options = {"plan": faults, "clients": clients, "configs": configs, "without": without}
-    return Run(Seeded(1), HEALING, None, seed=1, mix=mix, **options).execute()
+    return make_run(Seeded(1), HEALING, None, seed=1, mix=mix, **options).execute()
 
 
 @pytest.mark.parametrize("seed", seeds(2, 20))
@@ -171,7 +172,7 @@ def test_restore_of_one_replica_does_not_excuse_the_silent_reuse_of_its_offsets(
 
     silent_reuse = HealingEnding._silent_reuse
     monkeypatch.setattr(HealingEnding, "_silent_reuse", reuse_a_restored_offset)
-    monkeypatch.setattr(Run, "_reported", lambda *_: None)
+    monkeypatch.setattr(HealingRun, "_reported", lambda *_: None)
     faults = [Fault(1000, "copy-directory", ("broker-2",)), Fault(2500, "restore-directory", ("broker-2",), 10)]
     assert "another record has reused the offset" in run(faults, brokers=3).verdict.reason
 

@@ -4,7 +4,7 @@ import pytest
 
 from support.bugs import each_bug, findings
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run, run_seed
+from tautolog.campaign.run import make_run, run_seed
 from tautolog.core.broker import Broker
 from tautolog.invariants.choice import Checks
 from tautolog.net.server.node import Fsync
@@ -39,7 +39,7 @@ def test_simulation_runs_the_broker_class_that_it_is_given():
             else:
                 super().receive(now, sender, message)
 
-    run = Run(Seeded(1), PROFILES["calm"], Fsync.ALWAYS, make_broker=DeafToProduce, checks=Checks.DAMAGE)
+    run = make_run(Seeded(1), PROFILES["calm"], Fsync.ALWAYS, make_broker=DeafToProduce, checks=Checks.DAMAGE)
     result = run.execute()
     assert ignored
     assert set(run.shared.ends.values()) == {0}, "no record has reached a log"

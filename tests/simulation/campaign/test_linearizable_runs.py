@@ -7,7 +7,7 @@ import pytest
 
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.history.recorder import Recorder
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
@@ -42,7 +42,7 @@ def rules_in(history):
 @pytest.mark.slow
 @pytest.mark.usefixtures("reordered")
 def test_reordered_log_violates_a_run_and_its_plan_but_no_older_plan():
-    result = Run(Seeded(0), attrs.evolve(PROFILES["calm"], seconds=1), None).execute()
+    result = make_run(Seeded(0), attrs.evolve(PROFILES["calm"], seconds=1), None).execute()
     assert result.verdict.forbidden == ("log-nonlinearizable",)
     again = run_plan(result.plan)
     assert (again.outcome, again.digest) == (Outcome.VIOLATED, result.digest)
@@ -62,7 +62,7 @@ def test_reordered_log_violates_a_drawn_plan():
 @pytest.mark.parametrize("name", PROFILES)
 def test_only_accepted_losses_and_repeated_sends_allow_a_reordered_log(name):
     profile = attrs.evolve(PROFILES[name], **({"healing_ppm": 0, "blackout_ppm": 0} if name == "swarm" else {}))
-    run = Run(Seeded(0), profile, Fsync(profile.fsync or "always"))
+    run = make_run(Seeded(0), profile, Fsync(profile.fsync or "always"))
     is_forbidden = "log-nonlinearizable" in named_rules(run._rules()).forbidden
     assert is_forbidden == (name not in {"healing", "blackout", "control-duplicates"})
 

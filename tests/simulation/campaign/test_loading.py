@@ -12,7 +12,7 @@ from benchmarks.bugs.runs import prepare
 from support.bugs import each_bug
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.core.log.log import Log
 from tautolog.invariants import loading
@@ -47,7 +47,7 @@ def test_checks_change_nothing_in_a_run(monkeypatch):
     def run():
         features = Feature.COPYING, Feature.SHARE_GROUP, Feature.COMPACTION, Feature.RETENTION
         mix = draw_mix(Seeded(1), features=features, brokers=1, seconds=2)
-        return Run(Seeded(1), PROFILES["swarm"], None, seed=1, mix=mix).execute()
+        return make_run(Seeded(1), PROFILES["swarm"], None, seed=1, mix=mix).execute()
 
     checked = run()
     monkeypatch.setattr(loading, "checks", list)

@@ -4,7 +4,7 @@ import pytest
 
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.campaign.swarm.features import draw_mix
 from tautolog.core.runtime.queues import AnswerQueue, ReceiveQueue
 from tautolog.net.server.connection import Connection
@@ -13,7 +13,7 @@ from tautolog.sim.choices import Seeded
 
 def run():
     mix = draw_mix(Seeded(0), features=(), brokers=1, seconds=1, slow_links=True)
-    return Run(Seeded(0), PROFILES["swarm"], None, mix=mix, plan=[]).execute()
+    return make_run(Seeded(0), PROFILES["swarm"], None, mix=mix, plan=[]).execute()
 
 
 def test_some_seeds_have_slow_links():

@@ -3,7 +3,7 @@
 import pytest
 
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.campaign.swarm.operators import choice
 from tautolog.campaign.swarm.operators.operator import Asker
@@ -36,7 +36,7 @@ def run(monkeypatch, names, seed=1, *features, rounds=30):
     monkeypatch.setattr(choice, "KINDS", [(KINDS[name], Feature.ADMIN, 1_000_000, rounds) for name in names])
     mix = draw_mix(Seeded(seed), features=[Feature.ADMIN, *features], brokers=1, seconds=2)
     clients = [f"operator-{name}" for name in names]
-    return Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, plan=[], clients=clients).execute()
+    return make_run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, plan=[], clients=clients).execute()
 
 
 def test_all_operators_accept_a_correct_broker_and_repeat_their_run(monkeypatch):

@@ -5,7 +5,7 @@ from itertools import combinations
 import pytest
 
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.swarm.pairs import SEEDS_FOR_ALL_PAIRS, planned_mix
 from tautolog.sim.choices import Seeded
@@ -20,5 +20,5 @@ def test_each_pair_that_is_possible_meets(block):
 
 
 def test_only_swarm_has_the_planned_mix():
-    drawn = {name: Run(Seeded(3), PROFILES[name], None, seed=3).mix.features for name in ("swarm", "healing")}
+    drawn = {name: make_run(Seeded(3), PROFILES[name], None, seed=3).mix.features for name in ("swarm", "healing")}
     assert drawn["swarm"] == planned_mix(Seeded(3), 3, None).features != drawn["healing"]

@@ -7,7 +7,7 @@ from benchmarks.bugs.sets import bugs_of
 
 from support.clusters import sim_lab
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.campaign.swarm import clients
 from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.campaign.swarm.operators import choice
@@ -33,7 +33,7 @@ def test_bug_is_found_by_seeds_with_only_this_operator(monkeypatch, name, lag_ms
     for seed in range(4, 40):
         mix = attrs.evolve(draw_mix(Seeded(seed), features=[Feature.RETENTION], brokers=3), timeout_ms=400, seconds=2)
         options = {"clients": ["operator-raising"], "configs": {"replica.lag.time.max.ms": lag_ms}}
-        result = Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, **options).execute()
+        result = make_run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, **options).execute()
         if result.outcome:
             break
     assert bug.message in result.verdict.reason

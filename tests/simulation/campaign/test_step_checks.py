@@ -9,9 +9,10 @@ from benchmarks.bugs.sets import Runs
 
 from support.bugs import each_bug, find
 from support.sizes import size
-from tautolog.campaign import run as runs
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import make_run
+from tautolog.campaign.runs import base
 from tautolog.campaign.tries import reproduce
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.runtime.protections import Protection
@@ -43,7 +44,7 @@ PLANNED = sorted(name for name in Protection if "drill" not in known_bug(name).w
 @pytest.mark.parametrize("name", size([Protection.KIP_101_TRUNCATE_BY_EPOCH], PLANNED))
 def test_known_bug_is_found_and_its_protection_raises_no_alarm(monkeypatch, name):
     plan = known_bug(name)
-    monkeypatch.setattr(runs, "BasicChecks", lambda: Observer(Fsync(plan.settings["fsync"]), steps.RULES))
+    monkeypatch.setattr(base, "BasicChecks", lambda: Observer(Fsync(plan.settings["fsync"]), steps.RULES))
     assert reproduce(plan.with_guarantee(None)).is_reproduced
     assert run_plan(attrs.evolve(plan, without=())).outcome is Outcome.HOLDS
 
@@ -62,7 +63,7 @@ def test_fixed_profile_reports_the_wrong_step_unless_it_must_show_the_damage(mon
     profile = attrs.evolve(PROFILES["calm"], seconds=2, small=True)
 
     def reason(profile):
-        return runs.Run(Seeded(1), profile, Fsync.ALWAYS, configs=configs).execute().verdict.reason
+        return make_run(Seeded(1), profile, Fsync.ALWAYS, configs=configs).execute().verdict.reason
 
     assert "is forgotten before" in reason(profile)
     assert "is forgotten before" not in reason(attrs.evolve(profile, control=True))

@@ -14,15 +14,18 @@ import pytest
 from support.sizes import seeds, size
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run, run_seed
-from tautolog.campaign.swarm.features import draw_mix
+from tautolog.campaign.run import make_run, run_seed
+from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
 from tautolog.cli.evidence import campaigns
 from tautolog.drawing.page import render_page
 from tautolog.drawing.watching import Watch
+from tautolog.invariants import steps
+from tautolog.invariants.choice import Checks
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import from_json
+from tautolog_checkers import Outcome
 
 SWARM = PROFILES["swarm"]
 TAUTOLOG = [sys.executable, "-m", "tautolog"]
@@ -59,7 +62,7 @@ def test_command_of_a_result_repeats_it_in_a_process_with_another_hash_seed(tmp_
 @pytest.mark.slow
 def test_checks_do_not_take_a_switch_for_its_bug():
     """A single broker has no follower, so it does not need this protection."""
-    runs = (Run(Seeded(seed), SWARM, None, seed=seed, without=["KIP_279_EPOCH_LOOKUP"]) for seed in seeds(20, 100))
+    runs = (make_run(Seeded(seed), SWARM, None, seed=seed, without=["KIP_279_EPOCH_LOOKUP"]) for seed in seeds(20, 100))
     for run in [run for run in runs if run.mix.brokers == 1][: size(1, None)]:
         result = run.execute()
         assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
@@ -123,3 +126,13 @@ def test_many_seeds_hold_and_their_plans_repeat_them():
         assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
         if seed and seed % 10 == 0:  # the test of the saved plan repeats seed 0
             assert run_plan(result.plan).digest == result.digest, result.replay
+
+
+@pytest.mark.parametrize("checks", [Checks.CLIENTS, Checks.DAMAGE])
+def test_seed_runs_with_fewer_checks(monkeypatch, checks):
+    monkeypatch.setattr(steps, "observer", None)  # nothing may create the rules
+    mix = draw_mix(Seeded(1), focus=Focus.ANY, features=[Feature.GROUP_EXPIRY], brokers=1, seconds=1)
+    result = make_run(Seeded(1), SWARM, None, seed=1, mix=mix, checks=checks).execute()
+    assert result.outcome is Outcome.HOLDS, result.verdict.reason
+    if checks is Checks.CLIENTS:
+        assert run_plan(result.plan).digest == result.digest

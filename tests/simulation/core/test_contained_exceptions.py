@@ -14,7 +14,7 @@ from support.clusters.sim_lab import Lab
 from support.sizes import every, seeds
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.core import channel
 from tautolog.invariants.choice import Checks
 from tautolog.net.server.node import Driver, Fsync
@@ -105,7 +105,7 @@ def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeyp
     monkeypatch.setattr(Driver, "contain", lambda *_: None)
     # Only a run without faults must have no timeout. An exception is a fault: the request that it interrupts may get no answer.
     monkeypatch.setattr(Ending, "_timed_out", lambda _: [])
-    run = Run(Seeded(seed), PROFILES[profile], Fsync.ALWAYS, seed=seed, checks=Checks.DAMAGE)
+    run = make_run(Seeded(seed), PROFILES[profile], Fsync.ALWAYS, seed=seed, checks=Checks.DAMAGE)
     bugs = Bugs(run, seed)
     try:
         result = run.execute()

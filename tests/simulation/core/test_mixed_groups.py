@@ -7,7 +7,7 @@ import pytest
 from support.clusters.traces import failures
 from support.sizes import seeds
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run
+from tautolog.campaign.run import make_run
 from tautolog.core.broker import Broker
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
@@ -35,7 +35,7 @@ def test_runs_hold_while_a_group_with_members_changes_in_both_directions():
         return broker
 
     for seed in range(6):
-        assert Run(Seeded(seed), PROFILE, Fsync.ALWAYS, make_broker=make_broker).execute().outcome is Outcome.HOLDS
+        assert make_run(Seeded(seed), PROFILE, Fsync.ALWAYS, make_broker=make_broker).execute().outcome is Outcome.HOLDS
     assert {("classic", "consumer"), ("consumer", "classic")} <= changes
 
 

@@ -9,7 +9,8 @@ from functools import cache
 import pytest
 
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run, run_seed
+from tautolog.campaign.run import run_seed
+from tautolog.campaign.runs.base import BaseRun
 
 
 @cache
@@ -70,13 +71,13 @@ def test_digest_depends_on_the_disk(monkeypatch):
 
 @pytest.mark.slow
 def test_digest_does_not_depend_on_log_messages(monkeypatch):
-    plain, report = calm_run(), Run._reported
+    plain, report = calm_run(), BaseRun._reported
 
     def reworded(run, process, level, text):
         report(run, process, level, text.upper())
         report(run, process, "info", "one more message")
 
-    monkeypatch.setattr(Run, "_reported", reworded)
+    monkeypatch.setattr(BaseRun, "_reported", reworded)
     other = run_seed(21, PROFILES["calm"])
     assert other.history != plain.history
     assert other.digest == plain.digest

@@ -227,7 +227,7 @@ def test_known_bug_gets_tries_and_is_unknown_if_it_does_not_show(missing, monkey
 @pytest.mark.slow
 def test_digest_of_an_earlier_release_is_recognized(missing, run, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("tautolog.campaign.run.digest_of", old_digest_of)
+        patch.setattr("tautolog.campaign.runs.base.digest_of", old_digest_of)
         old = run_plan(missing).plan
     assert old.digest != run_plan(missing).digest
     assert run(old.text()).output.endswith("the replay matches the saved run\n")

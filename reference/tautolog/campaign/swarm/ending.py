@@ -109,11 +109,11 @@ def set_far_clocks(clocks: Sequence[Clock], now_ns: int, most_ms: int) -> None:
 
 
 class SwarmEnding(Ending):
-    """The last phase of one seed."""
+    """The last phase of one seed. Without the `interruptions` of the inner checks, any set-aside records may stay."""
 
     finish_ms = 60_000
 
-    def __init__(self, participants: Swarm, nemesis: Nemesis, interruptions: Interruptions) -> None:
+    def __init__(self, participants: Swarm, nemesis: Nemesis, interruptions: Interruptions | None) -> None:
         super().__init__(participants, nemesis, committed_only=participants.mix.transactions)
         self._swarm = participants
         self._mix = participants.mix
@@ -372,7 +372,7 @@ class SwarmEnding(Ending):
             kinds += [
                 f"records-set-aside ({process.name}, {one.topic}-{one.partition}, {one.offsets}: {one.why})"
                 for one in process.node.replicas.aside.entries.values()
-                if one.acknowledged and not self._interruptions.excuses(process.disk, one)
+                if one.acknowledged and self._interruptions and not self._interruptions.excuses(process.disk, one)
             ]
         # A broker cannot know that the synced records that damage has taken from it were not committed. The history shows whether they were.
         if all(
