@@ -12,12 +12,12 @@ import pytest
 from hypothesis import HealthCheck, Phase, settings
 
 from support import early_failures, reports
+from support.forking import Served
 from support.sizes import FIRST_SEED, size
 from tautolog.common.descriptors import raise_limit
 from tautolog.core import api
 from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.local.served import Served
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
 ALL_SLOW = re.compile(r"(?m)^pytestmark = .*pytest\.mark\.slow")

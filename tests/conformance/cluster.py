@@ -9,9 +9,9 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from conformance.talk import Connection, Talk
+from support.forking import Served
 from support.served import wait_for
 from tautolog.experiments.systems.kafka import ApacheKafka
-from tautolog.local.served import Served
 from tautolog.protocol.messages import create_topics, metadata
 from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
 

@@ -15,6 +15,7 @@ from kafka import KafkaAdminClient, KafkaProducer
 from conformance import runner
 from conformance.cluster import Kafka, Ours
 from support.command import command
+from support.forking import Served
 from support.served import TIMEOUT_S, wait_for
 from tautolog.client.admin import configs, moves, throttles, transactions
 from tautolog.client.admin.placement import Move
@@ -22,7 +23,6 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
 from tautolog.experiments.systems.kafka import CLUSTER_ID, ApacheKafka, start_all
-from tautolog.local.served import Served
 
 pytestmark = [pytest.mark.xdist_group("commands"), pytest.mark.slow]
 

@@ -12,12 +12,12 @@ import pytest
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 
 from conformance import runner
+from support.forking import Served
 from support.served import TIMEOUT_S
 from tautolog.client.admin.groups import committed_offsets
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import connect
 from tautolog.experiments.systems.kafka import CACHE, POM, ApacheKafka, class_path
-from tautolog.local.served import Served
 
 pytestmark = [pytest.mark.apache_kafka, pytest.mark.xdist_group("mirror-maker")]
 

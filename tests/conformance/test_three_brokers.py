@@ -11,7 +11,8 @@ import pytest
 from conformance import runner
 from conformance.cluster import Ours
 from conformance.talk import CLUSTER_CONVERSATIONS
-from tautolog.local.served import QUICK_GROUPS, Served
+from support.forking import Served
+from tautolog.local.served import QUICK_GROUPS
 
 
 @pytest.fixture(scope="module")

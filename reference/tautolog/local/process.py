@@ -21,7 +21,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from pathlib import Path
-from typing import IO, Final, NoReturn
+from typing import IO, Final, NoReturn, Protocol
 
 from tautolog.local.watchdog import Watchdog
 
@@ -120,6 +120,40 @@ class Process(ABC):
         return code
 
 
+class Started(Protocol):
+    """The members of `subprocess.Popen` that a `ChildProcess` needs."""
+
+    pid: int
+    stdout: IO[str] | None
+
+    def poll(self) -> int | None:
+        """Return the exit code, or None while the process runs."""
+
+
+class Starter(Protocol):
+    """Starts a command in a session of its own, and without input. With `piped`, its standard output is a pipe."""
+
+    def __call__(
+        self, command: Sequence[str], log: IO[bytes], *, piped: bool, variables: Mapping[str, str], folder: Path | None
+    ) -> Started: ...
+
+
+def start_fresh(
+    command: Sequence[str], log: IO[bytes], *, piped: bool, variables: Mapping[str, str], folder: Path | None
+) -> Started:
+    """The usual `Starter`: it runs the program from its beginning."""
+    return subprocess.Popen(  # noqa: S603  # the commands come from this package
+        command,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE if piped else log,
+        stderr=log,
+        text=True,
+        cwd=folder,
+        env=variables,
+        start_new_session=True,
+    )
+
+
 class ChildProcess(Process):
     """A command. Its output is added to `log`; with `piped`, only its standard error. `name` begins the sentence of an error.
 
@@ -135,6 +169,7 @@ class ChildProcess(Process):
         piped: bool = False,
         environment: Mapping[str, str] | None = None,
         folder: Path | None = None,
+        starter: Starter = start_fresh,
     ) -> None:
         self._name = name
         self._log = log
@@ -142,22 +177,14 @@ class ChildProcess(Process):
         with log.open("ab") as file, Watchdog(signal.SIGTERM) as watchdog:
             self._log_begin = file.tell()
             self._began = time.monotonic()
-            self._popen = subprocess.Popen(  # noqa: S603  # the commands come from this package
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE if piped else file,
-                stderr=file,
-                text=True,
-                cwd=folder,
-                env={**os.environ, **(environment or {})},
-                start_new_session=True,
-            )
+            variables = {**os.environ, **(environment or {})}
+            self._started = starter(command, file, piped=piped, variables=variables, folder=folder)
             # A `preexec_fn` would run the fork handlers of all libraries in a user's tests, which can deadlock beside threads.
-            watchdog.register(self._popen.pid)
-        super().__init__(self._popen.pid, self._popen.stdout, watchdog)
+            watchdog.register(self._started.pid)
+        super().__init__(self._started.pid, self._started.stdout, watchdog)
 
     def _reap(self) -> int | None:
-        return self._popen.poll()
+        return self._started.poll()
 
     def await_answer(self, answers: Callable[[], object], seconds: float = START_S) -> float:
         """Wait until `answers()` holds. Return the seconds since the start. Raises `StartError`; then the process has ended."""

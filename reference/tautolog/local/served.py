@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tautolog.core.runtime.node import Address
-from tautolog.local.process import STOP_S, ChildProcess, resident_mb, until
+from tautolog.local.process import STOP_S, ChildProcess, Starter, resident_mb, start_fresh, until
 from tautolog.local.python import TAUTOLOG
 from tautolog.net.addresses import read_address, read_listeners
 from tautolog.net.disk.directory import CONFIG
@@ -29,6 +29,7 @@ class Served:
         fsync: the value of `--fsync`.
         arguments: more options of `tautolog serve`.
         program: replaces `python -m tautolog`.
+        starter: starts each process.
 
     """
 
@@ -41,6 +42,7 @@ class Served:
         fsync: str = "interval",
         arguments: Sequence[str] = (),
         program: Sequence[str] = TAUTOLOG,
+        starter: Starter = start_fresh,
     ) -> None:
         self.folder = folder
         self.data = folder / "data"
@@ -50,6 +52,7 @@ class Served:
         self.fsync = fsync
         self.arguments = arguments
         self.program = program
+        self._starter = starter
         self.port = 0
         """The port of the first broker. 0 takes a free one; a single broker keeps it after a restart."""
         self.process: ChildProcess | None = None
@@ -169,7 +172,8 @@ class Served:
         return codes[0] if code_counts else None
 
     def _launch(self, command: Sequence[str]) -> ChildProcess:
-        return ChildProcess(f"the broker with the log {self.log}", command, self.log, piped=True)
+        name = f"the broker with the log {self.log}"
+        return ChildProcess(name, command, self.log, piped=True, starter=self._starter)
 
     def _running(self) -> ChildProcess:
         assert self.process is not None, "call start() first"

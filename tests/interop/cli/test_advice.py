@@ -10,6 +10,7 @@ from confluent_kafka import Producer
 from kafka import KafkaAdminClient
 
 from support.command import command
+from support.forking import Served
 from support.served import TIMEOUT_S, wait_for
 from tautolog.client.admin import brokers, moves, reassignments
 from tautolog.client.admin.placement import Move
@@ -17,7 +18,6 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.outcomes import of_partitions
 from tautolog.client.reading import partitions
-from tautolog.local.served import Served
 
 pytestmark = pytest.mark.slow
 

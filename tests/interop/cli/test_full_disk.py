@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
+from support.forking import Served
 from tautolog.history.file import HistoryFile
-from tautolog.local.served import Served
 
 LIMIT = 2000
 

@@ -7,10 +7,10 @@ import shutil
 import pytest
 
 from support.command import command
+from support.forking import Served
 from support.served import wait_for
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import connect
-from tautolog.local.served import Served
 
 pytestmark = pytest.mark.slow
 

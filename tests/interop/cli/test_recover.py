@@ -7,9 +7,9 @@ import pytest
 from click.testing import CliRunner
 
 from support.command import command
+from support.forking import Served
 from tautolog.cli.main import tautolog
 from tautolog.local.process import until
-from tautolog.local.served import Served
 
 
 def files(root):

@@ -6,9 +6,9 @@ import shutil
 import pytest
 
 from support.command import command
+from support.forking import Served
 from tautolog.client.connection import Connection
 from tautolog.core.log.corruption import aside
-from tautolog.local.served import Served
 from tautolog.net.disk.storage import FileStorage
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.records.batch import assign, parse

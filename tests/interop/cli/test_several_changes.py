@@ -5,12 +5,12 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from support.forking import Served
 from support.served import wait_for
 from support.wire.raw_client import RawClient
 from tautolog.cli.main import tautolog
 from tautolog.client import cluster as clusters
 from tautolog.client.connection import Connection
-from tautolog.local.served import Served
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.sim import requests

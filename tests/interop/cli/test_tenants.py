@@ -8,9 +8,9 @@ import pytest
 from kafka import KafkaProducer
 
 from support.command import command
+from support.forking import Served
 from support.served import TIMEOUT_S
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
-from tautolog.local.served import Served
 
 pytestmark = [pytest.mark.xdist_group("tenants"), pytest.mark.slow]
 

@@ -19,12 +19,12 @@ from kafka import KafkaConsumer
 
 from conformance import runner
 from support import drivers
+from support.forking import Served
 from support.old_logs import END, MARKERS, SETTINGS, TOPIC, OldLogs, Start
 from support.served import TIMEOUT_S
 from support.servers import apache_kafka
 from support.sizes import FIRST_SEED, size
 from tautolog.experiments.systems.kafka import VERSION
-from tautolog.local.served import Served
 from tautolog.protocol.records.batch import batches
 
 pytestmark = pytest.mark.slow

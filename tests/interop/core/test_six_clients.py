@@ -15,9 +15,9 @@ import pytest
 from conformance import runner
 from conformance.cluster import NUMBERS, ClusterTalk, Kafka, Ours
 from support import drivers
+from support.forking import Served
 from support.served import wait_for
 from tautolog.experiments.systems.kafka import VERSION
-from tautolog.local.served import Served
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_client_quotas as quotas
 from tautolog.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest

@@ -7,9 +7,9 @@ import tomllib
 from contextlib import ExitStack
 
 from support.command import command
+from support.forking import Served
 from support.served import TIMEOUT_S, wait_for
 from support.tiered.tiered_topics import SETTINGS, TOPIC, ask, assert_has, await_upload, create, problems, write
-from tautolog.local.served import Served
 
 
 def test_two_copies_of_a_cluster_run_side_by_side(tmp_path):

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from support.command import command
+from support.forking import Served
 from support.served import wait_for
 from support.storage import disks
 from support.storage.power import survivors
 from support.wire.raw_client import PRODUCE, RawClient, batch, produce_request
 from tautolog.local.python import TAUTOLOG
-from tautolog.local.served import Served
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest

@@ -12,13 +12,13 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
+from support.forking import Served
 from support.observed import commit, get, metrics_urls, scrape
 from support.served import wait_for
 from support.wire.raw_client import FETCH, RawClient, batch, fetch_request
 from tautolog.cli.main import tautolog
 from tautolog.common.web import MOST_CONNECTIONS
 from tautolog.experiments.systems.kafka import KafkaClient
-from tautolog.local.served import Served
 from tautolog.net.monitor import monitor
 from tautolog.net.monitor.meter import MOST_SKIPPED
 

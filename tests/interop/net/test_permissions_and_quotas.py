@@ -10,11 +10,11 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, KafkaError, Producer
 
 from conformance.talk import Connection
+from support.forking import Served
 from support.served import TIMEOUT_S
 from support.wire.logins import LoginClient, ports_in
 from tautolog.cli.main import tautolog
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
-from tautolog.local.served import Served
 from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from tautolog.protocol.messages.metadata import MetadataRequest
 

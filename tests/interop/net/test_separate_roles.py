@@ -7,10 +7,10 @@ from contextlib import ExitStack
 import pytest
 from click.testing import CliRunner
 
+from support.forking import Served
 from support.served import wait_for
 from tautolog.cli.main import tautolog
 from tautolog.local.ports import free_ports
-from tautolog.local.served import Served
 
 
 class Configured(Served):

@@ -9,12 +9,12 @@ from contextlib import ExitStack
 import pytest
 from click.testing import CliRunner
 
+from support.forking import Served
 from support.observed import get, metrics_urls
 from support.served import wait_for
 from tautolog.cli.main import tautolog
 from tautolog.experiments.systems.kafka import ApacheKafka, class_path
 from tautolog.local.ports import free_ports
-from tautolog.local.served import Served
 from tautolog.net.disk.directory import MARKER, check, claim
 
 

@@ -9,9 +9,9 @@ import pytest
 from tools.releases import COMMITS, STORED, outputs
 
 from support.command import command
+from support.forking import Served
 from support.served import wait_for
 from support.sizes import size
-from tautolog.local.served import Served
 from tautolog_spec.models import MODULES
 
 ORDERS = {(f"key {number}", f"order {number}") for number in range(20)}

@@ -5,10 +5,10 @@ import shutil
 
 import pytest
 
+from support.forking import Served
 from support.served import wait_for
 from support.tiered.tiered_topics import SETTINGS, TOPIC, ask, assert_has, await_upload, create, problems, write
 from tautolog.core.remote.claims import READ_ONLY
-from tautolog.local.served import Served
 
 pytestmark = pytest.mark.slow
 

@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from support.command import command
+from support.forking import Served
 from support.served import TIMEOUT_S, wait_for
 from support.sizes import every, matrix, size
 from support.tiered.tiered_topics import (
@@ -27,7 +28,6 @@ from tautolog.client.errors import Failed
 from tautolog.client.remote_restore.bucket import Bucket
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import decode_state, encode_state
-from tautolog.local.served import Served
 
 pytestmark = pytest.mark.slow
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from support.forking import Served
 from support.served import wait_for
 from support.servers.s3_server import KEY, SECRET
 from support.sizes import needs_minutes, size
@@ -31,7 +32,6 @@ from support.tiered.tiered_topics import (
 from tautolog.client.remote_restore.bucket import Bucket
 from tautolog.core.remote import keys
 from tautolog.local.python import TAUTOLOG
-from tautolog.local.served import Served
 from tautolog.net.stores.directory import UPLOADS
 
 pytestmark = pytest.mark.slow

@@ -14,12 +14,13 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from support.drivers import JAVA
+from support.forking import Served
 from support.served import TIMEOUT_S, wait_for
 from support.sizes import size
 from support.wire.raw_client import RawClient
 from tautolog.core.groups.classic.subscription import read_assignment
 from tautolog.experiments.systems.kafka import VERSION
-from tautolog.local.served import QUICK_GROUPS, Served
+from tautolog.local.served import QUICK_GROUPS
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest

@@ -11,11 +11,11 @@ import trustme
 from click.testing import CliRunner
 from cryptography.hazmat.primitives import serialization
 
+from support.forking import Served
 from support.served import Program, wait_for
 from support.sizes import size
 from support.wire.secured import PASSWORD, Issuer
 from tautolog.cli.main import tautolog
-from tautolog.local.served import Served
 from tautolog.net.security import tls
 from tautolog.net.security.settings import SettingsError
 
