@@ -6,6 +6,10 @@ import gc
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Final
+
+_MAX_FROZEN_AT_START: Final = 1000
+"""Python 3.12 freezes a few hundred objects by itself. A call of `gc.freeze` adds many thousands."""
 
 
 @contextmanager
@@ -17,9 +21,9 @@ def without_collections() -> Iterator[None]:
         yield
     finally:
         if was_enabled:
-            # These two move the new objects to the oldest generation, without a look at them. They also undo the caller's own
-            # `gc.freeze`, so they run only if something was imported.
-            if len(sys.modules) > modules:
+            # These two move the new objects to the oldest generation, without a look at them. They would also undo the
+            # caller's own `gc.freeze`, and then each later search would cover the whole heap.
+            if len(sys.modules) > modules and gc.get_freeze_count() <= _MAX_FROZEN_AT_START:
                 gc.freeze()
                 gc.unfreeze()
             gc.enable()

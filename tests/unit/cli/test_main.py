@@ -19,9 +19,13 @@ def test_command_group_without_arguments_prints_its_help(arguments):
     assert "(see" not in ended.stderr
 
 
-def test_command_that_is_already_imported_leaves_the_heap_frozen():
+@pytest.mark.parametrize("is_imported", [True, False])
+def test_command_leaves_the_heap_frozen(monkeypatch, is_imported):
     """Otherwise the next garbage collection of the tests would scan all their objects."""
     command("topic", "--help")
+    if not is_imported:
+        monkeypatch.delitem(sys.modules, "tautolog.cli.topics.topic")
+        monkeypatch.delattr("tautolog.cli.topics.topic")
     marker = []
     gc.freeze()
     command("topic", "--help")
