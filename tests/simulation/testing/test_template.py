@@ -243,6 +243,14 @@ def test_fresh_process_runs_the_test_if_a_fork_would_differ(pytester, obstacle):
     assert not is_fork("test_it")
 
 
+@needs_template
+def test_module_that_the_template_cannot_import_is_named_in_a_warning(pytester):
+    pytester.makepyfile(test_suite=f"{HEAD}test_it = probing()")
+    result = pytester.runpytest_subprocess(*OPTIONS, "-o", "sim_preload=aiokafak")
+    result.assert_outcomes(skipped=1, warnings=1)
+    result.stdout.fnmatch_lines(["*the setting sim_preload has no effect*", "*No module named 'aiokafak'"])
+
+
 def test_other_systems_start_a_fresh_process(pytester):
     other_system = "from tautolog.testing.simulation.template import handle\nhandle.is_supported = lambda: False\n"
     pytester.makepyfile(test_suite=f"{HEAD}{other_system}test_it = probing()")
@@ -287,6 +295,12 @@ def test_seed_has_one_digest_in_a_later_fork_and_alone_in_a_fresh_process(pytest
     assert is_fork("test_orders")
     assert forked["faults"]
     assert len(set(forked["digests"].values())) == count
+
+    preloading = ("-o", "sim_preload=aiokafka fakeredis")  # it imports numpy, which starts threads
+    pytester.runpytest_subprocess(*options, *preloading).assert_outcomes(passed=1, skipped=1)
+    assert is_fork("test_orders")
+    assert notes("test_before")["clients"] == ["aiokafka", "fakeredis", "redis"]
+    assert notes("test_orders")["digests"] == forked["digests"]
 
     pytester.runpytest_subprocess(*options, "--sim-fresh", "-k", "test_orders").assert_outcomes(passed=1)
     assert not is_fork("test_orders")

@@ -10,6 +10,7 @@ A test gets a fresh Python in these cases, and `NOT_FORKED` gives the reason in 
   `sqlite3`, or disables its loggers, as `dictConfig` does by default.
 * A `conftest.py` has one of the hooks `pytest_runtest_call`, `_teardown`, `_logfinish` and `_protocol`.
 * A thread, a debugger or a coverage tool starts with each Python process.
+* The template cannot import a module of the setting `sim_preload`, or that module starts a thread.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ import pytest
 from tautolog.testing.simulation import interpreter, measuring, wide_fixtures
 from tautolog.testing.simulation.exploring import Report
 from tautolog.testing.simulation.inner import InnerOutcome, InnerTask, Question, Ready
+from tautolog.testing.simulation.sim_options import PRELOAD
 from tautolog.testing.simulation.template import handle
 from tautolog.testing.simulation.wide_fixtures import Answer, Way
 
@@ -42,6 +44,7 @@ MOVED: Final = (
 ALREADY_IMPORTED: Final = "ignore:Module already imported so cannot be rewritten"
 """pytest warns that the template has imported Tautolog before it. The session has its own warnings of this kind."""
 NOT_FORKED: Final = "This test took longer to start, because it could not be forked from the template process:\n{}"
+NOT_PRELOADED: Final = "the setting {} has no effect, because this test could not be forked from the template:\n{}"
 
 
 def check(config: pytest.Config, place: str, request: pytest.FixtureRequest | None) -> Report:
@@ -113,6 +116,8 @@ def _run(config: pytest.Config, place: str, request: pytest.FixtureRequest | Non
             template.stop()
         reason = template.refusal if hook is None else f"a conftest.py has the hook {hook}"
         request.node.add_report_section("call", "simulator", NOT_FORKED.format(reason))
+        if config.getini(PRELOAD):
+            _warn_of_test(config, place, request, NOT_PRELOADED.format(PRELOAD, reason))
     return _run_process(config, place, request, None)[0]
 
 
@@ -122,7 +127,7 @@ def _template(config: pytest.Config) -> handle.Template | None:
         return None
     template: handle.Template | None = config.pluginmanager.get_plugin(handle.NAME)
     if template is None:
-        template = handle.Template(config.invocation_params.dir)
+        template = handle.Template(config.invocation_params.dir, config.getini(PRELOAD))
         config.pluginmanager.register(template, handle.NAME)
     return template
 

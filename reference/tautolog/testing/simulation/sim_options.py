@@ -11,6 +11,8 @@ if TYPE_CHECKING:
 
 MARK: Final = "_tautolog_simulated"
 """The attribute of a simulated test. Its value runs the test, and needs no fixtures in the session's own process."""
+PRELOAD: Final = "sim_preload"
+"""The setting with the modules that the template imports for this project."""
 config: pytest.Config | None = None
 """The configuration of the running session."""
 request: pytest.FixtureRequest | None = None
@@ -25,6 +27,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--sim-doublecheck", action="store_true", help="run twice with each seed, and compare the runs")
     group.addoption("--sim-fresh", action="store_true", help="start a new Python for each simulated test, not a fork")
     group.addoption("--sim-report", help=argparse.SUPPRESS)
+    parser.addini(PRELOAD, "libraries to import once for all simulated tests, before any conftest.py", type="args")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -3,7 +3,8 @@
 It only saves time. A fork must be what a fresh `python -m pytest` would be after the same imports, so these rules hold:
 
 1. The template imports only modules that each simulated test imports. They include no client library, no plugin and no
-   code of the project, because a `conftest.py` may have to run before those. It runs no test, so no test can change it.
+   code of the project, because a `conftest.py` may have to run before those. Only the project can add modules, in
+   its setting `sim_preload`. The template runs no test, so no test can change it.
 2. A process inherits its environment and its limits, and Python reads some of them only once. When those of the session
    have changed, the session starts a new template (`handle`).
 3. A fresh process imports the simulator after the first `conftest.py` files. A fork gives up if these have changed what

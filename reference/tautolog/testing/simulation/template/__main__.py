@@ -1,4 +1,4 @@
-"""The program of the template. Its arguments are the process id of the session and the descriptor of a socket.
+"""The program of the template. Its arguments: the session's process id, a socket's descriptor, and modules to import.
 
 For each test, the session sends three descriptors through that socket: a control connection, the report connection of
 `inner`, and a file for the output. Only the fork reads the request from the control connection, so the memory of the
@@ -15,6 +15,8 @@ import select
 import signal
 import socket
 import sys
+import time
+from collections.abc import Sequence
 from contextlib import suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -31,14 +33,14 @@ MONITORING_TOOLS: Final = 6
 
 def main() -> NoReturn:
     """Import the simulator, and serve the session until it ends."""
-    session_pid, descriptor = map(int, sys.argv[1:])
+    session_pid, descriptor = map(int, sys.argv[1:3])
     # Ctrl-C reaches the whole process group, but the session needs the template to wait for the interrupted test.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGCHLD})
     if _is_traced():
         sys.exit("a debugger or a coverage tool starts with each Python process")
-    _import_simulator()
-    if len(list(Path("/proc/self/task").iterdir())) > 1:
-        sys.exit("a thread starts with each Python process, and a fork would not have it")
+    _import_modules(sys.argv[3:])
+    if _has_lasting_thread():
+        sys.exit("a thread starts with each Python process or with a preloaded module, and a fork would not have it")
     with socket.socket(fileno=descriptor) as session:
         control, report, output = _serve(session, session_pid)
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
@@ -53,12 +55,30 @@ def _is_traced() -> bool:
     return sys.gettrace() is not None or sys.getprofile() is not None
 
 
-def _import_simulator() -> None:
+def _has_lasting_thread() -> bool:
+    """A library that is prepared for forks ends its threads before the first one, as the OpenBLAS of numpy does."""
+    if _count_threads() == 1:
+        return False
+    if (pid := os.fork()) == 0:
+        os._exit(0)
+    os.waitpid(pid, 0)
+    if _count_threads() > 1:
+        time.sleep(CHECK_SECONDS)  # Linux lists a thread for a moment after its end
+    return _count_threads() > 1
+
+
+def _count_threads() -> int:
+    return len(list(Path("/proc/self/task").iterdir()))
+
+
+def _import_modules(of_project: Sequence[str]) -> None:
     with without_collections():
         for name in ("decorator", "fresh", "late_reads"):
             importlib.import_module(f"tautolog.testing.simulation.{name}")
+        for name in of_project:
+            importlib.import_module(name)
         preloaded.record()
-    gc.collect()  # Python plans its next full collection by the size of the last one
+    gc.freeze()  # a collection in a fork would copy each page of the template
 
 
 def _serve(session: socket.socket, session_pid: int) -> list[int]:

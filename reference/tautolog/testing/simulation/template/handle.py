@@ -93,10 +93,14 @@ class Fork:
 
 
 class Template:
-    """A plugin that owns the template of a session. `folder` is the working directory of the tests."""
+    """A plugin that owns the template of a session. `folder` is the working directory of the tests.
 
-    def __init__(self, folder: Path) -> None:
+    The template imports `modules` after the simulator.
+    """
+
+    def __init__(self, folder: Path, modules: Sequence[str]) -> None:
         self._folder = folder
+        self._modules = modules
         self._running: tuple[subprocess.Popen[bytes], socket.socket] | None = None
         self._started_with: object = None
         self.refusal: str | None = None
@@ -122,7 +126,7 @@ class Template:
     def _start(self, variables: dict[str, str], output: int) -> tuple[subprocess.Popen[bytes], socket.socket]:
         ours, theirs = socket.socketpair()
         with theirs:
-            arguments = ["-m", _PROGRAM, str(os.getpid()), str(theirs.fileno())]
+            arguments = ["-m", _PROGRAM, str(os.getpid()), str(theirs.fileno()), *self._modules]
             process = interpreter.start(arguments, self._folder, variables, descriptor=theirs.fileno(), output=output)
         return process, ours
 
