@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from contextlib import ExitStack
 
 import pytest
@@ -34,6 +35,7 @@ def test_brokers_outside_the_quorum_serve_clients(tmp_path):
         "cluster_id": "separate",
         "controller_quorum_voters": f"1@127.0.0.1:{controller}",
         "default_replication_factor": 2,
+        "broker_session_timeout_ms": 60_000,
     }
     nodes = [
         write(
@@ -82,6 +84,8 @@ def test_brokers_outside_the_quorum_serve_clients(tmp_path):
             ("3", "up", "1"),
         ]
         stack.callback(duplicate.stop)
+        nodes[2].process.send(signal.SIGSTOP)  # or its response may make the duplicate give up before it registers
+        stack.callback(nodes[2].process.send, signal.SIGCONT)
         duplicate.launch()
         wait_for(lambda: "running as broker 3" in duplicate.log_text())
 
