@@ -10,6 +10,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
+from tautolog.campaign.garbage import rare_collections
 from tautolog.campaign.swarm.operators.operator import ClusterUnderTest
 from tautolog.campaign.swarm.settings import small_limits
 from tautolog.core.broker import Broker
@@ -239,7 +240,7 @@ class SimulatorTransport:
 
     def run(self, duration_ms: int, done: Callable[[], bool]) -> None:
         """Return early, too, if a broker fails. With `check_invariants`, raise `WrongStepError` then."""
-        with self._noting_failures():
+        with self._noting_failures(), rare_collections():
             self.world.run_for(duration_ms, done)
 
     def check_stored_state(self) -> None:
