@@ -11,7 +11,7 @@ import zlib
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
-from support import early_failures, reports
+from support import early_failures, reports, sampling
 from support.forking import Served
 from support.sizes import FIRST_SEED, size
 from tautolog.common.descriptors import raise_limit
@@ -53,6 +53,7 @@ settings.register_profile(
 
 def pytest_addoption(parser, pluginmanager):
     reports.add_options(parser)
+    sampling.add_options(parser)
     for name, (_, keys) in OPTIONAL_PLUGINS.items():
         for key in () if pluginmanager.has_plugin(name) else keys:
             parser.addini(key, "has no effect without its plugin")
@@ -65,6 +66,7 @@ def pytest_configure(config):
         if not config.pluginmanager.has_plugin(name):
             config.addinivalue_line("markers", f"{marker}: has no effect without its plugin")
     reports.configure(config)
+    sampling.configure(config)
     early_failures.configure(config)
     if config.option.markexpr == "not slow and not apache_kafka":
         config.pluginmanager.register(OnlyFastFiles())

@@ -43,9 +43,15 @@ def cases(module, function):
 def test_ci_leaves_out_only_apache_kafka_and_allows_no_skip():
     assert selection("nightly-kafka") == "apache_kafka"
     assert (selection("test"), selection("test-slow")) == ("not slow and not apache_kafka", "slow and not apache_kafka")
-    calls = re.findall(r'make (\S+) ARGS="--no-skips (\S*) ?\$\*"', (ROOT / ".ci/run").read_text("utf-8"))
+    calls = re.findall(r'make (\S+) ARGS="--no-skips \$sample (\S*) ?\$\*"', (ROOT / ".ci/run").read_text("utf-8"))
     assert calls == [("test", ""), ("test-slow", "$forking"), ("test-slow", "--ignore=$forking")]
     assert not re.search(r"(^| )(-[km]|--ignore|--deselect)", SETTINGS["addopts"])
+
+
+def test_no_guide_proof_or_conversation_is_sampled():
+    always = ("tests/interop/docs/*.py", "tests/unit/modelcheck/test_model_proofs.py", "tests/conformance/test_*.py")
+    paths = [path for pattern in always for path in ROOT.glob(pattern)]
+    assert [path for path in paths if "@sweep(" in path.read_text("utf-8")] == []
 
 
 def test_ci_runs_seeds_in_the_installation_of_the_readme():

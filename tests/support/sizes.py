@@ -43,3 +43,12 @@ def one_of(cases):
 def needs_minutes(minutes):
     """Marks a test whose full size needs more than five minutes. `make nightly` starts it only if that much time is left."""
     return pytest.mark.timeout(size(1200, 180 * minutes))
+
+
+def sweep(*, each=()):
+    """Marks a test whose cases sweep over seeds, sizes or combinations. With `--sample`, as in `.ci/run`, two cases run.
+
+    More cases run if that is needed for each value of the arguments in `each`, such as "store" or "case.store". A case
+    that stands for one bug, guide, proof or recorded conversation is no sweep. No case may depend on another one.
+    """
+    return pytest.mark.sweep(each=each)

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from support.observed import write
+from support.sizes import sweep
 from support.wire.raw_client import RawClient
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import connect
@@ -51,6 +52,7 @@ def everything(link, query, seconds=1000):
         query = query._replace(left=page.left)
 
 
+@sweep()
 @pytest.mark.parametrize("topic", ["ordered", "random"])
 @pytest.mark.parametrize("start", ["earliest", "latest"])
 @pytest.mark.parametrize(("key", "seconds", "size"), [(b"", 1000, 9999), (b"3", 1000, 200), (b"", 0, 200)])

@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from support.sizes import sweep
+
 # Django can be configured only once, so it gets a process of its own.
 PROGRAM = """
 import asyncio, datetime, sys
@@ -320,6 +322,7 @@ call_command("test", "__main__", interactive=False)
 """
 
 
+@sweep(each=["kind"])
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
 @pytest.mark.parametrize("apps", [["tautolog.worker.django"], []], ids=["app", "no app"])

@@ -17,6 +17,7 @@ import pytest
 
 from support.django_process import django_process
 from support.servers.pgbouncer import pgbouncer
+from support.sizes import sweep
 from tautolog.worker import Retry, TestClient, Worker
 from tautolog.worker.handling import hangs
 from tautolog.worker.worker import health_of
@@ -128,6 +129,7 @@ def claims(task, _seen):
             sql(change, "new")
 
 
+@sweep(each=["how"])
 @pytest.mark.parametrize("how", ["statement", "function", "commit", "broken connection", "second block"])
 @pytest.mark.parametrize("after", [None, "transaction"])
 def test_job_whose_release_was_undone_is_a_dead_letter(handle, how, after):
@@ -504,6 +506,7 @@ def has_callbacks_for_two_tenants(task, seen):
             task.transaction.on_commit(partial(insert, name))
 
 
+@sweep()
 @pytest.mark.parametrize("after", [None, "autocommit"])
 @pytest.mark.parametrize("order", ["usual other", "other usual", "usual other backend"])
 def test_callback_has_the_tenant_of_its_block_and_not_the_last_one_of_its_thread(handle, order, after):

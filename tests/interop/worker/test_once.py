@@ -17,6 +17,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 from support.django_process import django_process
+from support.sizes import sweep
 from tautolog.local.process import until
 from tautolog.worker import Message, Reject, TestClient, UsageError, Worker, once
 from tautolog.worker.delay import envelope
@@ -151,6 +152,7 @@ async def fails_in_and_after_the_block(task, seen):
         raise OSError
 
 
+@sweep(each=["library"])
 @each_library
 @pytest.mark.parametrize("has_store", [True, False])
 def test_rows_and_records_are_committed_once_at_the_end_of_the_block(handle, library, has_store):
@@ -219,6 +221,7 @@ async def ends_by_sql(task, _seen):
             await task.sql(task.message.value.decode())
 
 
+@sweep(each=["library"])
 @each_library
 @pytest.mark.parametrize("statement", ["COMMIT", "ROLLBACK AND CHAIN"])
 def test_handler_cannot_end_the_transaction_without_the_knowledge_of_its_library(handle, library, statement):

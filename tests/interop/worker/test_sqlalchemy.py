@@ -20,6 +20,7 @@ from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engin
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from support.postgresql_shop import INSERT, Shop
+from support.sizes import sweep
 from tautolog.worker import AsyncTestClient, Reject, SendError, TestClient, UsageError, Worker
 from tautolog.worker import sqlalchemy as helper
 from tautolog.worker.store import StoreError
@@ -463,6 +464,7 @@ def test_failed_flush_undoes_the_records_before_it_but_not_its_report(taken, rol
 NAMES = ["a", "b", "taken", "c"]
 
 
+@sweep()
 @pytest.mark.parametrize(
     ("own_engine", "after_commit"), [(False, "nothing"), (False, "attribute"), (False, "refresh"), (True, "refresh")]
 )
@@ -518,6 +520,7 @@ def test_statement_or_block_after_a_commit_begins_a_transaction_with_records(sch
     assert (client.errors, values(client)) == ([], ["committed"])
 
 
+@sweep(each=["statement"])
 @pytest.mark.parametrize("opened", [Session, Engine.connect])
 @pytest.mark.parametrize("headers", [{}, {"tautolog.id": "1"}])
 @pytest.mark.parametrize(

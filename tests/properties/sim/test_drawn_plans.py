@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 from hypothesis import Phase, given, settings
 
+from support.sizes import sweep
 from tautolog.campaign.plans import run_plan
 from tautolog.cli.evidence.replay import replay
 from tautolog.sim.faults import Fault
@@ -39,6 +40,7 @@ def test_failing_plan_is_saved_and_fails_again(tmp_path, monkeypatch):
     assert again.output.endswith("the replay matches the saved run\n")
 
 
+@sweep()
 @pytest.mark.parametrize("profile", ["calm", "transactions", "share-groups"])
 def test_plan_has_only_clients_of_its_profile(profile):
     @settings(max_examples=2, phases=[Phase.generate], database=None)

@@ -22,11 +22,11 @@ import pytest
 from attrs import define
 
 from support.draws import drawn
-from support.sizes import size
+from support.sizes import size, sweep
 from support.worker_world import fates
 from support.worker_world.fates import Fate, Features, Plan, Planner
 from support.worker_world.kafka import GROUP, PARTITIONS
-from support.worker_world.scenario import DEAD, SOURCE, Scenario, named
+from support.worker_world.scenario import DEAD, SOURCE, Scenario
 from tautolog.protocol.records.record import Record
 from tautolog.worker import Message, Reject, Retry, Worker
 
@@ -400,7 +400,8 @@ def _middleware(name: str) -> Callable[[list[Message], Callable[[], Awaitable[No
     return around
 
 
-@pytest.mark.parametrize("variant", _VARIANTS, ids=named)
+@sweep(each=["store"])
+@pytest.mark.parametrize(("guarantee", "store", "fault"), _VARIANTS)
 @drawn(size(3, 30))
-def test_message_ends_as_its_plan_says(variant, draws):
-    Handlers.check(draws, variant)
+def test_message_ends_as_its_plan_says(guarantee, store, fault, draws):
+    Handlers.check(draws, (guarantee, store, fault))

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from support.clusters.sim_lab import Lab, files, kinds, restart_with
-from support.sizes import matrix
+from support.sizes import matrix, sweep
 from tautolog.core.broker import Broker
 from tautolog.core.metadata import displaced, founding
 from tautolog.core.metadata.records import ConfigRecord
@@ -37,6 +37,7 @@ def create(lab, *names):
 # foundings
 
 
+@sweep()
 @pytest.mark.parametrize("discovery", [False, True])
 @pytest.mark.parametrize("mounted", [1, 2])
 def test_nodes_of_two_foundings_refuse_each_other(mounted, discovery):
@@ -203,6 +204,7 @@ def test_damaged_file_of_the_founding_is_written_again():
 # two processes with one id
 
 
+@sweep()
 @pytest.mark.parametrize("copied", [0, 1])
 @pytest.mark.parametrize(
     ("options", "index"), matrix([{}, {"discovery": True}, {"controller": "controller"}], [2, 0]), ids=str
@@ -333,6 +335,7 @@ def test_advice_for_a_conflict_keeps_the_records(kept, discovery):
         assert len(lab.read_all()) == 10
 
 
+@sweep(each=["advice"])
 @pytest.mark.parametrize("advice", ["newest disks", "no metadata"])
 @pytest.mark.parametrize("snapshot_bytes", [20 << 20, 1])
 def test_voter_keeps_committed_metadata_that_a_restored_majority_lacks(advice, snapshot_bytes):

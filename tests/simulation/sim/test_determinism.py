@@ -8,6 +8,7 @@ from functools import cache
 
 import pytest
 
+from support.sizes import sweep
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.campaign.runs.base import BaseRun
@@ -30,9 +31,11 @@ def simulate(arguments, folder, out, **environment):
     ]
 
 
+@sweep(each=["profile"])
 @pytest.mark.slow
-@pytest.mark.parametrize("arguments", ["--seeds 3 --profile cluster", "--seeds 3..4 --profile swarm"])
-def test_result_does_not_depend_on_environment_or_folder(arguments, tmp_path):
+@pytest.mark.parametrize(("profile", "seed"), [("cluster", 3), ("swarm", 3), ("swarm", 4)])
+def test_result_does_not_depend_on_environment_or_folder(profile, seed, tmp_path):
+    arguments = f"--seeds {seed} --profile {profile}"
     here = simulate(arguments, tmp_path / "a", tmp_path / "out-a", PYTHONHASHSEED="1", TZ="UTC", LANG="C")
     there = simulate(
         arguments,
@@ -46,6 +49,7 @@ def test_result_does_not_depend_on_environment_or_folder(arguments, tmp_path):
     assert here == there
 
 
+@sweep()
 @pytest.mark.slow
 @pytest.mark.parametrize("profile", ["default", "process", "disk"])
 def test_earlier_run_in_the_same_process_has_no_effect(profile):

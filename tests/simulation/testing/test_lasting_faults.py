@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.sizes import size
+from support.sizes import size, sweep
 from tautolog.core.partition.follower.flushing import FlushingPartitions
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
@@ -56,6 +56,7 @@ def test_records_that_stay_invisible_until_the_fault_ends_are_found(lie, monkeyp
     assert "although only broker 2 has had a fault (stop at " in found
 
 
+@sweep()
 @pytest.mark.parametrize(("brokers", "fsync"), [(3, "interval"), (3, "always"), (1, "interval")])
 def test_plain_sends_do_not_wait_for_a_slow_disk(brokers, fsync):
     cluster = checked(brokers, fsync=fsync)

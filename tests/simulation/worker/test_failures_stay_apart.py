@@ -14,6 +14,7 @@ from aiokafka.admin import NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import KafkaError, PolicyViolationError, ProducerFenced, TransactionalIdAuthorizationFailed
 
+from support.sizes import sweep
 from support.wire.admin import Admin
 from tautolog.testing import simulated
 from tautolog.worker import UsageError, Worker, WorkerError
@@ -76,6 +77,7 @@ async def create_alone(cluster, topic, node):
         await admin.create_topics([NewTopic(topic, -1, -1, {0: [node]}, topic_configs={"min.insync.replicas": "1"})])
 
 
+@sweep(each=["cause"])
 @pytest.mark.parametrize(
     ("guarantee", "cause"),
     [("transactional", "missing"), ("transactional", "no leader"), ("at-least-once", "no leader")],

@@ -21,7 +21,7 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from redis.asyncio import Redis
 
-from support.sizes import seeds, size
+from support.sizes import seeds, size, sweep
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 from tautolog.worker.group import membership
@@ -125,6 +125,7 @@ class Jobs:
 TWO_KEYS = [(partition, b"k", seconds) for partition in (0, 1) for seconds in (LONG, 0)]
 
 
+@sweep()
 @pytest.mark.parametrize("guarantee", size(["at-least-once", "lease", "transactional"], GUARANTEES))
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_plain_jobs_run_once_through_a_rebalance_and_hold_up_no_other_partition(world, guarantee):
@@ -323,6 +324,7 @@ async def test_rules_hold_through_deployments_and_lost_networks(world, kind, gua
     jobs.check(apart=(guarantee, kind) == ("lease", "async"))
 
 
+@sweep(each=["other"])
 @pytest.mark.parametrize(
     ("other", "stops"), [("own store", False), ("own store", True), ("old joins", False), ("old leads", False)]
 )

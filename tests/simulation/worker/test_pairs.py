@@ -11,7 +11,7 @@ from support.pairs.cases import CHOICES, REFUSED, Case, draw, pairs_of
 from support.pairs.quotas import set_quotas
 from support.pairs.scenario import play
 from support.pairs.shop import Shop
-from support.sizes import every
+from support.sizes import every, sweep
 from support.unruly.scenario import BROKER
 from tautolog.testing import simulated
 from tautolog.worker import UsageError
@@ -73,6 +73,7 @@ def test_pair_that_cannot_work_is_refused_at_the_start(pair, text, tmp_path, mon
         asyncio.run(Shop(case, "", print, first_life=True, store=store).run())
 
 
+@sweep(each=["case.store"])
 @pytest.mark.slow
 @pytest.mark.parametrize("case", every(2, SIMULATED), ids=str)
 @simulated(seeds=1, faults=(), limit_seconds=3600)

@@ -8,7 +8,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.partitioner import DefaultPartitioner
 
-from support.sizes import seeds, size
+from support.sizes import seeds, size, sweep
 from tautolog.core.controller import from_clock
 from tautolog.protocol.messages.api_keys import INIT_PRODUCER_ID, METADATA, PRODUCE
 from tautolog.protocol.records import codecs
@@ -160,6 +160,7 @@ async def test_reason_for_a_wait_is_the_current_one(world, caplog):
         await web.send("orders", 1)
 
 
+@sweep()
 @pytest.mark.parametrize("codec", ["gzip", "lz4", "snappy", "zstd"])
 @calm
 async def test_settings_keep_the_meaning_that_they_have_in_aiokafka(world, codec):

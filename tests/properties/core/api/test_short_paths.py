@@ -18,7 +18,7 @@ from support.broker.permissions import AUTHORIZER, creating, deleting
 from support.broker.stepper import WALL_MS
 from support.bugs import chosen_bugs
 from support.clusters.cluster_world import ClusterWorld
-from support.sizes import seeds, size
+from support.sizes import seeds, size, sweep
 from tautolog.core.api import produce
 from tautolog.core.partition.fetch import fetches
 from tautolog.core.partition.fetch.reads import read_partition
@@ -410,6 +410,7 @@ def compare(seed):
         assert short == long, "the files, the metrics or the logs differ"
 
 
+@sweep()
 @pytest.mark.parametrize("seed", seeds(4, 30))
 def test_short_paths_give_the_same_responses_files_and_metrics(seed):
     with probes.counting_paths() as counts:

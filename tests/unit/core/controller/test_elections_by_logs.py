@@ -3,6 +3,7 @@
 import pytest
 
 from support.clusters.one_partition import OTHER, SESSION_MS, World, without_start_epochs
+from support.sizes import sweep
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.disks import handed_over
@@ -52,6 +53,7 @@ def with_older_copy(*, end=World.stop, **options):
     return world
 
 
+@sweep()
 @pytest.mark.parametrize("end", [World.stop, World.kill])
 @pytest.mark.parametrize("least", [1, 2])
 @pytest.mark.parametrize("order", [(3, 1, 2), (1, 3, 2), (1, 2, 3)])

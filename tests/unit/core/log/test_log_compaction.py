@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from support.sizes import sweep
 from support.storage.logs import FOLDER, TryLog, at, compact_some, compressed, everything, sealed
 from tautolog.common.steps import finish
 from tautolog.core.log.compaction import cleaner as compaction
@@ -518,6 +519,7 @@ class TestCrash:
         assert {record.key: record for _, _, record in everything(tried.log)} == values
         assert not any(name.endswith((".cleaned", ".swap")) for name in tried.names())
 
+    @sweep()
     @pytest.mark.slow
     @pytest.mark.parametrize("seed", range(8))
     def test_committed_records_of_transactions(self, seed):

@@ -5,6 +5,7 @@ from itertools import count
 import pytest
 
 from support.clusters.one_partition import OTHER, World, without_start_epochs
+from support.sizes import sweep
 from tautolog.core.log.truncation.full import FullTruncation
 from tautolog.core.partition.leader.start_holds import LONGEST_HOLD_MS
 from tautolog.protocol.errors import ErrorCode
@@ -68,6 +69,7 @@ def given_up(deleted_below, **options):
     return world
 
 
+@sweep()
 @pytest.mark.parametrize("deleted_below", [2, 8, 10])
 @pytest.mark.parametrize(("written", "new_start"), [(0, 0), (3, 0), (9, 3), (14, 0), (14, 8), (14, 10), (14, 12)])
 def test_returning_replica_copies_all_records_that_were_written_after_give_up(deleted_below, written, new_start):

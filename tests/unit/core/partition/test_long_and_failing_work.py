@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from support.broker.small_broker import START, SmallBroker, batch
+from support.sizes import sweep
 from support.storage.logs import compressed, sealed
 from tautolog.core.log.compaction import cleaner as compaction
 from tautolog.core.runtime.limits import NodeLimits
@@ -158,6 +159,7 @@ def begin_wide_request(acks, **configs):
     return broker
 
 
+@sweep()
 @pytest.mark.slow
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("configs", [{}, {"flush_messages": 1}])

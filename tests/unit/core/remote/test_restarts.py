@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.sizes import seeds, size
+from support.sizes import seeds, size, sweep
 from support.tiered.tiered_cluster import TOPIC, TieredCluster
 from tautolog.core.remote import keys
 from tautolog.core.runtime.store_calls import Get
@@ -235,6 +235,7 @@ def test_start_from_before_an_unclean_election_hides_nothing_of_a_topic_that_is_
     assert world.consume() == list(range(written))
 
 
+@sweep()
 @pytest.mark.parametrize("seed", size([1], seeds(4)))
 @pytest.mark.parametrize("delay_ms", range(0, 12, 2))
 @pytest.mark.parametrize("leads", [False, True])
