@@ -4,8 +4,8 @@
 logged in `recorded/replication.txt`. Each line has what one broker logged about one of its replicas, or a batch of the metadata log.
 `python -m conformance.replication trace FOLDER` writes the traces of this recording to a folder.
 
-Each broker logs its changes in order, and this order is kept. The clocks of the brokers do not order the changes of different brokers:
-`ReplicationTrace` looks for an order that the model allows.
+Each broker logs its changes in order, and this order is kept. All brokers run on one machine, so its clock orders the
+changes of different brokers within a leader epoch.
 
 The recording shows four things. The killed leader had a record that no follower had, and replaced it after its restart. A leader with fewer
 in-sync replicas than min.insync.replicas accepted a record with acks=1, but committed it only when a follower was back. The controller
@@ -23,23 +23,26 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from heapq import merge
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 from conformance.batches import batch
 from conformance.cluster import ClusterTalk, Kafka
 from tautolog.core.metadata import records as metadata
+from tautolog.core.metadata.image import Image
 from tautolog.experiments.systems.kafka import ApacheKafka, cluster, start_all
-from tautolog.invariants.refinement.replication import ReplicationTrace
+from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, Registration, View
+from tautolog.invariants.refinement.replication.replicas import trace_of
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 RECORDED = Path(__file__).parent / "recorded" / "replication.txt"
 THREE, TWO = "replication.three", "replication.two"
 """Topics with one partition each, and with three and two replicas."""
+MIN_ISR = 2
 SETTINGS = {"auto.leader.rebalance.enable": "false", "log.initial.task.delay.ms": "86400000"}
 LEVELS = {
     "state.change.logger": "info",
@@ -68,61 +71,63 @@ CHANGES = {
 
 
 class Replica:
-    """A replica of Apache Kafka, as far as its broker has logged it. `ReplicationTrace` reads it like one of Tautolog."""
+    """A replica of Apache Kafka in one process, as far as its broker has logged it."""
 
     def __init__(self, node_id: int, before: Replica | None = None) -> None:
-        self.node_id = node_id
-        self.leader, self.leader_epoch, self.partition_epoch = metadata.NO_LEADER, -1, -1
-        self.high_watermark = 0
-        self.log = SimpleNamespace(end_offset=0, epochs=SimpleNamespace(entries=[])) if before is None else before.log
-        self.in_sync = SimpleNamespace(progress={}, proposal=None)
+        self.view = View(0, node_id, 0, 0, metadata.NO_LEADER, -1, -1, MIN_ISR, 0, 0, 0, ())
+        if before is not None:
+            self._change(process=before.view.process + 1, end=before.view.end, epochs=before.view.epochs)
 
-    @property
-    def leads(self) -> bool:
-        return self.leader == self.node_id
+    def _change(self, **fields: Any) -> None:
+        self.view = self.view._replace(**fields)
 
     def lead(self, epoch: int, end_offset: int, partition_epoch: int, high_watermark: int) -> None:
-        self.follow(epoch, end_offset, partition_epoch, high_watermark, self.node_id)
+        self.follow(epoch, end_offset, partition_epoch, high_watermark, self.view.node_id)
 
     def follow(self, epoch: int, end_offset: int, partition_epoch: int, high_watermark: int, leader: int) -> None:
-        self.leader, self.leader_epoch, self.partition_epoch = leader, epoch, partition_epoch
-        self.log.end_offset, self.high_watermark = end_offset, high_watermark
-        self.in_sync = SimpleNamespace(progress={}, proposal=None)
+        self._change(leader=leader, epoch=epoch, end=end_offset, high_watermark=high_watermark, counted=())
+        self.learn(partition_epoch)
 
     def learn(self, partition_epoch: int) -> None:
-        self.partition_epoch = partition_epoch
-        self.in_sync.proposal = None
+        self._change(partition_epoch=partition_epoch, proposal=None)
 
     alter = learn
 
     def propose(self, *members: int) -> None:
-        self.in_sync.proposal = members
+        self._change(proposal=members)
 
-    def count(self, follower: int, end_offset: int) -> None:
-        self.in_sync.progress[follower] = SimpleNamespace(end_offset=end_offset)
+    def count(self, follower: int, _end_offset: int) -> None:
+        self._change(counted=tuple(sorted({*self.view.counted, (follower, -1)})))
 
     def begin(self, epoch: int, start_offset: int) -> None:
-        self.log.epochs.entries.append((epoch, start_offset))
+        self._change(epochs=(*self.view.epochs, (epoch, start_offset)))
 
     def append(self, end_offset: int) -> None:
-        self.log.end_offset = end_offset
+        self._change(end=end_offset)
 
     def truncate(self, end_offset: int) -> None:
-        self.log.end_offset = end_offset
-        self.log.epochs.entries = [one for one in self.log.epochs.entries if one[1] < end_offset]
+        self._change(end=end_offset, epochs=tuple(entry for entry in self.view.epochs if entry[1] < end_offset))
 
     def commit(self, high_watermark: int) -> None:
-        self.high_watermark = high_watermark
+        self._change(high_watermark=high_watermark)
 
 
 def trace(lines: Iterable[str], topic: str) -> list[dict[str, Any]]:
     """The trace of the first partition of this topic, in the file format."""
-    written = ReplicationTrace(topic, 0)
+    history, image = PartitionHistory(topic, 0), Image()
     replicas: dict[int, Replica] = {}
+    processes: Counter[int] = Counter()
     for number, line in enumerate(lines, 1):
         who, _, rest = line.partition(" ")
         if who == CONTROLLER:
-            written.decided([_decision(one) for one in json.loads(rest)], number, number)
+            registered = []
+            for record in map(_decision, json.loads(rest)):
+                image.apply(record)
+                if isinstance(record, metadata.RegisterBrokerRecord):
+                    registered.append(Registration(record.broker_id, processes[record.broker_id], record.broker_epoch))
+                    processes[record.broker_id] += 1
+            if topic in image.topics:
+                history.decisions.append(_state(image, topic, number, registered))
             continue
         node_id = int(who)
         place, _, text = rest.partition(" ")
@@ -134,9 +139,20 @@ def trace(lines: Iterable[str], topic: str) -> list[dict[str, Any]]:
             continue
         numbers = re.findall(r"brokerId=(\d+)", text) if change == "propose" else found.groups()
         getattr(replicas[node_id], change)(*map(int, numbers))
-        if replicas[node_id].leader_epoch >= 0:  # it knows the metadata
-            written.observe(node_id, replicas[node_id], number)
-    return written.document()
+        if replicas[node_id].view.epoch >= 0:  # it knows the metadata
+            history.add(replicas[node_id].view._replace(time_ns=number))
+    return trace_of(history).document()
+
+
+def _state(image: Image, topic: str, number: int, registered: list[Registration]) -> Decision:
+    """The first partition of this topic after the batch in the line `number`."""
+    state = image.topics[topic].partitions[0]
+    sets = map(frozenset, (state.replicas, state.isr, state.elr))
+    active = frozenset(node_id for node_id in state.replicas if image.brokers[node_id].active)
+    own = tuple(registration for registration in registered if registration.node_id in state.replicas)
+    return Decision(
+        number, 1, number, *sets, state.leader, state.leader_epoch, state.partition_epoch, MIN_ISR, active, own
+    )
 
 
 def _decision(record: dict[str, Any]) -> metadata.MetadataRecord:

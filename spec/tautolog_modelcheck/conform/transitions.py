@@ -51,7 +51,7 @@ class Transitions:
         facts = self.model.rigid_facts(self.sizes)
         rigid = [relation.name for relation in self.model.relations if relation.kind is Kind.RIGID]
         self._rigid = {name: facts.get(name, frozenset()) for name in rigid}
-        self._globals: dict[str, Any] = {program.sorts[sort]: range(size) for sort, size in self.sizes.items()}
+        self._globals: dict[str, Any] = {name: range(self.sizes[sort]) for sort, name in program.sorts.items()}
         self._globals |= {program.relations[name]: rows for name, rows in self._rigid.items()}
         for number, axiom in enumerate(program.axioms, 1):
             if not eval(axiom, self._globals):  # noqa: S307  # the source has only generated names

@@ -263,7 +263,8 @@ class Liveness:
 class Bound:
     """A name for the size of a sort: the sort has `value + extra` elements.
 
-    `least` and `most` limit the value.
+    `least` and `most` limit the value. An `optional` bound is an input of the model's frame, which has a default for
+    it. No relation may use its sort.
     """
 
     name: str
@@ -271,6 +272,7 @@ class Bound:
     extra: int = 0
     least: int = 1
     most: int = 10_000
+    optional: bool = False
 
 
 @attrs.frozen
@@ -452,7 +454,8 @@ class Model:
         if self.frame is not None:
             computed = self.frame({sort.name: 1 for sort in self.sorts})[0]
             known = [name for name in known if name not in computed]
-        return [name for name in known if name not in given] + [bound.name for bound in self.bounds]
+        needed = [bound.name for bound in self.bounds if not bound.optional]
+        return [name for name in known if name not in given] + needed
 
     def rigid_facts(self, sizes: Sizes) -> Facts:
         """The tuples of the rigid relations in a finite instance."""

@@ -1,4 +1,4 @@
-"""Writes what a consumer group of KIP-848 did in a run as a trace of the model `groups-848`.
+"""Writes what each consumer group of KIP-848 did in a run as a trace of the model `groups-848`.
 
 `ConsumerGroupsTrace.observe` looks at the groups of a broker after each of its steps. The broker does not know it. The trace has the
 states that are in `__consumer_offsets` at the end of the run, and the accepted commits between them.
@@ -7,54 +7,66 @@ What a member did is known from the answers that it got, and from its requests. 
 request changes something. A record is processed in the trace when its offset is committed.
 
 A member that gets no response sends its request again, with its old epoch. In the trace, it has got the response.
+
+All processes of a static member are one member of the model. The model assigns each partition, so it has one more
+member, which never sends a heartbeat: its target has the partitions to which nobody subscribes.
+
+Each part begins with the steps that lead the model to an observed state of the group.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import attrs
 
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.epoch_member import LEFT, Assignment
+from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, Assignment
 from tautolog.invariants.refinement.groups import Kept, LogEnd
-from tautolog.invariants.refinement.lines import Line, shortened
+from tautolog.invariants.refinement.lines import Line
+from tautolog.invariants.refinement.subjects import SubjectTrace
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.protocol.messages.offset_commit import OffsetCommitRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-MOST_EPOCHS: Final = 48
-"""A trace with more changes of the group is shortened, because its check would take minutes."""
+MODEL: Final = "groups-848"
+MAX_EPOCHS: Final = 32
+"""After so many changes of a group, a new part begins. That keeps the model's states small."""
 SAMPLE: Final = 8
-"""The number of records of each partition in the trace."""
-FIRST_EPOCH: Final = 2
-"""The group epoch after the first member has joined."""
+"""The number of records of each partition in a part."""
+NOBODY: Final = ""
+"""The member that has the partitions without a subscriber."""
+
+NEW_GROUP: Final = "the group is new, or has come from the classic protocol"
+SIZE: Final = "the part has reached its maximum size"
+LEFT_WHILE_REVOKING: Final = "a static member has left for a moment while it had to revoke partitions"
 
 
 class State(NamedTuple):
-    """The state of a group."""
+    """The state of a group. `instances` has the instance id of each static member."""
 
-    epoch: int = FIRST_EPOCH - 1
-    assignment_epoch: int = FIRST_EPOCH - 1
-    targets: Mapping[str, frozenset[TopicIdPartition]] = {}
-    assignments: Mapping[str, Assignment] = {}
-
-
-NEW: Final = State()
-"""The state of a group before its first member joins."""
+    epoch: int
+    assignment_epoch: int
+    targets: Mapping[str, frozenset[TopicIdPartition]]
+    assignments: Mapping[str, Assignment]
+    instances: Mapping[str, str]
 
 
 @attrs.frozen
 class GroupChanged:
-    """A step of the coordinator has changed the group. `left` is the member that asked to leave in this step."""
+    """A step of the coordinator has changed the group. `left` is the member that asked to leave in this step.
+
+    Without a `state`, the group is deleted, or has become a classic one.
+    """
 
     time_ns: int
     node: str
     log_end: LogEnd
-    state: State
-    left: str
+    state: State | None
+    left: str = ""
 
 
 @attrs.frozen(eq=False)
@@ -73,9 +85,11 @@ class Commit:
 class KnownConsumerGroup:
     """The last observed state of a group on its coordinator."""
 
-    end: LogEnd | None = None
-    state: State = NEW
-    offsets: dict[TopicIdPartition, Any] = attrs.field(factory=dict)
+    group: ConsumerGroup
+    partition: Any
+    end: LogEnd
+    state: State | None = None
+    offsets: dict[TopicIdPartition, Any] | None = None
 
 
 def _offsets(broker: Any, group: ConsumerGroup) -> dict[TopicIdPartition, Any]:
@@ -89,166 +103,271 @@ def _offsets(broker: Any, group: ConsumerGroup) -> dict[TopicIdPartition, Any]:
 
 
 class ConsumerGroupsTrace:
-    """The trace of one run."""
+    """The traces of one run."""
 
     def __init__(self) -> None:
         self._groups: dict[str, list[GroupChanged | Commit]] = {}
-        self._known: dict[ConsumerGroup, KnownConsumerGroup] = {}
-        self._static: set[str] = set()
+        self._known: dict[Any, dict[str, KnownConsumerGroup]] = {}
+        """The groups of each process of a broker."""
 
     def observe(self, broker: Any, message: Any, time_ns: int) -> None:
         """Note what a step of this broker has changed. `message` is the request of this step, or None."""
-        for group in broker.groups.groups.values():
-            partition = broker.groups.journal.partition(group.group_id) if isinstance(group, ConsumerGroup) else None
-            if partition is None:
-                continue
-            log_end = partition.index, partition.leader_epoch, partition.log.end_offset
-            known = self._known.setdefault(group, KnownConsumerGroup())
-            if known.end == log_end:
-                continue
-            known.end = log_end
-            if group.static:
-                self._static.add(group.group_id)
-            events = self._groups.setdefault(group.group_id, [])
-            at = time_ns, f"broker-{broker.node_id}", log_end
-            state = State(group.epoch, group.assignment_epoch, dict(group.targets), dict(group.assignments))
-            if state != known.state:
-                known.state = state
-                leaves = isinstance(message, ConsumerGroupHeartbeatRequest) and message.member_epoch == LEFT
-                events.append(GroupChanged(*at, state, message.member_id if leaves else ""))
-            before, known.offsets = known.offsets, _offsets(broker, group)
-            if isinstance(message, OffsetCommitRequest) and message.group_id == group.group_id:
-                committed = {one: new.offset for one, new in known.offsets.items() if before.get(one) is not new}
-                if committed and message.generation_id_or_member_epoch >= 0:
-                    member, epoch = message.member_id, message.generation_id_or_member_epoch
-                    events.append(Commit(*at, member, epoch, committed))
+        groups, watched = broker.groups.groups, self._known.setdefault(broker, {})
+        for name, known in list(watched.items()):
+            partition, (index, epoch, end) = known.partition, known.end
+            if groups.get(name) is not known.group:
+                del watched[name]
+                if partition.leads and partition.leader_epoch == epoch and partition.log.end_offset > end:
+                    log_end = index, epoch, partition.log.end_offset
+                    self._groups[name].append(GroupChanged(time_ns, f"broker-{broker.node_id}", log_end, None))
+            elif partition.log.local.end_offset != end and partition.leads:
+                self._observe_group(broker, known, message, time_ns)
+        for group in groups.values():
+            if type(group) is ConsumerGroup and group.group_id not in watched:
+                partition = broker.groups.journal.partition(group.group_id)
+                if partition is not None:
+                    watched[group.group_id] = KnownConsumerGroup(group, partition, (partition.index, -1, -1))
+                    self._observe_group(broker, watched[group.group_id], message, time_ns)
 
-    def document(self, kept: Kept) -> list[Line]:
-        """Return the lines of the trace, or none if no group without static members has committed anything."""
-        lanes = []
-        for name, events in self._groups.items():
-            happened = [event for event in events if kept(event.log_end)]
-            owners = {(event.member, event.epoch) for event in happened if isinstance(event, Commit)}
-            if owners and name not in self._static:
-                lanes.append((len(owners), happened))
-        if not lanes:
-            return []
-        writer = _ConsumerGroupWriter(max(lanes, key=lambda lane: lane[0])[1])
-        lines = list(writer.lines())
-        bounds = {
-            "Member": max(len(writer.members), 1),
-            "Epoch": writer.epochs,
-            "Partition": max(len(writer.partitions), 1),
-            "Offset": max([1, *map(len, writer.selected.values())]),
-        }
-        return [{"model": "groups-848", "bounds": bounds}, *lines]
+    def _observe_group(self, broker: Any, known: KnownConsumerGroup, message: Any, time_ns: int) -> None:
+        group, partition = known.group, known.partition
+        known.end = partition.index, partition.leader_epoch, partition.log.end_offset
+        events = self._groups.setdefault(group.group_id, [])
+        at = time_ns, f"broker-{broker.node_id}", known.end
+        instances = {member: instance for instance, member in group.static.items()}
+        state = State(group.epoch, group.assignment_epoch, dict(group.targets), dict(group.assignments), instances)
+        if state != known.state:
+            known.state = state
+            leaves = isinstance(message, ConsumerGroupHeartbeatRequest) and message.member_epoch == LEFT
+            events.append(GroupChanged(*at, state, message.member_id if leaves else ""))
+        before, known.offsets = known.offsets, _offsets(broker, group)
+        if before is not None and isinstance(message, OffsetCommitRequest) and message.group_id == group.group_id:
+            committed = {at: new.offset for at, new in known.offsets.items() if before.get(at) is not new}
+            if committed and message.generation_id_or_member_epoch >= 0:
+                events.append(Commit(*at, message.member_id, message.generation_id_or_member_epoch, committed))
+
+    def traces(self, kept: Kept) -> list[SubjectTrace]:
+        """Return the trace of each group."""
+        return [
+            _trace(name, sorted((event for event in events if kept(event.log_end)), key=lambda event: event.log_end))
+            for name, events in self._groups.items()
+        ]
+
+
+def _trace(name: str, events: Sequence[GroupChanged | Commit]) -> SubjectTrace:
+    parts: list[tuple[GroupChanged, list[GroupChanged | Commit]]] = []
+    unchecked: Counter[str] = Counter()
+    state = None
+    for event in _by_instances(events):
+        if isinstance(event, Commit):
+            cause = NEW_GROUP if state is None else ""
+        else:
+            cause = _why_new_part(parts[-1][0].state if parts else None, state, event.state)
+            state = event.state
+            if cause and state is not None:
+                parts.append((event, []))
+        if cause:
+            unchecked[cause] += 1
+        else:
+            parts[-1][1].append(event)
+    documents = [_ConsumerGroupWriter(first, later).document() for first, later in parts]
+    ended = LEFT_WHILE_REVOKING if LEFT_WHILE_REVOKING in unchecked else ""
+    return SubjectTrace(MODEL, name, documents, len(events) - unchecked.total(), unchecked, ended)
+
+
+def _why_new_part(first: State | None, before: State | None, after: State | None) -> str:
+    if first is None or before is None or after is None:
+        return NEW_GROUP
+    for name, new in after.assignments.items():
+        if new.epoch == LEFT_FOR_A_MOMENT and before.assignments.get(name, new).revoking:
+            return LEFT_WHILE_REVOKING
+    return SIZE if after.epoch > first.epoch + MAX_EPOCHS else ""
+
+
+def _by_instances(events: Sequence[GroupChanged | Commit]) -> Iterator[GroupChanged | Commit]:
+    """Give a process that replaces a static member the name of its predecessor."""
+    names: dict[str, str] = {}
+    holders: dict[str, str] = {}
+    for event in events:
+        if isinstance(event, Commit):
+            yield attrs.evolve(event, member=names.get(event.member, event.member))
+        elif (state := event.state) is None:
+            yield event
+        else:
+            for member, instance in state.instances.items():
+                holder = holders.get(instance, member)
+                if holder not in state.assignments:
+                    names[member] = names.get(holder, holder)
+            holders = {instance: member for member, instance in state.instances.items()}
+            renamed = state._replace(
+                targets={names.get(member, member): target for member, target in state.targets.items()},
+                assignments={names.get(member, member): given for member, given in state.assignments.items()},
+            )
+            yield attrs.evolve(event, state=renamed, left=names.get(event.left, event.left))
+
+
+class Epoch(NamedTuple):
+    """A member epoch in the code and in the model. In the first one of a part, the member may use each earlier one."""
+
+    real: int = -1
+    model: int = -1
+    is_first: bool = False
+
+    def covers(self, commit: Commit) -> bool:
+        """Whether a member with this epoch has sent the commit."""
+        return commit.epoch == self.real or (self.is_first and commit.epoch < self.real)
 
 
 @attrs.define
 class Client:
     """A member as the model describes it: its epoch, its partitions with the number of processed records, and its last answer."""
 
-    epoch: int = -1
+    epoch: Epoch = attrs.field(factory=Epoch)
     owned: dict[TopicIdPartition, int] = attrs.field(factory=dict)
-    answered_epoch: int = -1
+    answered_epoch: Epoch = attrs.field(factory=Epoch)
     answered: frozenset[TopicIdPartition] = frozenset()
 
 
 class _ConsumerGroupWriter:
-    """Turns the events of a group into events of the model."""
+    """Turns one part of the events of a group into events of the model. The part begins with the state of `first`."""
 
-    def __init__(self, events: list[GroupChanged | Commit]) -> None:
-        self.members: dict[str, int] = {}
-        self.partitions: dict[TopicIdPartition, int] = {}
-        self.selected: dict[TopicIdPartition, list[int]] = {}
-        """The records of each partition that the trace has."""
-        self.epochs = 1
+    def __init__(self, first: GroupChanged, events: list[GroupChanged | Commit]) -> None:
+        self._first = first
         self._events = events
+        self._members: dict[str, int] = {}
+        self._partitions: dict[TopicIdPartition, int] = {}
+        self._selected: dict[TopicIdPartition, list[int]] = {}
+        """The records of each partition that the trace has."""
+        self._epoch = self._target_epoch = -1
         self._clients: dict[str, Client] = {}
         self._committed: dict[TopicIdPartition, int] = {}
         self._waiting = [event for event in events if isinstance(event, Commit)]
         """The commits that are not accepted yet."""
-        self._sent: dict[tuple[Commit, TopicIdPartition], int] = {}
-        """The offsets in the commits that their members have sent."""
-        for commit in self._waiting:
-            for partition, offset in commit.offsets.items():
-                self.selected.setdefault(partition, []).append(offset - 1)
-        for partition, found in self.selected.items():
-            offsets = sorted({offset for offset in found if offset >= 0})
-            self.selected[partition] = offsets[:: len(offsets) // SAMPLE + 1]
+        self._sent: dict[tuple[Commit, TopicIdPartition], tuple[int, int]] = {}
+        """The offsets in the commits that their members have sent, each with the epoch in the model."""
+        for event in (first, *events):
+            if isinstance(event, Commit):
+                for partition, offset in event.offsets.items():
+                    self._partition(partition)
+                    self._selected.setdefault(partition, []).append(offset - 1)
+            elif event.state is not None:
+                for name, given in event.state.assignments.items():
+                    self._member(name)
+                    for partition in (*sorted(event.state.targets.get(name, ())), *given.assigned, *given.revoking):
+                        self._partition(partition)
+        for partition, last_offsets in self._selected.items():
+            offsets = sorted({offset for offset in last_offsets if offset >= 0})
+            self._selected[partition] = offsets[:: len(offsets) // SAMPLE + 1]
 
-    def lines(self) -> Iterator[Line]:
-        before = NEW
+    def document(self) -> list[Line]:
+        """Return the header and the events."""
+        state = self._first.state
+        assert state is not None
+        lines = [{**line, "node": self._first.node, "time": self._first.time_ns} for line in self._begin(state)]
         for event in self._events:
             if isinstance(event, Commit):
-                found = self._commit(event)
-            elif event.state.epoch - FIRST_EPOCH >= MOST_EPOCHS:
-                yield from shortened(f"the group has changed more than {MOST_EPOCHS} times")
-                return
+                steps = list(self._commit(event))
             else:
-                found = self._changed(before, event.state, event.left)
-                before = event.state
-                self.epochs = max(self.epochs, before.epoch - FIRST_EPOCH + 1)
-            for line in found:
-                yield {**line, "node": event.node, "time": event.time_ns}
+                assert event.state is not None
+                steps = list(self._changed(state, event.state, event.left))
+                state = event.state
+            lines += [{**line, "node": event.node, "time": event.time_ns} for line in steps]
+        bounds = {
+            "Member": len(self._members),
+            "Epoch": self._epoch + 1,
+            "Partition": max(len(self._partitions), 1),
+            "Offset": max([1, *map(len, self._selected.values())]),
+        }
+        return [{"model": MODEL, "bounds": bounds}, *lines]
 
     def _member(self, name: str) -> int:
-        return self.members.setdefault(name, len(self.members))
+        return self._members.setdefault(name, len(self._members))
 
     def _partition(self, partition: TopicIdPartition) -> int:
-        return self.partitions.setdefault(partition, len(self.partitions))
+        return self._partitions.setdefault(partition, len(self._partitions))
 
     # the coordinator
 
+    def _begin(self, state: State) -> Iterator[Line]:
+        """Let the members join and take the partitions that they have. Then the group gets its real target."""
+        for name in (NOBODY, *state.assignments):
+            yield from self._join(name)
+        had = {name: {**given.assigned, **given.revoking} for name, given in state.assignments.items()}
+        yield self._target(had)
+        for name, given in state.assignments.items():
+            real = given.previous_epoch if given.epoch == LEFT_FOR_A_MOMENT else given.epoch
+            yield self._advance(name, Assignment(assigned=had[name]), Epoch(real, self._epoch, is_first=True))
+            yield from self._take(name)
+        for name, given in state.assignments.items():
+            if given.revoking:  # the target may have changed again since
+                yield self._bump("change_subscription")
+                yield self._target({name: given.assigned})
+                self._clients[name].answered = frozenset(given.assigned)
+                yield self._revocation(name, next(iter(given.revoking)), given)
+        yield self._bump("change_subscription")
+        yield self._target(state.targets)
+
+    def _bump(self, action: str, **values: int) -> Line:
+        self._epoch += 1
+        return _action(action, **values, new=self._epoch)
+
+    def _target(self, targets: Mapping[str, Collection[TopicIdPartition]]) -> Line:
+        rows = [[self._member(name), self._partition(at)] for name, target in targets.items() for at in sorted(target)]
+        unassigned = set(self._partitions.values()) - {partition for _, partition in rows}
+        rows += [[self._member(NOBODY), partition] for partition in sorted(unassigned)]
+        self._target_epoch = self._epoch
+        return {**_action("compute_target_assignment", now=self._epoch), "chosen": {"chosen": rows}}
+
     def _changed(self, before: State, after: State, left: str) -> Iterator[Line]:
-        epoch = before.epoch
+        epoch = self._epoch
         for name in before.assignments:
             if name not in after.assignments:
-                epoch += 1
-                yield from self._removed(name, epoch, leaves=name == left)
+                yield from self._removed(name, leaves=name == left)
         for name in after.assignments:
             if name not in before.assignments:
-                epoch += 1
-                yield from self._send(name, self._clients.get(name, Client()).owned)
-                self._clients[name] = Client()
-                yield _action("join", joining=self._member(name), new=epoch - FIRST_EPOCH)
-        while epoch < after.epoch:
-            epoch += 1
-            yield _action("change_subscription", new=epoch - FIRST_EPOCH)
-        if after.assignment_epoch != before.assignment_epoch and after.assignments:  # an empty group has no target
-            rows = [
-                [self._member(name), self._partition(partition)]
-                for name, target in after.targets.items()
-                for partition in sorted(target)
-            ]
-            now = after.assignment_epoch - FIRST_EPOCH
-            yield {**_action("compute_target_assignment", now=now), "chosen": {"chosen": rows}}
+                yield from self._join(name)
+        if after.epoch != before.epoch and self._epoch == epoch:
+            yield self._bump("change_subscription")
+        if after.assignment_epoch != before.assignment_epoch:
+            yield self._target(after.targets)
         for name, new in after.assignments.items():
             old = before.assignments.get(name, Assignment())
-            if (old.epoch, old.assigned, old.revoking) != (new.epoch, new.assigned, new.revoking):
+            is_away = new.epoch == LEFT_FOR_A_MOMENT and new.assigned == old.assigned
+            if not is_away and (old.epoch, old.assigned, old.revoking) != (new.epoch, new.assigned, new.revoking):
                 yield from self._reconciled(name, new, after.targets.get(name, frozenset()))
 
-    def _removed(self, name: str, epoch: int, *, leaves: bool) -> Iterator[Line]:
+    def _join(self, name: str) -> Iterator[Line]:
+        yield from self._send(name, self._clients.get(name, Client()).owned)
+        self._clients[name] = Client()
+        yield self._bump("join", joining=self._member(name))
+
+    def _removed(self, name: str, *, leaves: bool) -> Iterator[Line]:
         if leaves:
             yield from self._send(name, self._clients[name].owned)
             self._clients[name] = Client()
-            yield _action("leave", leaving=self._member(name), new=epoch - FIRST_EPOCH)
+            yield self._bump("leave", leaving=self._member(name))
         else:
-            yield _action("expire_session", silent=self._member(name), new=epoch - FIRST_EPOCH)
+            yield self._bump("expire_session", silent=self._member(name))
 
     def _reconciled(self, name: str, new: Assignment, target: frozenset[TopicIdPartition]) -> Iterator[Line]:
         """A heartbeat of a member has changed its assignment."""
         yield from self._take(name)
         client = self._clients[name]
         lost = [partition for partition in client.owned if partition not in target]
-        if lost:
+        if lost or new.revoking:
             client.answered &= target
-            yield self._revocation(name, lost[0], new if new.revoking else None)
+            yield self._revocation(name, [*lost, *new.revoking][0], new if new.revoking else None)
         if not new.revoking:
             yield from self._take(name)
-            client.answered_epoch, client.answered = new.epoch, frozenset(new.assigned)
-            line = _action("advance_member_epoch", known=self._member(name), now=new.epoch - FIRST_EPOCH)
-            yield {**line, "state": self._given(name, new)}
+            # The new process of a static member may get just what the old one had.
+            if lost or (client.epoch.model, client.answered) != (self._target_epoch, frozenset(new.assigned)):
+                yield self._advance(name, new, Epoch(new.epoch, self._target_epoch))
+
+    def _advance(self, name: str, new: Assignment, epoch: Epoch) -> Line:
+        client = self._clients[name]
+        client.answered_epoch, client.answered = epoch, frozenset(new.assigned)
+        line = _action("advance_member_epoch", known=self._member(name), now=epoch.model)
+        return {**line, "state": self._given(name, new)}
 
     def _revocation(self, name: str, lost: TopicIdPartition, new: Assignment | None) -> Line:
         line = _action("request_revocation", known=self._member(name), lost=self._partition(lost))
@@ -260,15 +379,17 @@ class _ConsumerGroupWriter:
         return {"given": {"of": [number], "rows": rows}}
 
     def _commit(self, commit: Commit) -> Iterator[Line]:
-        if commit.epoch == self._clients[commit.member].answered_epoch:
+        client = self._clients.setdefault(commit.member, Client())
+        if commit.epoch == client.answered_epoch.real:
             yield from self._take(commit.member)
         yield from self._send(commit.member, commit.offsets, until=commit)
         self._waiting.remove(commit)
         for partition in commit.offsets:
-            end = self._sent.get((commit, partition), self._end(commit, partition))
+            unsent = self._end(commit, partition), max(client.epoch.model, 0)
+            end, epoch = self._sent.get((commit, partition), unsent)
             if end > 0:
                 self._committed[partition] = end
-                yield _action("commit_offset", **self._request(commit, "of", partition, end))
+                yield _action("commit_offset", **self._request(commit, partition, end), of=epoch)
 
     # the members
 
@@ -283,14 +404,14 @@ class _ConsumerGroupWriter:
         if client.epoch != client.answered_epoch or client.owned.keys() != client.answered:
             yield from self._send(name, client.owned)
             client.epoch = client.answered_epoch
-            client.owned = {one: client.owned.get(one, self._committed.get(one, 0)) for one in client.answered}
-            yield _action("apply_assignment", learning=self._member(name), now=client.epoch - FIRST_EPOCH)
+            client.owned = {at: client.owned.get(at, self._committed.get(at, 0)) for at in sorted(client.answered)}
+            yield _action("apply_assignment", learning=self._member(name), now=client.epoch.model)
 
     def _send(self, name: str, partitions: Any, until: Commit | None = None) -> Iterator[Line]:
         """Let the member send its commits of these partitions that the coordinator will accept, up to the commit `until`."""
         client = self._clients.get(name, Client())
-        for commit in self._waiting:
-            if (commit.member, commit.epoch) == (name, client.epoch):
+        for commit in self._waiting if partitions else ():
+            if commit.member == name and client.epoch.covers(commit):
                 for partition in commit.offsets:
                     if partition in partitions and partition in client.owned and (commit, partition) not in self._sent:
                         yield from self._process(client, commit, partition)
@@ -301,22 +422,21 @@ class _ConsumerGroupWriter:
         done, end = client.owned[partition], self._end(commit, partition)
         if end < done:
             end = 0  # a repeated request arrived late
-        self._sent[commit, partition] = end
+        self._sent[commit, partition] = end, client.epoch.model
         for offset in range(done, end):
             at = {"partition": self._partition(partition), "offset": offset}
             yield _action("process", owner=self._member(commit.member), **at)
         if end > 0:
             client.owned[partition] = end
-            yield _action("send_offset_commit", **self._request(commit, "now", partition, end))
+            yield _action("send_offset_commit", **self._request(commit, partition, end), now=client.epoch.model)
 
     def _end(self, commit: Commit, partition: TopicIdPartition) -> int:
         """The number of records in the trace before this committed offset."""
-        return bisect_left(self.selected[partition], commit.offsets[partition])
+        return bisect_left(self._selected[partition], commit.offsets[partition])
 
-    def _request(self, commit: Commit, epoch: str, partition: TopicIdPartition, end: int) -> dict[str, int]:
-        at = {"partition": self._partition(partition), "offset": end - 1}
-        return {"owner": self._member(commit.member), epoch: commit.epoch - FIRST_EPOCH, **at}
+    def _request(self, commit: Commit, partition: TopicIdPartition, end: int) -> dict[str, int]:
+        return {"owner": self._member(commit.member), "partition": self._partition(partition), "offset": end - 1}
 
 
-def _action(name: str, **values: int) -> Line:
-    return {"action": name, "values": values}
+def _action(action: str, **values: int) -> Line:
+    return {"action": action, "values": values}

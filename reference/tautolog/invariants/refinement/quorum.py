@@ -14,24 +14,31 @@ logs that an election compares, the first record of each epoch, the first record
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
-from itertools import takewhile
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
 
+from tautolog.core.broker import Broker
 from tautolog.core.quorum.election import Election
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.state import NOBODY, ElectionState
-from tautolog.invariants.refinement.lines import shortened
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.invariants.refinement.subjects import SubjectTrace, UnknownStep
+from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest
+from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
+from tautolog.sim import probes
+from tautolog.sim.disk import SimDisk
+from tautolog.sim.losses import Cause
 
 SAMPLE: Final = 10
 """The number of records in the trace that no election and no truncation needs."""
 
-MOST_EPOCHS: Final = 20
+MOST_EPOCHS: Final = 64
 """A trace with more epochs is shortened, because the states of the model would be too large for a check."""
+_VOTER_REQUESTS: Final = AddRaftVoterRequest, RemoveRaftVoterRequest
 
 
 @attrs.frozen
@@ -74,22 +81,12 @@ class QuorumTrace:
     def __init__(self) -> None:
         self._voters: dict[int, Voter] = {}
         self._changes: list[Change] = []
-        self._ended = ""
-        """Why the model cannot describe the rest of the run."""
 
     # observing
 
     def observe(self, quorum: Quorum, time_ns: int) -> None:
         """Note what a step of this voter has changed."""
         known = self._voters.setdefault(quorum.node_id, Voter())
-        if known.incarnation is not None and known.incarnation.directory_id != quorum.directory_id:
-            self._ended = self._ended or f"the disk of broker {quorum.node_id} is replaced"
-        if quorum.log.has_loss:
-            self._ended = self._ended or f"the metadata log of broker {quorum.node_id} is damaged"
-        if quorum.voters.removed:
-            self._ended = self._ended or "the voters change"
-        if self._ended:
-            return
         if known.incarnation is not quorum:
             known.incarnation = quorum
             self._forget_election(quorum, known)
@@ -122,11 +119,11 @@ class QuorumTrace:
 
     def _observe_log(self, quorum: Quorum, known: Voter, note: Any) -> None:
         log, role = quorum.log, quorum.role
-        start = len(known.log)
-        if log.end_offset < start:
-            note("truncate", offset=log.end_offset, epochs=tuple(known.log[log.end_offset :]))
-            del known.log[log.end_offset :]
-        elif log.end_offset > start:
+        start = self._unchanged(quorum, known)
+        if start < len(known.log):
+            note("truncate", offset=start, epochs=tuple(known.log[start:]))
+            del known.log[start:]
+        if log.end_offset > start:
             epochs = self._epochs(quorum, start)
             note("append" if isinstance(role, Leader) else "fetch", offset=start, epochs=tuple(epochs))
             known.log += epochs
@@ -141,14 +138,25 @@ class QuorumTrace:
         if isinstance(role, Leader) and quorum.high_watermark > committed:
             note("advance_high_watermark", offset=quorum.high_watermark)
 
+    def _unchanged(self, quorum: Quorum, known: Voter) -> int:
+        """How many of its known records the log still has. A snapshot of the leader may replace any number of them."""
+        end = min(len(known.log), quorum.log.end_offset)
+        while end and known.log[end - 1] != self._epoch_at(quorum, end - 1):
+            end -= 1
+        return end
+
     def _epochs(self, quorum: Quorum, start: int) -> list[int]:
-        """The epochs of the records from `start` on. If a snapshot has replaced them, the leader's log had them."""
+        """The epochs of the records from `start` on."""
+        return [self._epoch_at(quorum, offset) for offset in range(start, quorum.log.end_offset)]
+
+    def _epoch_at(self, quorum: Quorum, offset: int) -> int:
+        """The epoch of a record. If a snapshot has replaced it, each log with the snapshot's last record had it."""
         log = quorum.log
-        leader = self._voters.get(quorum.leader_id, Voter())
-        return [
-            log.epoch_at(offset) if offset >= log.start_offset else leader.log[offset]
-            for offset in range(start, log.end_offset)
-        ]
+        if offset >= log.start_offset:
+            return log.epoch_at(offset)
+        end, epoch = log.snapshot.offset, log.snapshot.epoch
+        logs = (voter.log for voter in self._voters.values() if voter.log[end - 1 : end] == [epoch])
+        return next((epochs[offset] for epochs in logs), epoch)
 
     # restarts
 
@@ -169,7 +177,9 @@ class QuorumTrace:
 
     def _forget_records(self, quorum: Quorum, known: Voter) -> None:
         """Undo the last changes of this voter's log, until it is the beginning of the log on its disk."""
-        saved = known.log[: quorum.log.start_offset] + self._epochs(quorum, quorum.log.start_offset)
+        saved = self._epochs(quorum, 0)
+        if quorum.log.start_offset == quorum.log.end_offset > 0:
+            saved = known.log[: quorum.log.start_offset]  # `_observe_log` notes a snapshot that it has not seen yet
         known.fetched = -1, 0
         place = len(self._changes)
         while known.log != saved[: len(known.log)]:
@@ -196,22 +206,97 @@ class QuorumTrace:
 
     # writing
 
-    def document(self) -> list[dict[str, Any]]:
-        """Return the lines of the trace, as in `docs/reference/traces.md`."""
-        changes = list(takewhile(lambda change: change.epoch < MOST_EPOCHS, self._changes))
-        written = _QuorumWriter(_selected(changes))
+    def document(self, voters: Sequence[int] = ()) -> list[dict[str, Any]]:
+        """Return the lines of the trace, as in `docs/reference/traces.md`. By default, each observed node is a voter."""
+        numbers = {node_id: number for number, node_id in enumerate(sorted(voters or self._voters))}
+        written = _QuorumWriter(_selected(self._changes), numbers)
         events = [
             {"action": action, "values": values, "node": f"broker-{change.voter}", "time": change.time_ns}
-            for change in changes
+            for change in self._changes
             for action, values in written.events(change)
         ]
         bounds = {
-            "Replica": len(self._voters),
-            "Epoch": 1 + max((change.epoch for change in changes), default=0),
+            "Replica": len(numbers),
+            "Epoch": 1 + max((change.epoch for change in self._changes), default=0),
             "Offset": max(len(written.selected), 1),
         }
-        reason = f"the quorum has reached epoch {MOST_EPOCHS}" if len(changes) < len(self._changes) else self._ended
-        return [{"model": self.model, "bounds": bounds}, *events, *shortened(reason)]
+        return [{"model": self.model, "bounds": bounds}, *events]
+
+
+class WatchedQuorum:
+    """The trace of the voters of a simulated cluster. It ends only for a cause that a fault or a request confirms."""
+
+    def __init__(self) -> None:
+        self._trace = QuorumTrace()
+        self._voters: list[int] = []
+        self._disks: dict[int, int] = {}
+        """The number of the first disk of each node."""
+        self._has_voter_request = False
+        self._ended = ""
+        self._unknown: UnknownStep | None = None
+        self._checked = self._unchecked = 0
+
+    def watch(self, broker: Broker, disk: SimDisk) -> Callable[[Broker, Any, int], None]:
+        """Observe a process that has not started yet. Return the function to call after each of its steps."""
+        if self._disks.setdefault(broker.node_id, disk.number) != disk.number and broker.node_id in self._voters:
+            self._ended = self._ended or f"the disk of broker {broker.node_id} is replaced"
+        last: tuple[object, ...] = ()
+
+        def before_step(*_: object) -> None:
+            if last and broker.quorum.voters is not last[-1]:  # a fault acts as an administrator, between two steps
+                self._has_voter_request = True
+
+        def observe(broker: Broker, message: Any, time_ns: int) -> None:
+            nonlocal last
+            if type(message) in _VOTER_REQUESTS:
+                self._has_voter_request = True
+            quorum = broker.quorum
+            role = quorum.role
+            position = role.durable_end if type(role) is Leader else getattr(role, "leader_id", None)
+            state = quorum.election, role, position, quorum.log.end_offset, quorum.high_watermark, quorum.voters
+            if state != last:
+                last = state
+                self._changed(quorum, disk, time_ns)
+
+        for step in probes.STEPS:
+            step.before(broker, before_step)
+        return observe
+
+    def _changed(self, quorum: Quorum, disk: SimDisk, time_ns: int) -> None:
+        self._voters = self._voters or quorum.voters.ids
+        if quorum.node_id not in self._voters and not self._has_voter_request:
+            return  # an observer has no part in the model
+        if not self._ended and self._unknown is None:
+            self._check_limits(quorum, disk, time_ns)
+        if self._ended or self._unknown is not None:
+            self._unchecked += 1
+        elif quorum.node_id in self._voters:
+            self._checked += 1
+            self._trace.observe(quorum, time_ns)
+
+    def _check_limits(self, quorum: Quorum, disk: SimDisk, time_ns: int) -> None:
+        """End the trace if the model cannot have this state."""
+        has_other_voters = quorum.voters.ids != self._voters
+        if quorum.epoch >= MOST_EPOCHS:
+            self._ended = f"the quorum has reached epoch {MOST_EPOCHS}"
+        elif disk.losses.ever(Cause.OF_SYNCED_DATA | Cause.WRONG_READ | Cause.SPOILING, METADATA_FOLDER):
+            self._ended = f"the metadata log of broker {quorum.node_id} is damaged"
+        elif has_other_voters and self._has_voter_request:
+            self._ended = "the voters change"
+        elif has_other_voters:
+            text = f"the voters are {quorum.voters.ids} instead of {self._voters}, and nobody has asked for that"
+            self._unknown = UnknownStep(text, quorum.node_id, time_ns)
+        elif quorum.log.has_loss:
+            text = "the metadata log has lost synced records, and no fault has damaged it"
+            self._unknown = UnknownStep(text, quorum.node_id, time_ns)
+
+    def traces(self) -> list[SubjectTrace]:
+        """Return the trace so far, if a voter has started."""
+        if not self._voters:
+            return []
+        unchecked = {self._ended: self._unchecked} if self._ended else {}
+        parts = [self._trace.document(self._voters)]
+        return [SubjectTrace(QuorumTrace.model, "", parts, self._checked, unchecked, self._ended, self._unknown)]
 
 
 def _selected(changes: Sequence[Change]) -> list[int]:
@@ -236,8 +321,9 @@ def _selected(changes: Sequence[Change]) -> list[int]:
 class _QuorumWriter:
     """Turns changes into events of the model. `selected` has the offsets of the records in the trace."""
 
-    def __init__(self, selected: list[int]) -> None:
+    def __init__(self, selected: list[int], numbers: Mapping[int, int]) -> None:
         self.selected = selected
+        self._numbers = numbers
         self._logs: dict[int, list[int]] = {}
         self._leaders: dict[int, list[int]] = {}
         """Epoch -> the log that its leader has made available."""
@@ -248,7 +334,7 @@ class _QuorumWriter:
 
     def events(self, change: Change) -> Iterator[tuple[str, dict[str, int]]]:
         """The events of one change: the action and its parameters."""
-        voter, epoch, action = change.voter - 1, change.epoch, change.action
+        voter, epoch, action = self._numbers[change.voter], change.epoch, change.action
         log = self._logs.setdefault(voter, [])
         end = bisect_left(self.selected, change.offset)
         match action:
@@ -260,9 +346,9 @@ class _QuorumWriter:
                 name = action if end else "become_candidate_with_empty_log"
                 yield name, {"candidate": voter, "now": epoch - 1, "epoch": epoch, **last}
             case "grant_vote":
-                values = {"voter": voter, "epoch": epoch, "candidate": change.candidate - 1}
+                values = {"voter": voter, "epoch": epoch, "candidate": self._numbers[change.candidate]}
                 if end:
-                    request = self._requests.get((epoch, change.candidate - 1), {})
+                    request = self._requests.get((epoch, values["candidate"]), {})
                     yield action, {**values, **request, "own": log[end - 1], "end": end - 1}
                 else:
                     yield "grant_vote_with_empty_log", values
@@ -289,7 +375,7 @@ class _QuorumWriter:
                     )
 
     def _appended(self, change: Change, log: list[int], start: int) -> Iterator[tuple[str, dict[str, int]]]:
-        voter, epoch = change.voter - 1, change.epoch
+        voter, epoch = self._numbers[change.voter], change.epoch
         for offset in range(start, bisect_left(self.selected, change.offset + len(change.epochs))):
             of = change.epochs[self.selected[offset] - change.offset]
             if change.action == "append":

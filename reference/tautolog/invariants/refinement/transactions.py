@@ -1,38 +1,74 @@
-"""Writes what the transactions of one transactional id did in a run as a trace of the model `transactions`.
+"""Writes what each transactional id did in a run as a trace of the model `transactions`.
 
-`TransactionsTrace.watch` sees each state that a coordinator writes to its log, and the request that caused it. After each step of a
-broker, `observe` looks for new transactions and markers in the partitions that it leads. The brokers do not know it.
+`TransactionsTrace.watch` sees each state that a coordinator writes to its log, with the request that caused it, and
+each transactional batch and marker that a leader appends. The brokers do not know it.
 
 The trace has only what is in the logs at the end of the run: a broker that crashes may lose more, but it has not answered that.
 What a client did is known from its requests. So a client begins and sends in the trace when its request reaches a broker. A client may
 abort a transaction that the coordinator has already aborted. It then gets the new epoch, as in Kafka. In the trace, its request comes first.
 
-A new part begins after eight epochs and with a new producer id, when no transaction is open. Its epoch 0 stands for all earlier epochs.
+A client of the model commits only when all its batches are stored. A real one may give up on a partition, and commit
+the others. The trace leaves such a partition out of that transaction.
+
+A part begins when no transaction is open: after eight epochs, with a new producer id, or after a step that the model
+cannot follow. Its epoch 0 stands for all earlier epochs.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import pairwise
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import attrs
 
-from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
+from tautolog.core.log.log import Log
+from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.core.runtime.ports import Instant
 from tautolog.core.transactions.records import read_transaction
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
-from tautolog.invariants.refinement.lines import in_parts
+from tautolog.invariants.refinement.lines import Line
+from tautolog.invariants.refinement.replication.history import PartitionHistory
+from tautolog.invariants.refinement.replication.watching import PartitionHistories
+from tautolog.invariants.refinement.subjects import SubjectTrace
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.write_txn_markers import WriteTxnMarkersRequest
+from tautolog.protocol.records.batch import Batch
+from tautolog.protocol.records.control import ControlType, read_end_marker
+from tautolog.protocol.records.record import batch_records
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim import probes
 
+MODEL: Final = "transactions"
 MOST_EPOCHS: Final = 8
-"""After so many epochs, a new part of the trace begins as soon as no transaction is open. So a check takes seconds."""
+"""After so many epochs, a new part of the trace begins as soon as no transaction is open. That keeps the states small."""
+END_WITH_EPOCH: Final = 5
+"""The first version of EndTxn that belongs to version 2 of the transaction protocol."""
 
-Written: TypeAlias = tuple[str, int, int, int]
-"""Where a record is: the topic, the partition, the leader epoch and the offset after the record."""
-Kept: TypeAlias = Callable[[Written], bool]
-"""Whether the log still has the record before this place."""
+NEW_ID: Final = "the producer id is new"
+VERSION_1: Final = "a request has used version 1 of the transaction protocol"
+LOST: Final = "a partition has lost committed records, or was deleted"
+NOTHING_STORED: Final = "a client has committed a transaction of which no batch is stored"
+OPERATOR: Final = "an operator has written a marker that the coordinator has not decided"
+_NO_REQUEST: Final = -1, False
+
+
+class Written(NamedTuple):
+    """Where a record is: the partition, the leader epoch and the offset after the record."""
+
+    history: PartitionHistory
+    epoch: int
+    end: int
+
+    @classmethod
+    def last_of(cls, histories: PartitionHistories, partition: Partition) -> Written:
+        """The place of the record that a leader has just appended."""
+        history = histories.of(partition.topic, partition.topic_id, partition.index)
+        return cls(history, partition.leader_epoch, partition.log.end_offset)
 
 
 @attrs.frozen
@@ -44,147 +80,203 @@ class Changed:
     written: Written
     transaction: Transaction
     epoch: int
+    is_version_1: bool
 
 
 @attrs.frozen
 class Stored:
-    """A partition has the first records of a transaction, or a marker."""
+    """A partition has the first batch of a transaction, or a marker that `commits` or not.
+
+    `is_known` says whether the partition had a state of this producer before.
+    """
 
     time_ns: int
     node: str
     written: Written
     producer_id: int
     epoch: int
-    marker: bool
+    commits: bool | None
+    is_known: bool
 
     @property
     def topic_partition(self) -> TopicPartition:
-        return self.written[0], self.written[1]
-
-
-@attrs.frozen
-class Seen:
-    """The last observed state of a partition on its leader: epoch and first offset of the transaction of each producer."""
-
-    broker: Any = None
-    leader_epoch: int = -1
-    end_offset: int = -1
-    producers: dict[int, tuple[int, int]] = attrs.field(factory=dict)
+        return self.written.history.topic, self.written.history.index
 
 
 class TransactionsTrace:
-    """The trace of one run."""
+    """The traces of one run."""
 
-    def __init__(self) -> None:
+    def __init__(self, histories: PartitionHistories) -> None:
+        self._histories = histories
         self._events: list[Changed | Stored] = []
-        self._seen: dict[TopicPartition, Seen] = {}
-        """The partitions that have taken part in transactions."""
+        self._of_operators: set[tuple[int, int]] = set()
+        """The producer id and the epoch of each marker that a client has sent."""
 
     # observing
 
-    def watch(self, broker: Any, now_ns: Callable[[], int]) -> None:
-        """See the states that this broker writes as a coordinator."""
+    def watch(self, broker: Any) -> None:
+        """See the states that this broker writes as a coordinator, and the batches that it appends as a leader."""
         coordinator, journal = broker.transactions, broker.transactions.journal
+        self._histories.on_new_log(broker, self._watch_log)
         checked: dict[str, int] = {}
-        asked: dict[str, int] = {}
+        end_versions: dict[str, int] = {}
+        asked: dict[str, tuple[int, bool]] = {}
+        """The epoch of the request that is being handled, and whether it has version 1."""
 
         def check(name: str, _producer_id: int, epoch: int) -> None:
             checked[name] = epoch
 
-        def add(real_add: Callable[..., Any], transaction: Transaction, *arguments: Any, **options: Any) -> Any:
+        def add(real_add: Callable[..., Any], transaction: Transaction, partitions: Any, *, new_epochs: bool) -> Any:
             name = transaction.transactional_id
-            asked[name] = checked[name]
-            error = real_add(transaction, *arguments, **options)
+            asked[name] = checked.get(name, -1), not new_epochs
+            error = real_add(transaction, partitions, new_epochs=new_epochs)
             asked.pop(name, None)
             return error
 
         def end(real_end: Callable[..., None], name: str, producer_id: int, epoch: int, **options: Any) -> None:
-            asked[name] = epoch
-            real_end(name, producer_id, epoch, **options)
-            asked.pop(name, None)
+            request, waiting, then = (
+                (epoch, end_versions.get(name, END_WITH_EPOCH) < END_WITH_EPOCH),
+                asked.get(name),
+                options["then"],
+            )
+
+            def respond(identity: Any) -> None:  # the decision may wait for a new producer id
+                if asked.get(name) is request:
+                    asked[name] = waiting or _NO_REQUEST
+                then(identity)
+
+            asked[name] = request
+            real_end(name, producer_id, epoch, **options | {"then": respond})
+
+        def receive(_now: Instant, sender: Peer, request: Request) -> None:
+            if type(request.body) is EndTxnRequest:
+                end_versions[request.body.transactional_id] = request.version
+            elif type(request.body) is WriteTxnMarkersRequest and sender.listener != CONTROLLERS:
+                self._of_operators.update(
+                    (marker.producer_id, marker.producer_epoch) for marker in request.body.markers
+                )
 
         def write(real_write: Callable[..., Any], name: str, entries: Any) -> Any:
             error = real_write(name, entries)
             value = entries[0][1]
             if not error and value is not None:
-                partition = journal.partition(name)
-                written = TRANSACTIONS_TOPIC, partition.index, partition.leader_epoch, partition.log.end_offset
-                transaction = read_transaction(name, value)
-                for topic_partition in transaction.partitions:
-                    self._seen.setdefault(topic_partition, Seen())
-                epoch = asked.pop(name, -1)
-                self._events.append(Changed(now_ns(), f"broker-{broker.node_id}", written, transaction, epoch))
+                written = Written.last_of(self._histories, journal.partition(name))
+                at = self._histories.now_ns(), f"broker-{broker.node_id}", written
+                self._events.append(Changed(*at, read_transaction(name, value), *asked.pop(name, _NO_REQUEST)))
             return error
 
+        probes.BROKER_RECEIVE.before(broker, receive)
         probes.TRANSACTIONS_CHECK.before(coordinator, check)
         probes.TRANSACTIONS_ADD.around(coordinator, add)
         probes.TRANSACTIONS_END.around(coordinator, end)
         probes.JOURNAL_WRITE.around(journal, write)
 
-    def observe(self, broker: Any, time_ns: int) -> None:
-        """Note the transactions that have begun or ended in the partitions of this broker. Call this after each of its steps."""
-        for topic_partition, before in self._seen.items():
-            partition = broker.replicas.get(*topic_partition)
-            if partition is None or not partition.leads or partition.leader_epoch < before.leader_epoch:
-                continue
-            leader_epoch, end = partition.leader_epoch, partition.log.end_offset
-            same = before.broker is broker and before.leader_epoch == leader_epoch
-            if same and before.end_offset == end:
-                continue
-            producers = partition.log.producers.producers.values()
-            states = {known.producer_id: (known.epoch, known.current_txn_first_offset) for known in producers}
-            for producer_id, (epoch, first) in states.items() if same or before.broker is None else ():
-                if before.producers.get(producer_id) != (epoch, first):
-                    written = *topic_partition, leader_epoch, end if first < 0 else first + 1
-                    self._events.append(
-                        Stored(time_ns, f"broker-{broker.node_id}", written, producer_id, epoch, marker=first < 0)
-                    )
-            self._seen[topic_partition] = Seen(broker, leader_epoch, end, states)
+    def _watch_log(self, partition: Partition) -> None:
+        probes.LOG_APPEND.around(partition.log, partial(self._append, partition, partition.log))
+
+    def _append(
+        self,
+        partition: Partition,
+        log: Log,
+        append: Callable[..., None],
+        data: Buffer,
+        batches: list[Batch],
+        now: Instant,
+    ) -> None:
+        noted: dict[int, tuple[Batch, bool]] = {}
+        for batch in batches if partition.leads else ():
+            if batch.is_transactional:
+                known = log.producers.producers.get(batch.producer_id)
+                is_open = known is not None and known.current_txn_first_offset >= 0
+                if known is None or batch.is_control or not is_open or known.epoch != batch.producer_epoch:
+                    noted.setdefault(batch.producer_id, (batch, known is not None))
+        append(data, batches, now)
+        for batch, is_known in noted.values():
+            commits = None
+            if batch.is_control:
+                marker = read_end_marker(next(iter(batch_records(data, batch))))
+                commits = marker is not None and marker.type is ControlType.COMMIT
+            written = Written.last_of(self._histories, partition)._replace(end=batch.base_offset + 1)
+            at = self._histories.now_ns(), f"broker-{partition.node_id}", written
+            self._events.append(Stored(*at, batch.producer_id, batch.producer_epoch, commits, is_known))
 
     # writing
 
-    def document(self, kept: Kept) -> list[dict[str, Any]]:
-        """Return the lines of the trace, or none if no producer has used version 2."""
-        events = [event for event in self._events if kept(event.written)]
-        changes = [event.transaction for event in events if isinstance(event, Changed)]
-        used = Counter(one.transactional_id for one in changes if one.state is State.ONGOING and one.new_epochs)
-        if not used:
-            return []
-        name = max(used, key=lambda name: used[name])
-        own = [event for event in events if isinstance(event, Changed) and event.transaction.transactional_id == name]
-        writers = [_TransactionWriter(own, first, part) for first, part in _parts(own[0], events)]
-        lines = list(in_parts(writer.lines() for writer in writers))
-        bounds = {
-            "Producer": 1,
-            "Transaction": max(1, *(len(writer.transactions) for writer in writers)),
-            "Partition": max(1, *(len(writer.partitions) for writer in writers)),
-            "Epoch": max(writer.last_epoch for writer in writers) + 2,
-            "Offset": max([1, *(end for writer in writers for end in writer.ends.values())]),
-        }
-        return [{"model": "transactions", "bounds": bounds}, *lines]
+    def traces(self) -> list[SubjectTrace]:
+        """Return the trace of each transactional id."""
+        names: dict[int, str] = {}
+        events: dict[str, list[Changed | Stored]] = {}
+        for event in self._events:
+            if isinstance(event, Changed):
+                name = names[event.transaction.producer_id] = event.transaction.transactional_id
+                events.setdefault(name, []).append(event)
+            elif event.producer_id in names:
+                events[names[event.producer_id]].append(event)
+        return [_trace(name, own, self._of_operators) for name, own in events.items()]
 
 
-Line: TypeAlias = tuple[str, dict[str, int]]
-"""An action and its parameters."""
-
-
-def _parts(first: Changed, events: list[Changed | Stored]) -> Iterator[tuple[Transaction, list[Changed | Stored]]]:
-    """The first state of each part of the trace, and the events after it. A new producer id begins a part, too."""
-    start, part = first.transaction, list[Changed | Stored]()
+def _trace(name: str, events: Sequence[Changed | Stored], of_operators: set[tuple[int, int]]) -> SubjectTrace:
+    parts: list[tuple[Changed, list[Changed | Stored]]] = []
+    unchecked: Counter[str] = Counter()
+    states: list[Changed] = []
+    stored: set[tuple[int, int]] = set()
+    cause = NEW_ID
     for event in events:
+        history, epoch, end = event.written
+        if not history.keeps(epoch, end):
+            cause = cause or (LOST if history.has_committed(epoch, end) else "")
+            continue
         if isinstance(event, Stored):
-            if event.producer_id == start.producer_id:
-                part.append(event)
-        elif event.transaction.transactional_id == start.transactional_id and event is not first:
-            new = event.transaction
-            other_id = new.producer_id != start.producer_id
-            if not other_id or new.state is not State.EMPTY:
-                part.append(event)
-            idle = new.state is not State.ONGOING and new.state not in DECIDED
-            if idle and (other_id or new.epoch >= start.epoch + MOST_EPOCHS):
-                yield start, part
-                start, part = new, []
-    yield start, part
+            if event.commits is None:
+                stored.add((event.producer_id, event.epoch))
+            elif (event.producer_id, event.epoch) in of_operators and not _is_decided(event, states):
+                cause = cause or OPERATOR
+            is_old = not cause and event.producer_id != parts[-1][0].transaction.producer_id
+            if cause or is_old:
+                unchecked[cause or NEW_ID] += 1
+            else:
+                parts[-1][1].append(event)
+            continue
+        new = event.transaction
+        cause = cause or _why_not_followed(states[-1].transaction, event, stored)
+        states.append(event)
+        if cause:
+            unchecked[cause] += 1
+        else:
+            parts[-1][1].append(event)
+        if new.state is not State.ONGOING and new.state not in DECIDED:
+            first = None if cause else parts[-1][0].transaction
+            if first is None or new.producer_id != first.producer_id or new.epoch >= first.epoch + MOST_EPOCHS:
+                parts.append((event, []))
+                cause = ""
+    documents = [_TransactionWriter(states, first, later).document() for first, later in parts if later]
+    ended = next((cause for cause in unchecked if cause != NEW_ID), "")
+    return SubjectTrace(MODEL, name, documents, sum(len(later) for _, later in parts), unchecked, ended)
+
+
+def _is_decided(marker: Stored, states: Sequence[Changed]) -> bool:
+    """Whether a coordinator has had the reason to send this marker."""
+    state = State.PREPARE_COMMIT if marker.commits else State.PREPARE_ABORT
+    decisions = (event.transaction for event in states if event.transaction.state is state)
+    identity = marker.producer_id, marker.epoch
+    return any(decided.identity == identity and marker.topic_partition in decided.partitions for decided in decisions)
+
+
+def _why_not_followed(old: Transaction, event: Changed, stored: set[tuple[int, int]]) -> str:
+    """Return the listed cause for which the model has no step to this state, if there is one."""
+    new = event.transaction
+    is_exhausted = new.next_producer_id >= 0 and new.epoch == old.epoch  # this abort only asks for the next id
+    if old.state not in DECIDED and (new.producer_id != old.producer_id or is_exhausted):
+        return NEW_ID
+    if event.is_version_1:
+        return VERSION_1
+    if new.state is State.PREPARE_COMMIT and old.identity not in stored:
+        return NOTHING_STORED
+    return ""
+
+
+Step: TypeAlias = tuple[str, dict[str, int]]
+"""An action and its parameters."""
 
 
 def _added(old: Transaction, new: Transaction) -> list[TopicPartition]:
@@ -199,40 +291,67 @@ class _TransactionWriter:
     In the model, each epoch has one transaction. Epoch 0 stands for all epochs before this part, which are fenced.
     """
 
-    def __init__(self, own: list[Changed], first: Transaction, events: list[Changed | Stored]) -> None:
+    def __init__(self, own: list[Changed], first: Changed, events: list[Changed | Stored]) -> None:
         self.transactions: dict[int, int] = {}
         """Epoch -> the number of its transaction."""
         self.partitions: dict[TopicPartition, int] = {}
         self.ends: dict[int, int] = {}
         """Partition -> the number of transactions in it."""
-        self.last_epoch = 1
-        self._own = [event for event in own if event.transaction.producer_id == first.producer_id]
+        self._start = first
         self._events = events
-        self._first = self._state = first
+        self._first = self._state = first.transaction
         self._sent: dict[int, dict[TopicPartition, None]] = {}
         """Epoch -> the partitions to which its client has sent a batch."""
-        self._used: set[int] = set()
+        self._used = {
+            self._epoch(event.epoch)
+            for event in own
+            if event.epoch >= 0 and event.transaction.producer_id == self._first.producer_id
+        }
         """The epochs in requests of clients."""
-        self._commits: dict[int, bool] = {}
-        """The epoch of a marker -> whether it commits."""
-
-    def lines(self) -> Iterator[dict[str, Any]]:
-        self._used = {self._epoch(event.epoch) for event in self._own if event.epoch >= 0}
-        for before, after in pairwise(self._own):
+        self._known: set[TopicPartition] = set()
+        """The partitions that have a state of the producer."""
+        self._given_up: set[tuple[int, TopicPartition]] = set()
+        """The partitions without a batch in each committed transaction, by the epoch of that transaction."""
+        states = [first, *(event for event in events if isinstance(event, Changed))]
+        for before, after in pairwise(states):
             if after.transaction.state is State.ONGOING and after.epoch >= self._first.epoch:
                 partitions = _added(before.transaction, after.transaction)
                 self._sent.setdefault(self._epoch(after.epoch), {}).update(dict.fromkeys(partitions))
-        yield {"action": "init_producer_id", "values": {"producer": 0, "now": 0, "later": 1}}
+            elif after.transaction.state is State.PREPARE_COMMIT:
+                epoch = self._number(before.transaction)
+                self._given_up.update((epoch, partition) for partition in before.transaction.partitions)
+        for event in events:
+            if isinstance(event, Stored) and event.commits is None:
+                self._given_up.discard((self._epoch(event.epoch), event.topic_partition))
+
+    def document(self) -> list[Line]:
+        """Return the header and the events."""
+        steps: list[tuple[Changed | Stored, Step]] = [
+            (self._start, ("init_producer_id", {"producer": 0, "now": 0, "later": 1}))
+        ]
         for event in self._events:
             if isinstance(event, Stored):
-                found = self._marker(event) if event.marker else self._append(event)
+                steps += [(event, step) for step in self._stored(event)]
             else:
                 asked = self._epoch(event.epoch) if event.epoch >= 0 else -1
-                found = iter([*self._changed(event.transaction, asked)])
+                steps += [(event, step) for step in self._changed(event.transaction, asked)]
                 self._state = event.transaction
-            for action, values in found:
-                self.last_epoch = max(self.last_epoch, values.get("now", 0), values.get("later", 0))
-                yield {"action": action, "values": values, "node": event.node, "time": event.time_ns}
+        bounds = {
+            "Producer": 1,
+            "Transaction": max(1, len(self.transactions)),
+            "Partition": max(1, len(self.partitions)),
+            "Epoch": 2 + max(max(values.get("now", 0), values.get("later", 0)) for _, (_, values) in steps),
+            "Offset": max([1, *self.ends.values()]),
+        }
+        lines = [
+            {"action": action, "values": values, "node": event.node, "time": event.time_ns}
+            for event, (action, values) in steps
+        ]
+        return [{"model": MODEL, "bounds": bounds}, *lines]
+
+    def _in_trace(self, epoch: int, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+        """The partitions of the transaction of an epoch, without those that its client has given up."""
+        return [partition for partition in partitions if (epoch, partition) not in self._given_up]
 
     def _epoch(self, epoch: int) -> int:
         """The number of a producer epoch in the model."""
@@ -244,15 +363,15 @@ class _TransactionWriter:
     def _partition(self, partition: TopicPartition) -> int:
         return self.partitions.setdefault(partition, len(self.partitions))
 
-    def _begun(self, epoch: int) -> Iterator[Line]:
+    def _begun(self, epoch: int) -> Iterator[Step]:
         """The client with this epoch has begun its transaction."""
         if epoch not in self.transactions:
             number = self.transactions[epoch] = len(self.transactions)
             yield "begin_transaction", {"transaction": number, "producer": 0, "now": epoch}
-            for partition in self._sent.get(epoch, ()):
+            for partition in self._in_trace(epoch, self._sent.get(epoch, ())):
                 yield "send_batch", {"transaction": number, "partition": self._partition(partition)}
 
-    def _changed(self, new: Transaction, asked: int) -> Iterator[Line]:
+    def _changed(self, new: Transaction, asked: int) -> Iterator[Step]:
         """The coordinator has a new state. `asked` is the epoch in the request of the client."""
         old = self._state
         epochs = {"producer": 0, "now": self._number(old), "later": self._number(new)}
@@ -260,19 +379,19 @@ class _TransactionWriter:
             yield "init_producer_id", epochs
         elif new.state is State.ONGOING:
             yield from self._begun(asked)
-            for partition in _added(old, new):
+            for partition in self._in_trace(asked, _added(old, new)):
                 at = {"transaction": self.transactions[asked], "partition": self._partition(partition)}
                 yield "add_partition", {**at, "producer": 0, "now": self._number(old)}
         elif new.state in DECIDED:
-            self._commits[self._number(new)] = new.state in COMMITTED
             yield from self._decided(old, epochs, asked, commits=new.state in COMMITTED)
         elif old.partitions:
             action = "confirm_commit_marker" if new.state in COMMITTED else "confirm_abort_marker"
-            for partition in old.partitions:
+            for partition in self._in_trace(self._number(old) - 1, old.partitions):
+                self._known.add(partition)
                 yield action, {"producer": 0, "now": self._number(old), "partition": self._partition(partition)}
             yield "complete_transaction", {"producer": 0}
 
-    def _decided(self, old: Transaction, epochs: dict[str, int], asked: int, *, commits: bool) -> Iterator[Line]:
+    def _decided(self, old: Transaction, epochs: dict[str, int], asked: int, *, commits: bool) -> Iterator[Step]:
         if asked < 0 and epochs["now"] < epochs["later"] in self._used:
             asked = epochs["now"]  # the client has aborted it, too, and got the new epoch as its answer
         if asked < 0:
@@ -281,22 +400,28 @@ class _TransactionWriter:
         yield from self._begun(asked)
         number = self.transactions[asked]
         if commits:
-            yield "request_commit", {"transaction": number, "partition": self._partition(old.partitions[0])}
+            partition = [*self._in_trace(asked, old.partitions), *old.partitions][0]
+            yield "request_commit", {"transaction": number, "partition": self._partition(partition)}
             yield "prepare_commit", {"transaction": number, **epochs}
         else:
             yield "request_abort", {"transaction": number}
             known = old.state is State.ONGOING
             yield "prepare_abort" if known else "abort_unknown_transaction", {"transaction": number, **epochs}
 
-    def _append(self, event: Stored) -> Iterator[Line]:
-        epoch, partition = self._epoch(event.epoch), self._partition(event.topic_partition)
+    def _stored(self, event: Stored) -> Iterator[Step]:
+        epoch, name = self._epoch(event.epoch), event.topic_partition
+        if event.commits is not None and ((epoch - 1, name) in self._given_up or (epoch <= 1 and not event.is_known)):
+            return  # a marker for a partition outside the trace, or a repeated one of an earlier part
+        partition = self._partition(name)
+        if name in self._known and not event.is_known:
+            yield "expire_producer_state", {"partition": partition, "producer": 0}
+        self._known.add(name)
+        if event.commits is not None:
+            action = "write_commit_marker" if event.commits else "write_abort_marker"
+            yield action, {"producer": 0, "now": epoch, "partition": partition}
+            return
         yield from self._begun(epoch)
         offset = self.ends.get(partition, 0)
         self.ends[partition] = offset + 1
         at = {"transaction": self.transactions[epoch], "producer": 0, "now": epoch}
         yield "append", {**at, "partition": partition, "offset": offset}
-
-    def _marker(self, event: Stored) -> Iterator[Line]:
-        epoch = self._epoch(event.epoch)
-        action = "write_commit_marker" if self._commits.get(epoch) else "write_abort_marker"
-        yield action, {"producer": 0, "now": epoch, "partition": self._partition(event.topic_partition)}

@@ -42,7 +42,7 @@ from __future__ import annotations
 
 from itertools import combinations
 
-from tautolog_spec.language import TRUE, Configuration, Model, Reachable, exists, forall
+from tautolog_spec.language import TRUE, Bound, Configuration, Model, Reachable, Sort, exists, forall
 from tautolog_spec.language.models import Facts, Sizes
 from tautolog_spec.models.reasons import TWICE
 from tautolog_spec.models.replication.actions import Epoch, Offset, Replica
@@ -64,16 +64,16 @@ from tautolog_spec.models.replication_elr.actions import (
 from tautolog_spec.models.replication_elr.invariants import INVARIANTS
 
 MIN_ISR = 2
-"""min.insync.replicas of the finite instances.
+"""min.insync.replicas of a finite instance without the bound `MinIsr`.
 
 The proof is valid for any value.
 """
 
 
 def groups(sizes: Sizes) -> tuple[Sizes, Facts]:
-    """In a finite instance the groups are all sets of `MIN_ISR` replicas."""
+    """In a finite instance the groups are all sets of min.insync.replicas replicas."""
     replicas = sizes[Replica.name]
-    found = list(combinations(range(replicas), min(MIN_ISR, replicas)))
+    found = list(combinations(range(replicas), min(sizes.get("MinIsr", MIN_ISR), replicas)))
     return {Group.name: len(found)}, {member.name: frozenset((n, r) for n, group in enumerate(found) for r in group)}
 
 
@@ -137,6 +137,7 @@ MODEL = Model(
         ),
     ),
     frame=groups,
+    bounds=(Bound("MinIsr", Sort("MinIsr"), optional=True),),
     redundant=REDUNDANT,
     proved=True,
 )

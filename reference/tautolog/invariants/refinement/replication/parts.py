@@ -1,0 +1,219 @@
+"""Cuts the history of a partition into parts, and samples the records of each.
+
+An instance of the model has fixed replicas and a fixed minimum ISR, and begins with empty logs. So a part begins at a
+decision that names a leader, and has only the records behind the end of that leader's log. The replicas agree on
+those: none has any yet.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from tautolog.core.metadata.records import NO_LEADER
+from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, View
+from tautolog.invariants.refinement.subjects import UnknownStep
+
+MAX_CHANGES: Final = 40
+"""After so many changes of its leader or its ISR, a partition gets a new part. That keeps the model's states small."""
+SAMPLE: Final = 6
+"""The number of records in a part that are near no change of a role."""
+DELETED: Final = -2
+"""In place of the epoch of a record that retention has deleted."""
+
+
+class Cut(StrEnum):
+    """Why a new part begins, although the model has followed each step."""
+
+    REPLICAS = "the replicas of the partition have changed"
+    MIN_ISR = "min.insync.replicas has changed"
+    SIZE = "the part has reached its maximum size"
+    PENDING = "the metadata log does not have this state of the partition"
+
+
+class End(StrEnum):
+    """The only causes for which a part may end at a step that the model does not have."""
+
+    UNCLEAN_ELECTION = "a config or an operator has allowed an unclean election"
+    ELIGIBLE_LOST = "a fault has taken records from an eligible replica, and the new leader is not eligible"
+    LAST_FOLLOWER = "with min.insync.replicas=1, the last follower has replaced a leader that stayed away"
+    LONGEST_LOG = "a comparison of the logs has elected a replica that is not eligible, but has all committed records"
+    LEFT_TOGETHER = "several replicas have left the ISR at once, and the model keeps only the last ones eligible"
+    DAMAGE = "a fault has damaged the files of a replica"
+    TRUNCATION_UNDONE = "a power cut has undone a truncation"
+    TRUNCATION_INTERRUPTED = "an election has interrupted a truncation that needed several requests"
+
+
+class Stop(Exception):  # noqa: N818  # it is no error
+    """The model cannot follow a step, for a listed cause or for none."""
+
+    def __init__(self, cause: End | UnknownStep, time_ns: int) -> None:
+        super().__init__(cause)
+        self.cause = cause
+        self.time_ns = time_ns
+
+
+class Change(NamedTuple):
+    """A state of a replica, with the one before it. `epoch` is the highest leader epoch that the replica has known."""
+
+    epoch: int
+    number: int
+    view: View
+    before: View | None
+
+
+def changes_of(history: PartitionHistory) -> list[Change]:
+    """Return the changes of all replicas, in the order of the trace."""
+    changes: list[Change] = []
+    latest: dict[int, Change] = {}
+    for view in history.views:
+        last = latest.get(view.node_id)
+        if last is not None and _has_unseen_write(last.view, view, changes):
+            written = last.view._replace(end=view.end, epochs=view.epochs)
+            last = Change(last.epoch, len(changes), written, last.view)
+            changes.append(last)
+        if last is None:
+            latest[view.node_id] = Change(view.epoch, len(changes), view, None)
+        else:
+            latest[view.node_id] = Change(max(view.epoch, last.epoch), len(changes), view, last.view)
+        changes.append(latest[view.node_id])
+    return sorted(changes, key=lambda change: change[:2])
+
+
+def _has_unseen_write(last: View, view: View, changes: Sequence[Change]) -> bool:
+    """Whether a process has ended in the middle of an append, so that only its successor shows these records."""
+    if view.process == last.process or view.end <= max(last.end, view.start):
+        return False
+    record = view.end - 1, view.epoch_at(view.end - 1)
+    return not any(change.view.node_id == view.node_id and change.view.has(*record) for change in changes)
+
+
+class Part:
+    """The decisions from `first` on and the changes that one instance of the model can follow.
+
+    `following` is the decision that does not fit, for the reason `cut`.
+    """
+
+    def __init__(self, decisions: Sequence[Decision], first: int, changes: Sequence[Change]) -> None:
+        start = decisions[first]
+        end, self.cut = _end(decisions, first)
+        self.decisions = decisions[first:end]
+        self.following = decisions[end] if end < len(decisions) else None
+        self.leaders = {decision.epoch: decision.leader for decision in self.decisions}
+        self.changes = [
+            change
+            for change in changes
+            if start.epoch <= change.epoch <= self.decisions[-1].epoch
+            and change.view.node_id in start.replicas
+            and not self._is_later(change.view)
+        ]
+        self.earlier: list[Change] = []
+        """The changes in the first epoch before its leader has entered this part."""
+        if first and decisions[first - 1].epoch == start.epoch:
+            entry = _entry(start, self.changes)
+            assert entry is not None, "`can_begin` has found it"
+            place = self.changes.index(entry)
+            self.earlier, self.changes = self.changes[:place], self.changes[place:]
+        leading = [change.view for change in self.changes if change.view.leader == change.view.node_id]
+        earlier = [_end_of_epochs_before(start.epoch, view) for view in leading]
+        self._lowest = max([*earlier, *(view.end for view in leading[:1] if first)], default=0)
+        """The part has no record below this offset."""
+        self.is_capped = self.following is not None and self.following.epoch == self.decisions[-1].epoch
+        """Whether the last leader goes on in the next part, so that its followers have records of that part, too."""
+        self._last_end = max((view.end for view in leading if view.epoch == self.decisions[-1].epoch), default=0)
+        self.selected = self._select(max((view.end for view in leading), default=0))
+        """The offsets of the records in the trace."""
+        self._logs: dict[tuple[object, ...], list[int]] = {}
+
+    def _is_later(self, view: View) -> bool:
+        """Whether this is a leader that already knows a decision behind the part."""
+        if view.leader != view.node_id:
+            return False
+        is_informed = self.following is not None and view.metadata_end >= self.following.metadata_end
+        return is_informed or view.partition_epoch > self.decisions[-1].partition_epoch
+
+    def _select(self, end: int) -> list[int]:
+        """Take the last and the next record, written and committed, at each change of a role, and a few others."""
+        needed: set[int] = set()
+        others: set[int] = set()
+        for _, _, view, before in self.changes:
+            others.add(view.end - 1)
+            if before is None:
+                needed.add(view.end)
+                continue
+            if (view.process, view.epoch) != (before.process, before.epoch) or view.end < before.end:
+                needed.update((before.end - 1, view.end - 1, view.end))
+            if before.leader == before.node_id and _leadership(view) != _leadership(before):
+                needed.update((before.high_watermark - 1, before.high_watermark, view.high_watermark - 1))
+        rest = sorted(offset for offset in others - needed if offset >= self._lowest)
+        needed.update(rest[:: len(rest) // SAMPLE + 1], rest[-1:])
+        return sorted(offset for offset in needed if self._lowest <= offset < end)
+
+    def count_below(self, offset: int) -> int:
+        """Return how many records of the trace are below an offset."""
+        return bisect_left(self.selected, offset)
+
+    def log_of(self, view: View | None) -> list[int]:
+        """Return the leader epoch of each record of the trace that a log has, or `DELETED`. Do not change the list."""
+        if view is None:
+            return []
+        key = self.count_below(view.start), self.count_below(view.end), view.epochs
+        if key not in self._logs:
+            log = self._logs[key] = [DELETED] * key[0]
+            for offset in self.selected[key[0] : key[1]]:
+                epoch = view.epoch_at(offset)
+                is_later = self.is_capped and epoch == self.decisions[-1].epoch and offset >= self._last_end
+                if epoch < self.decisions[0].epoch or is_later:
+                    break
+                log.append(epoch)
+        return self._logs[key]
+
+
+def can_begin(decisions: Sequence[Decision], first: int, changes: Sequence[Change]) -> bool:
+    """Whether a part can begin at a decision. Within an epoch, the leader must have worked with exactly that state."""
+    start = decisions[first]
+    if start.leader == NO_LEADER:
+        return False
+    if not first or decisions[first - 1].epoch != start.epoch:
+        return True
+    entry = _entry(start, changes)
+    if entry is None or entry.view.partition_epoch != start.partition_epoch:
+        return False
+    end, _ = _end(decisions, first)
+    return end == len(decisions) or entry.view.metadata_end < decisions[end].metadata_end
+
+
+def _entry(start: Decision, changes: Sequence[Change]) -> Change | None:
+    """Return the first change of the leader after it has applied a decision, with its configs."""
+    for change in changes:
+        view = change.view
+        is_leader = view.node_id == view.leader == start.leader and view.epoch == start.epoch
+        if is_leader and view.metadata_end >= start.metadata_end and view.min_isr == start.min_isr:
+            return change
+    return None
+
+
+def _end(decisions: Sequence[Decision], first: int) -> tuple[int, Cut]:
+    start = decisions[first]
+    for place in range(first, len(decisions)):
+        decision = decisions[place]
+        if decision.replicas != start.replicas:
+            return place, Cut.REPLICAS
+        if decision.min_isr != start.min_isr:
+            return place, Cut.MIN_ISR
+        if decision.partition_epoch > start.partition_epoch + MAX_CHANGES:
+            return place, Cut.SIZE
+    return len(decisions), Cut.PENDING
+
+
+def _leadership(view: View) -> tuple[object, ...]:
+    return view.process, view.epoch, view.partition_epoch, view.proposal, view.counted
+
+
+def _end_of_epochs_before(epoch: int, view: View) -> int:
+    """The offset behind the last record of this log that an earlier leader has written, or 0."""
+    if not view.epochs or view.epochs[0][0] >= epoch:
+        return 0
+    return next((offset for later, offset in view.epochs if later >= epoch), view.end)
