@@ -65,6 +65,7 @@ def pytest_configure(config):
     for name, (marker, _) in OPTIONAL_PLUGINS.items():
         if not config.pluginmanager.has_plugin(name):
             config.addinivalue_line("markers", f"{marker}: has no effect without its plugin")
+    config.addinivalue_line("markers", "nightly_search(cases): gets a fixed share of each night")
     reports.configure(config)
     sampling.configure(config)
     early_failures.configure(config)

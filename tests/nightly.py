@@ -1,12 +1,14 @@
 """Spends a budget of time on the tests that do more at night: `make nightly MINUTES=60`.
 
-In a turn, one process runs one test function at its full size, with fresh seeds. The tests take turns in a random order. The run ends
-on time, and says what it ran. Each failure comes with the command that repeats it, and makes the exit code 1.
+In a turn, one process runs one test function at its full size, with fresh seeds. The searches get a third of the time.
+The other tests continue the queue of the last night. The run ends on time, and says what it ran. Each failure comes
+with the command that repeats it, and makes the exit code 1.
 """
 
 import argparse
 import os
 import random
+import re
 import signal
 import subprocess
 import sys
@@ -21,6 +23,7 @@ from pathlib import Path
 import pytest
 
 from support import early_failures, nightly_tests, reports, sizes
+from support.nightly_turns import Queue, Turns
 
 TESTS = Path(__file__).parent
 OPTIONS = ("-m", "not apache_kafka", "--failures-at-once", "--tb=short", "--force-reruns=0", "-rs")
@@ -31,12 +34,14 @@ PASSED, FAILED, SKIPPED, STOPPED = "passed", "FAILED", "skipped", "stopped"
 
 
 class Night:
-    """Hands out turns to several threads. Only the first one takes long tests, so that the others give many tests a turn."""
+    """Runs turns in several threads."""
 
-    def __init__(self, tests, root, seconds):
+    def __init__(self, tests, root, seconds, queue):
         self._tests, self._root = tests, root
         self._end = time.monotonic() + seconds - STOP_S
-        self._waiting = {True: [], False: []}
+        self._order = Turns(tests, queue, seconds)
+        self._searched = {test.search: Counter() for test in tests if test.search}
+        """How many cases of each search have passed and failed."""
         self._lock = threading.Lock()
         self._interrupted = False
         self.turns = []
@@ -54,23 +59,16 @@ class Night:
             except KeyboardInterrupt:
                 self._interrupted = True
 
-    def _work(self, job):
-        while self.left_s() > 0 and (test := (job == 0 and self._next(long=True)) or self._next(long=False)):
-            self._turn(test.name, random.randrange(1, 10**9))
+    def _work(self, _job):
+        while self.left_s() > 0 and (test := self._next()):
+            self._turn(test, random.randrange(1, 10**9))
 
-    def _next(self, *, long):
-        """The next test that fits into the remaining time. No test gets a second turn while another one waits for its first."""
-
-        def fitting(tests):
-            return [one for one in tests if bool(one.minutes) == long and 60 * one.minutes <= self.left_s()]
-
+    def _next(self):
         with self._lock:
-            waiting = fitting(self._waiting[long]) or fitting(random.sample(self._tests, len(self._tests)))
-            self._waiting[long] = waiting[1:]
-            return waiting[0] if waiting else None
+            return self._order.begin(self.left_s())
 
-    def _turn(self, name, seed):
-        began = time.monotonic()
+    def _turn(self, test, seed):
+        name, began = test.name, time.monotonic()
         with tempfile.NamedTemporaryFile("r", encoding="utf-8") as early:
             code, output = self._pytest(name, seed, early.name)
             if failure := early.read():
@@ -84,6 +82,9 @@ class Night:
         else:
             result = PASSED if " passed" in output else SKIPPED
         with self._lock:
+            self._order.end(test, time.monotonic() - began, was_stopped=code is None)
+            if test.search:
+                self._searched[test.search] += count_cases(output)
             self.turns.append((name, result))
             self.repeats += repeats
             say(f"{result:8}{time.monotonic() - began:5.0f} s  seed {seed:<9}  {name}")
@@ -117,7 +118,22 @@ class Night:
         ended = {name for name, result in self.turns if result in {PASSED, FAILED}}
         counts = ", ".join(f"{results[result]} {result.lower()}" for result in (PASSED, FAILED, SKIPPED, STOPPED))
         lines = [f"turns: {counts}", f"{len(ended)} of {len(self._tests)} tests had a whole turn"]
+        for name, cases in self._searched.items():
+            lines.append(f"{name}: {cases['passed']} passed, {cases['failed']} failed")
+        if self._searched:
+            lines.append(f"the searches had {self._order.search_share():.0%} of the time")
         return "\n".join([*lines, *(reports.REPEAT + command for command in self.repeats)])
+
+
+def count_cases(output):
+    """The counts in the summary of pytest, which it also prints after an interrupt."""
+    summaries = re.findall(r"(?m)^[= ]*\d+ \w+.* in [\d.]+s", output) or [""]
+    return Counter({result: int(count) for count, result in re.findall(r"(\d+) (passed|failed)", summaries[-1])})
+
+
+def default_queue():
+    """It is outside the repository, so that it outlasts `make clean` and a new clone."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "tautolog", "nightly-queue.txt")
 
 
 def say(text):
@@ -131,14 +147,22 @@ def main(arguments=None, folder=TESTS):
     parser.add_argument(
         "--only", default="", metavar="TEXT", help="only the tests with this text in their path or name"
     )
+    parser.add_argument(
+        "--queue", type=Path, default=default_queue(), metavar="FILE", help="keeps the order (default: %(default)s)"
+    )
     options = parser.parse_args(arguments)
     if options.jobs < 1 or not 60 * options.minutes > STOP_S:
         parser.error(f"expected at least one job, and more than {STOP_S} seconds")
     began = time.monotonic()
-    tests = [test for test in nightly_tests.find(folder) if options.only in test.name]
+    all_tests = nightly_tests.find(folder)
+    tests = [test for test in all_tests if options.only in test.name]
     if not tests:
         parser.error(f"no test with a full size has {options.only!r} in its path or name")
-    night = Night(tests, folder.parent, 60 * options.minutes - (time.monotonic() - began))
+    try:
+        queue = Queue(options.queue, [test.name for test in all_tests if not test.search])
+    except OSError as error:
+        parser.error(f"--queue: {error}")
+    night = Night(tests, folder.parent, 60 * options.minutes - (time.monotonic() - began), queue)
     night.run(options.jobs)
     say(night.summary())
     if night.repeats:

@@ -42,4 +42,17 @@ jobs:
           sudo ln -s "$RUNNER_TEMP/seaweedfs/bin/weed" /usr/local/bin/
       - name: Allow user namespaces, because the tests with small disks and several hosts are skipped without them
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Restore the queue of the last night
+        if: matrix.target == 'nightly'
+        uses: actions/cache/restore@v4
+        with:
+          path: ~/.cache/tautolog/nightly-queue.txt
+          key: nightly-queue-${{ github.run_id }}-${{ github.run_attempt }} # a cache never changes, so each run has its own
+          restore-keys: nightly-queue-
       - run: make ${{ matrix.target }} MINUTES=330
+      - name: Save the queue, also after a failure
+        if: always() && matrix.target == 'nightly'
+        uses: actions/cache/save@v4
+        with:
+          path: ~/.cache/tautolog/nightly-queue.txt
+          key: nightly-queue-${{ github.run_id }}-${{ github.run_attempt }}

@@ -14,6 +14,8 @@ class Test(NamedTuple):
     """The node id of a function or a class, with all its cases."""
     minutes: float = 0
     """The argument of its mark `needs_minutes`."""
+    search: str = ""
+    """The argument of its mark `nightly_search`."""
 
 
 def definitions(tree):
@@ -49,11 +51,11 @@ def varying(tree, fixtures=()):
     return found
 
 
-def minutes_of(node):
+def argument_of(node, name, default):
     for mark in getattr(node, "decorator_list", ()):
-        if isinstance(mark, ast.Call) and ast.unparse(mark.func) == "needs_minutes":
+        if isinstance(mark, ast.Call) and ast.unparse(mark.func) == name:
             return ast.literal_eval(mark.args[0])
-    return 0
+    return default
 
 
 def find(folder):
@@ -74,5 +76,6 @@ def find(folder):
         names = varying(tree, inherited)
         for name, node in definitions(tree):
             if name in names and name.startswith(("test_", "Test")):
-                found.setdefault(f"{path.relative_to(folder.parent)}::{name}", minutes_of(node))
-    return [Test(*one) for one in found.items()]
+                marks = argument_of(node, "needs_minutes", 0), argument_of(node, "nightly_search", "")
+                found.setdefault(f"{path.relative_to(folder.parent)}::{name}", marks)
+    return [Test(name, *marks) for name, marks in found.items()]

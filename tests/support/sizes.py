@@ -52,3 +52,8 @@ def sweep(*, each=()):
     that stands for one bug, guide, proof or recorded conversation is no sweep. No case may depend on another one.
     """
     return pytest.mark.sweep(each=each)
+
+
+def nightly_search(cases):
+    """Marks a test that shares a third of each night with the other searches. `cases` names its cases in the summary."""
+    return pytest.mark.nightly_search(cases)

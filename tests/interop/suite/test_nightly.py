@@ -10,6 +10,7 @@ import pytest
 
 import nightly
 from support import nightly_tests, reports, sizes
+from support.nightly_turns import Queue
 
 TESTS = Path(__file__).parents[2]
 SOURCE = """
@@ -41,6 +42,7 @@ def test_long():
 @pytest.fixture
 def project(tmp_path, monkeypatch):
     monkeypatch.delenv(sizes.VARIABLE, raising=False)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.chdir(tmp_path)
     (tmp_path / "tests").mkdir()
     (tmp_path / "pytest.ini").write_text(f"[pytest]\npythonpath = {TESTS}\n")
@@ -58,9 +60,10 @@ def test_tests_that_depend_on_a_size_are_found(project):
 
 @pytest.mark.slow
 def test_night_names_its_failure_and_stops_a_test_when_the_time_is_over(project, monkeypatch):
-    monkeypatch.setattr(nightly.random, "sample", lambda tests, _: tests)
+    tests = nightly_tests.find(project / "tests")
+    (project / "queue").write_text("".join(f"{test.name}\n" for test in tests))
     monkeypatch.setattr(nightly.Night, "left_s", lambda _: 0 if (project / "begun").exists() else 60)
-    night = nightly.Night(nightly_tests.find(project / "tests"), project, 60)
+    night = nightly.Night(tests, project, 600, Queue(project / "queue", [test.name for test in tests]))
     night.run(1)
     assert night.summary().splitlines()[:2] == [
         "turns: 0 passed, 1 failed, 0 skipped, 1 stopped",
@@ -70,6 +73,35 @@ def test_night_names_its_failure_and_stops_a_test_when_the_time_is_over(project,
     command = command.replace(".venv/bin/python", shlex.quote(sys.executable))
     again = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=False)
     assert " 1 failed in " in again.stdout
+
+
+SEARCH = """
+import pytest
+from support.sizes import nightly_search, seeds
+
+@nightly_search("seeds of it")
+@pytest.mark.parametrize("seed", seeds(1, 4))
+def test_search(seed):
+    assert seed % 4
+
+def test_first(): seeds(1)
+def test_second(): seeds(1)
+"""
+
+
+def test_night_counts_the_cases_of_a_search_and_the_next_one_continues_its_queue(project, monkeypatch, capsys):
+    (project / "tests/test_it.py").write_text(SEARCH)
+    monkeypatch.setattr(nightly.Night, "left_s", lambda night: 60 if len(night.turns) < 2 else 0)
+    queued = set()
+    for _ in range(2):
+        assert nightly.main(["--minutes", "1", "--jobs", "1"], project / "tests") == 1
+        output = capsys.readouterr().out
+        queued.update(re.findall(r"(?m)^passed .*::(\w+)$", output))
+        summary = output.partition("turns: 1 passed, 1 failed")[2]
+        assert "\nseeds of it: 3 passed, 1 failed\n" in summary
+        assert re.search(r"repeat it: TAUTOLOG_TEST_SEED=\d+ .*::test_search\[\d+\]'\n$", summary)
+    assert queued == {"test_first", "test_second"}
+    assert (project / "cache/tautolog/nightly-queue.txt").exists()
 
 
 @pytest.mark.slow
