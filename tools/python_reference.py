@@ -42,6 +42,7 @@ HANDED_OUT = {
     "tautolog.testing": [
         "tautolog.testing.stateful.results.CallResult",
         "tautolog.testing.stateful.results.NumberedRecord",
+        "tautolog.invariants.model_reports.ModelReport",
         "tautolog.testing.run.Settings",
         "tautolog.testing.brokers.Brokers",
         "tautolog.testing.application.program.Program",

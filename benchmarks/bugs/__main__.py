@@ -6,6 +6,9 @@ For each bug, a new process runs a copy of the source with one seed after the ot
 only if the same seed holds without it. The exit code is 1 if too few bugs are found, if the median needs more than 60 seconds, or if
 `--shrink` leaves more than three faults in more than a tenth of the failures.
 
+The SET `models` counts the saved plans of known bugs that the formal models reject (`benchmarks/bugs/models.py`). Its
+exit code is 1 if they reject fewer than 40, or a plan whose protection is on.
+
 `python -m benchmarks.bugs.score` measures `KafkaMachine` with generated bugs instead.
 """
 
@@ -16,12 +19,12 @@ import math
 import sys
 from collections import Counter
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from benchmarks.bugs import sets
+from benchmarks.bugs import models, sets
 from benchmarks.bugs.measuring import FOUND, MISSED, SKIPPED, Measurement, Source
 from benchmarks.bugs.search import Order
 from benchmarks.bugs.sets import Bug, BugSet, Runs
@@ -31,6 +34,16 @@ from tautolog.core.runtime.protections import Protection
 KNOWN = BugSet({str(name): Bug(str(name)) for name in Protection}, least_found=0.88)
 MEDIAN_SECONDS = 60
 FEW_FAULTS = 3
+
+
+def _plans(parser: argparse.ArgumentParser, options: argparse.Namespace) -> BugSet:
+    given = {name for name, value in vars(options).items() if value != parser.get_default(name)}
+    if given - {"set", "names", "jobs"} or options.jobs < 1:
+        parser.error("the set models runs saved plans, so it takes only names and a positive --jobs")
+    saved = models.plans()
+    if unknown := set(options.names) - saved.keys():
+        parser.error(f"there is no plan {min(unknown)}; the names are: {', '.join(saved)}")
+    return KNOWN._replace(bugs={name: KNOWN.bugs[name] for name in options.names or saved})
 
 
 def _options() -> tuple[argparse.Namespace, BugSet]:
@@ -54,6 +67,8 @@ def _options() -> tuple[argparse.Namespace, BugSet]:
     parser.add_argument("--shrink", action="store_true", help="also make each failure of a profile smaller")
     options = parser.parse_intermixed_args()
     options.machine |= options.black_box
+    if options.set == "models":
+        return options, _plans(parser, options)
     if not 0 < options.seconds < math.inf or options.jobs < 1 or (options.first_seed or 0) < 0:
         parser.error("--seconds and --jobs must be positive, and --first-seed must not be negative")
     if options.tests and (options.profiles or options.shrink or options.first_seed or options.set == "known"):
@@ -67,7 +82,7 @@ def _options() -> tuple[argparse.Namespace, BugSet]:
     try:
         found = KNOWN if options.set == "known" else sets.read_set(ours.get(options.set, Path(options.set)))
     except FileNotFoundError:
-        parser.error(f"there is no set {options.set}; the names are: known, {', '.join(sorted(ours))}")
+        parser.error(f"there is no set {options.set}; the names are: known, models, {', '.join(sorted(ours))}")
     except (OSError, ValueError) as error:
         parser.error(f"{options.set}: {error}")
     if unknown := set(options.names) - found.bugs.keys():
@@ -124,6 +139,11 @@ def _conclude(results: Sequence[Measurement], least_found: float) -> bool:
 
 def main() -> int:
     options, (by_name, least_found) = _options()
+    if options.set == "models":
+        saved = models.plans()
+        with ProcessPoolExecutor(options.jobs) as processes:
+            measurements = processes.map(models.measure, by_name, [saved[name] for name in by_name])
+            return 0 if models.report(measurements, is_complete=not options.names) else 1
     bugs, results = by_name.values(), []
     with TemporaryDirectory(prefix="tautolog-bugs-") as folder, ThreadPoolExecutor(options.jobs) as pool:
         measured = pool.map(Source(Path(folder)).measure, bugs, [_order(bug, options) for bug in bugs])

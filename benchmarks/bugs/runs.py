@@ -97,7 +97,7 @@ def _machine(runs: Runs, seed: int, without: Sequence[str]) -> Finding:
     from tautolog.testing import KafkaMachine, SimulatedKafka  # only this kind needs Hypothesis
     from tautolog.testing.stateful import failures
 
-    target = SimulatedKafka(without=without, check_invariants=runs.check_invariants)
+    target = SimulatedKafka(without=without, check_invariants=runs.check_invariants, check_models=runs.check_invariants)
     try:
         with patch.object(failures, "report", lambda findings, _: "\n".join(failures.message(findings))):
             KafkaMachine.search(target, seconds=1e-9, seed=seed)

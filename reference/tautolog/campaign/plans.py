@@ -6,6 +6,8 @@ A plan of release 0.4 may also name a `drill`, which is a test now and does not 
 The `settings` are `fsync`, the random decisions that are `constant`, and the version of
 Tautolog that made the plan. They can also have `configs`, which replace configs of the brokers, `models`: the steps of the brokers must be
 steps of these models, and `members`: consumer options of members of a group.
+The models in `check_models` check as much of the run as they can follow. A plan has their names, so that it gets no
+model of a later release.
 With `checks` set to `clients`, no check inside of the brokers ends the run.
 With `linearizable`, the checkers also forbid `log-nonlinearizable`. Plans up to release 0.9 lack it,
 and keep their verdicts.
@@ -34,6 +36,8 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.protections import Protection
 from tautolog.drawing.watching import Watch
 from tautolog.invariants.choice import Checks
+from tautolog.invariants.models import chosen_models
+from tautolog.invariants.refinement.cluster import MODELS
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices, Constant, Seeded
 from tautolog.sim.faults import FAULTS
@@ -49,6 +53,7 @@ SETTINGS: Final = (
     "tautolog",
     "configs",
     "models",
+    "check_models",
     "members",
     "checks",
     "linearizable",
@@ -68,8 +73,6 @@ WORKLOAD: Final = (
     "drill",
 )
 MOST_BROKERS: Final = 99
-MODELS: Final = ("quorum", "replication-elr", "groups")
-"""The models that a plan can name."""
 MEMBER_OPTIONS: Final = {"instance_id": (str, NoneType), "session_timeout_ms": (int,), "max_poll_interval_ms": (int,)}
 """The options of a group's member that a plan can set."""
 _OF_BROKERS: Final = ("disk", "directory", "store", "cluster")
@@ -77,12 +80,18 @@ _OF_BROKERS: Final = ("disk", "directory", "store", "cluster")
 
 
 def run_plan(
-    plan: Plan, watch: Watch | None = None, *, all_clients: bool = False, events: list[TimedEvent] | None = None
+    plan: Plan,
+    watch: Watch | None = None,
+    *,
+    all_clients: bool = False,
+    events: list[TimedEvent] | None = None,
+    traced: bool = False,
 ) -> Result:
     """Run a plan. The result has the same digest as the plan, if the code is the same. Raises `PlanError`.
 
     `watch` observes the run, and does not change it. A client of the plan that the run does not have is left out, or with
-    `all_clients` an error. `events` receives the events to which faults can be tied.
+    `all_clients` an error. `events` receives the events to which faults can be tied. With `traced`, the result has the
+    traces of model events.
     """
     work, fsync, constant = plan.workload, plan.settings.get("fsync"), plan.settings.get("constant")
     if "test" in work:
@@ -106,7 +115,11 @@ def run_plan(
         raise PlanError(f"has a wrong setting 'configs': {wrong}")
     models = plan.settings.get("models", [])
     if not isinstance(models, list) or any(name not in MODELS for name in models):
-        raise PlanError(f"has a wrong setting 'models': {models}")
+        raise PlanError(f"has a wrong setting 'models': {models}; expected a list of names among {', '.join(MODELS)}")
+    try:
+        check_models = chosen_models(plan.settings.get("check_models", False))
+    except ValueError as error:
+        raise PlanError(f"has a wrong setting 'check_models': {plan.settings['check_models']}; {error}") from None
     members = plan.settings.get("members", {})
     if not isinstance(members, dict) or not all(map(_is_member, members.values())):
         raise PlanError(f"has a wrong setting 'members': {members}")
@@ -158,6 +171,8 @@ def run_plan(
         clients=work["clients"],
         configs=configs,
         models=models,
+        check_models=check_models,
+        traced=traced,
         members=members,
         mix=_mix(plan, choices),
         checks=None if checks is None else Checks.CLIENTS,
@@ -212,8 +227,8 @@ def _mix(plan: Plan, choices: Choices) -> Mix | None:
     focus = work.get("focus", Focus.ANY)
     if focus not in list(Focus):
         raise PlanError(f"has a workload with a wrong 'focus': {focus}; there are {', '.join(Focus)}")
-    if plan.settings.get("members") or plan.settings.get("models"):
-        raise PlanError("has 'members' or 'models', but the profile swarm has none")
+    if plan.settings.get("members"):
+        raise PlanError("has 'members', but the profile swarm has none")
     fsync = Fsync(plan.settings["fsync"])
     mix = draw_mix(
         choices,

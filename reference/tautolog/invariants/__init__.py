@@ -9,7 +9,7 @@ disk, and not the broker, whether data is durable. A run makes limits tiny by gi
 | `cluster`, `coordinators` | the quorum and the controller; groups and transactions |
 | `requests` | authorization, connections, and that a client which follows the protocol gets no fatal error without a reason |
 | `loading` | that a restart would load the state that the broker has in its memory |
-| `refinement` | that the run conforms to the models |
+| `refinement` | translates a run into steps of the models, which `models.py` checks |
 
 * An unclean election may lose committed records. After it, the replicas are compared only from the end of the new leader's log on. It
   must not lose a record that is published in the object store.
@@ -59,7 +59,7 @@ class Heard(NamedTuple):
 class Check:
     """One check for the whole cluster of a run. Its methods raise `CheckFailed`, and never change the run."""
 
-    def watch(self, broker: Broker, disk: SimDisk) -> None:
+    def watch(self, broker: Broker, disk: SimDisk, /) -> None:
         """Observe a new process of a broker. It has not started yet."""
 
     def look(self, running: Running) -> None:

@@ -68,7 +68,10 @@ class Guarantee(StrEnum):
 OF_MODELS = {
     "quorum": Guarantee.LEGAL_ELECTIONS,
     "replication-elr": Guarantee.RECORDS_SURVIVE,
+    "transactions": Guarantee.ATOMIC_TRANSACTIONS,
+    "groups-848": Guarantee.ONE_OWNER,
     "groups": Guarantee.FENCED_MEMBER,
+    "idempotence": Guarantee.IDEMPOTENCE,
 }
 """For each model, the guarantee that is in danger if a run takes a step that the model does not allow."""
 

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from benchmarks.bugs import measuring, score
+from benchmarks.bugs import measuring, models, score
 from benchmarks.bugs.__main__ import main
 from benchmarks.bugs.measuring import Source
 from benchmarks.bugs.search import CRASH, HOLDS, TIME_OVER, VIOLATED, Order, Stop
@@ -32,6 +32,18 @@ def measure(tmp_path, monkeypatch, capsys):
         return main(), capsys.readouterr().out.splitlines()
 
     return command
+
+
+@pytest.mark.slow
+def test_plan_counts_only_if_a_model_rejects_its_bug_and_not_its_protection(monkeypatch, capsys):
+    monkeypatch.setattr(sys, "argv", ["bugs", "models", "QUORUM_PRE_VOTE"])
+    assert main() == 0
+    assert "the models reject 1 of 1 plans, and 0 with the protection on\n    quorum: 1" in capsys.readouterr().out
+
+    alarm = models.Measurement("FIX", {"quorum": "wrong"}, {"quorum": "wrong"}, has_inner_checks=True)
+    assert not models.report([alarm], is_complete=False)
+    assert "the models reject 0 of 1 plans, and 1 with the protection on" in capsys.readouterr().out
+    assert not models.report([alarm._replace(false_alarms={})], is_complete=True)
 
 
 @pytest.mark.slow

@@ -36,28 +36,29 @@ from tautolog.invariants import Check, steps
 from tautolog.invariants.attaching import AttachedChecks, all_checks
 from tautolog.invariants.basic import BasicChecks
 from tautolog.invariants.choice import Checks
+from tautolog.invariants.model_reports import ModelReport, first_rejection
+from tautolog.invariants.models import ModelCheck, failure_of
 from tautolog.invariants.observer import Observer, Rule
+from tautolog.invariants.refinement.cluster import MODELS
 from tautolog.invariants.refinement.lines import files_of
 from tautolog.invariants.refinement.remote_storage import RemoteStorageTrace
 from tautolog.invariants.refinement.share import ShareTrace
 from tautolog.invariants.refinement.stored_records import StoredRecords
-from tautolog.invariants.refinement.traces import Traces, documents_of
+from tautolog.invariants.refinement.traces import documents_of
 from tautolog.net.server.node import Fsync
+from tautolog.sim.blame import SimulatorError
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.faults import Fault
-from tautolog.sim.guarantees import OF_MODELS, CheckFailed, guarantee_of
+from tautolog.sim.guarantees import CheckFailed, guarantee_of
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.sim.process import NodeFailed, State
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
-from tautolog_checkers import check_history
+from tautolog_checkers import Outcome, Verdict, check_history
 from tautolog_checkers.guarantees import broken_guarantee
 from tautolog_checkers.history.jsonl import read_lines
 from tautolog_checkers.history.problems import Problems
-from tautolog_modelcheck.conform.trace_file import parse_trace
-from tautolog_modelcheck.conform.validate import Validator
-from tautolog_spec.models import load
 
 TOPICS: Final = {"orders": 3, "audit": 1}
 STOP_MS: Final = 12_000
@@ -91,7 +92,9 @@ class RunOptions:
     configs: Mapping[str, str] | None = None
     """These replace configs of the brokers."""
     models: Collection[str] = ()
-    """The whole run must conform to these models."""
+    """The whole run must conform to these models. If one cannot follow all of it, the verdict is unknown."""
+    check_models: Collection[str] | None = None
+    """These models check all that they can follow, instead of those that the kind of run has by default."""
     checks: Checks | None = None
     """Replaces the usual choice, unless the faults lose records on purpose: only the inner checks know which ones."""
     linearizable: bool = True
@@ -99,7 +102,7 @@ class RunOptions:
 
 
 class BaseRun(ABC):
-    """One run. A kind creates its participants with `_make_broker`, and then calls `_attach`."""
+    """One run. A kind creates its participants with `_make_broker`, and then attaches its checks."""
 
     participants: Participants
     checks: Checks
@@ -120,31 +123,29 @@ class BaseRun(ABC):
         self.before_faults: Callable[[World], None] = lambda _: None
         """Called at the moment from which faults can see events."""
         without = frozenset(map(Protection, self.without))
-        make_broker: Callable[..., Any] = partial(options.make_broker, without=without, reached=self.reached)
-        traced, models = options.traced, options.models
-        self._share = ShareTrace(lambda: self.world.now_ns, make_broker, sharing.GROUP)
-        self._remote = RemoteStorageTrace(self._share.make_broker, self.world.store)
-        make_broker = self._remote.make_broker
-        self._traces: Traces | None = None
-        self._stored: StoredRecords | None = None
-        if models or (traced and profile.traceable):
-            self._traces = Traces(lambda: self.world.now_ns, make_broker, next(iter(TOPICS)))
-            make_broker = self._traces.make_broker
-        elif traced:
-            self._stored = StoredRecords(make_broker)
-            make_broker = self._stored.make_broker
-        self._make_broker = make_broker
+        self._make_broker = partial(options.make_broker, without=without, reached=self.reached)
+        self._share = ShareTrace(lambda: world.now_ns, sharing.GROUP)
+        self._remote = RemoteStorageTrace(world.store)
+        self._stored = StoredRecords() if options.traced and not profile.traceable else None
+        self._reports: dict[str, ModelReport] = {}
 
-    def _attach(self, checks: Sequence[Check]) -> None:
+    def _attach(self, checks: Sequence[Check], usual_models: Collection[str] = ()) -> None:
         """Connect the participants to the checks and to the history."""
-        self._attached = AttachedChecks(self.world, self.participants.brokers, checks)
+        options = self._options
+        self._checked_models = usual_models if options.check_models is None else options.check_models
+        traced = MODELS if options.traced and self.profile.traceable else ()
+        self._models = ModelCheck(lambda: self.world.now_ns, [*options.models, *self._checked_models], traced)
+        of_models = [self._share, self._remote, self._models, *filter(None, [self._stored])]
+        self._attached = AttachedChecks(self.world, self.participants.brokers, [*of_models, *checks])
         self.participants.wanted = self._options.clients
         self.brokers = [broker.name for broker in self.participants.brokers]
         self.world.on_report = self._reported
         self.world.on_end = self.recorder.crashed
         self._draw_character()
 
-    def _attach_inner_checks(self, *rules: Callable[[Observer], Rule], loads_every: int = 1) -> None:
+    def _attach_inner_checks(
+        self, *rules: Callable[[Observer], Rule], loads_every: int = 1, usual_models: Collection[str] = ()
+    ) -> None:
         """Attach the checks that `checks` chooses. With all of them, the observer also has these `rules`."""
         checks: list[Check] = []
         if self.checks is Checks.ALL:
@@ -153,7 +154,7 @@ class BaseRun(ABC):
             checks = all_checks(self.world, self.participants.brokers, self._observer, loads_every=loads_every)
         elif self.checks is Checks.DAMAGE:
             checks = [BasicChecks()]
-        self._attach(checks)
+        self._attach(checks, usual_models)
         self.participants.on_answer = self._attached.heard
 
     def _rules_of_blackouts(self) -> list[Callable[[Observer], Rule]]:
@@ -240,17 +241,18 @@ class BaseRun(ABC):
             self._safety_phase()
             self._quiet_phase()
             self._check_records()
-            for model in self._options.models:
-                self._conform(model)
+            self._check_named_models()
         except NodeFailed as failure:
             if not isinstance(self.world.processes.get(failure.process), ServerProcess):
                 raise
-            error = failure.__cause__
-            named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
-            self.recorder.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
+            self._note_failure(failure)
         self.world.freeze()
-        self.recorder.close()
-        return self._check()
+        return self._result(self._verdict())
+
+    def _note_failure(self, failure: NodeFailed) -> None:
+        error = failure.__cause__
+        named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
+        self.recorder.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
 
     def _set_up(self) -> None:
         """Create the topics without faults."""
@@ -294,11 +296,9 @@ class BaseRun(ABC):
 
     def _safety_phase(self) -> None:
         self.participants.populate()
-        if (traces := self._traces) is not None:
-            for process in self.participants.senders:
-                process.on_step = lambda application: traces.observe_sender(application.client)
-            for process in self.participants.members:
-                process.on_step = lambda application: traces.observe_member(application.client)
+        if self._models.needs_clients:
+            for process in (*self.participants.senders, *self.participants.members):
+                process.on_step = lambda application: self._models.observe_client(application.client)
         faults = self._draw_faults() if self._options.plan is None else self._options.plan
         missing = {name for fault in faults for name in fault.target if name[0] != "@"} - self.world.machines.keys()
         if missing:
@@ -325,20 +325,17 @@ class BaseRun(ABC):
             losses = self._observer.rule(Blackouts).share_loss_ns if self._has_blackouts else {}
             for key, time_ns in losses.items():
                 self._share.end_at(key, time_ns)
-            self._share.check(self._shared_records())
-            self._remote.check()
+            reports = {"share": self._share.check(self._shared_records()), "remote-storage": self._remote.check()}
         except CheckFailed as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error
+        self._reports |= {model: report for model, report in reports.items() if report.checked or report.unchecked}
 
-    def _conform(self, model: str) -> None:
-        """Check that the brokers' steps are steps of a model."""
-        assert self._traces is not None
-        recording = parse_trace(self._traces.files()[model].decode().splitlines())
-        found = Validator(load(model), recording.bounds).run(recording)
-        if found.verdict == "violated":
-            node = next(event.node for event in recording.events if event.line == found.line)
-            text = f"model {model}: {found.reason}"
-            raise NodeFailed(node, CheckFailed(self.brokers.index(node) + 1, text, OF_MODELS[model]))
+    def _check_named_models(self) -> None:
+        """A plan that names a model asks for its finding, so that comes before those of the checkers."""
+        if self._options.models:
+            self._reports = self._models.reports() | self._reports
+            if rejection := first_rejection(self._reports[model] for model in self._options.models):
+                raise failure_of(rejection)
 
     def _quiet_phase(self) -> None:
         began_ns = self.world.now_ns
@@ -360,9 +357,33 @@ class BaseRun(ABC):
         """The digests of the brokers' disks."""
         return "".join(broker.disk.digest() for broker in self.participants.brokers)
 
-    def _check(self) -> Result:
+    def _check_history(self) -> Verdict:
+        return check_history(read_lines(self.recorder.history(), Problems(f"seed {self.seed}")))
+
+    def _verdict(self) -> Verdict:
+        """The other models decide only if nothing else is found, because other findings say what clients have lost."""
+        self.recorder.close()
+        verdict = self._check_history()
+        try:
+            if not self._reports.keys() >= set(self._models.models):
+                self._reports = self._models.reports() | self._reports
+        except SimulatorError as bug:
+            if verdict.outcome is not Outcome.VIOLATED:  # after a broken guarantee, a translator may get any input
+                raise
+            self._reports |= dict.fromkeys(self._models.models, ModelReport(ended=str(bug)))
+        if verdict.outcome is Outcome.VIOLATED:
+            return verdict
+        if rejection := first_rejection(self._reports.values()):
+            self._note_failure(failure_of(rejection))
+            return self._check_history()
+        ended = {model: self._reports[model].ended for model in self._options.models}
+        reasons = [f"the trace of {model} ends early: {reason}" for model, reason in ended.items() if reason]
+        if reasons and verdict.outcome is Outcome.HOLDS:
+            return attrs.evolve(verdict, outcome=Outcome.UNKNOWN, reason="; ".join(reasons))
+        return verdict
+
+    def _result(self, verdict: Verdict) -> Result:
         history = self.recorder.history()
-        verdict = check_history(read_lines(history, Problems(f"seed {self.seed}")))
         digest = digest_of(history, self.disk_digests())
         return Result(
             seed=self.seed,
@@ -385,6 +406,7 @@ class BaseRun(ABC):
                     "constant": [],
                     **({"linearizable": True} if self._options.linearizable else {}),
                     **({"checks": self.checks.value} if self.checks is Checks.CLIENTS else {}),
+                    **({"check_models": list(self._checked_models)} if self._checked_models else {}),
                     "tautolog": __version__,
                 },
                 without=self.without,
@@ -400,13 +422,12 @@ class BaseRun(ABC):
             .with_guarantee(broken_guarantee(verdict))
             .with_checksums(),
             traces=self._trace_files(),
+            models=self._reports,
         )
 
     def _trace_files(self) -> dict[str, bytes]:
-        if self._traces is not None:
-            files = self._traces.files()
-        elif self._stored is not None:
-            files = files_of(documents_of(self._stored))
-        else:
+        if not self._options.traced and not self._options.models:
             return {}
-        return files | files_of({"share": self._share.document(), "remote-storage": self._remote.document()})
+        files = self._models.files() if self._stored is None else files_of(documents_of(self._stored))
+        files |= files_of({"share": self._share.document(), "remote-storage": self._remote.document()})
+        return files | self._models.rejected_files()

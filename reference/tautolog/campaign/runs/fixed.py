@@ -48,7 +48,9 @@ class FixedRun(BaseRun):
 
     def _draw_blackouts(self) -> bool:
         """The models of whole protocols lose no committed record, so a run with their traces has none."""
-        is_usual = self._options.plan is None and self._options.checks in {None, Checks.ALL} and self._traces is None
+        options = self._options
+        has_traces = options.models or options.check_models or (options.traced and self.profile.traceable)
+        is_usual = options.plan is None and options.checks in {None, Checks.ALL} and not has_traces
         is_possible = is_usual and self.fsync is Fsync.INTERVAL and bool(self.profile.durable_faults)
         return is_possible and self.world.choices.stream("mix/blackout").happens(500_000)
 

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 import attrs
 
 from tautolog.campaign.old_names import OldResult
+from tautolog.invariants.model_reports import ModelReport
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog_checkers import Outcome, Verdict
@@ -46,6 +47,8 @@ class Result(OldResult):
     """Like `handlers`: how many fetches and Produce requests have taken the short path, and the long one."""
     absent: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
     """The `features`, `clients` and `members` that a replayed plan names, and that this run does not have."""
+    models: Mapping[str, ModelReport] = attrs.field(factory=dict)
+    """For each model, how many steps it has checked, why it has not checked the others, and what it has rejected."""
 
     @property
     def outcome(self) -> Outcome:

@@ -21,6 +21,7 @@ from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.swarm.pairs import planned_mix
 from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.invariants.choice import Checks
+from tautolog.invariants.refinement.cluster import DEFAULT_MODELS
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices
 from tautolog.sim.faults import Fault
@@ -87,7 +88,8 @@ class SwarmRun(DrawnRun):
         self._has_blackouts = mix.focus is Focus.BLACKOUT
         self.checks = Checks.ALL if self._has_blackouts else options.checks or Checks.ALL
         rules = [partial(ExpiryAllowances, shared=self.shared)] if Feature.GROUP_EXPIRY in mix else []
-        self._attach_inner_checks(*rules)
+        has_models = self.checks is Checks.ALL and not self._has_blackouts  # they lose no committed record
+        self._attach_inner_checks(*rules, usual_models=DEFAULT_MODELS if has_models else ())
 
     def _rules(self) -> str:
         if Feature.GROUP_EXPIRY in self.mix and self.checks is not Checks.ALL:

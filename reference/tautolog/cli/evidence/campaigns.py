@@ -24,6 +24,7 @@ from tautolog.cli.evidence import runs
 from tautolog.cli.printing import count
 from tautolog.common.extras import how_to_install
 from tautolog.core.runtime.situations import Situation
+from tautolog.invariants.model_reports import ModelReport, combined, reports_as_json
 from tautolog_checkers import Outcome
 
 VERDICTS = ("holds", "unknown", "violated")
@@ -77,6 +78,8 @@ class Totals:
         self.virtual_ms = 0
         self.faults: Counter[str] = Counter()
         self.reached: Counter[str] = Counter()
+        self.models: dict[str, ModelReport] = {}
+        """What each model has checked in the runs that are not violated."""
 
     def add_time(self) -> None:
         """Count the time up to now."""
@@ -89,6 +92,9 @@ class Totals:
         self.virtual_ms += result.virtual_ms
         self.faults.update(result.faults)
         self.reached.update(result.reached)
+        if result.outcome is not Outcome.VIOLATED:
+            for model, report in result.models.items():
+                self.models[model] = combined([self.models.get(model, ModelReport()), report])
 
     @property
     def seeds(self) -> int:
@@ -124,6 +130,7 @@ class Totals:
             "virtual_ms": self.virtual_ms,
             "faults": dict(self.faults.most_common()),
             "situations": {name: self.reached[name] for name in Situation},
+            "models": reports_as_json(self.models),
         }
 
     def print(self, *, missed: bool) -> None:
@@ -131,6 +138,7 @@ class Totals:
         from tautolog.sim.faults import NAMES
 
         printing.line(str(self))
+        runs.print_models(self.models)
         if self.seeds <= 1:  # its own line has the faults, and one run cannot reach much
             return
         faults = Counter({NAMES.name(kind): number for kind, number in self.faults.items()})
@@ -237,9 +245,8 @@ class Report:
         files: dict[str, Path] = {}
         try:
             files = runs.keep(result, self._out)  # before the shrinking, so that even kill -9 does not lose a failure
-            for model, content in result.traces.items():
-                assert self._trace is not None
-                runs.write(self._trace / f"{result.seed}-{model}.jsonl", content)
+            if self._trace is not None:
+                runs.write_traces(result, self._trace)
             # only the first failure is made smaller, because this takes time
             if result.outcome is Outcome.VIOLATED and self._totals.verdicts[Outcome.VIOLATED] == 1:
                 smaller: list[Result] = []

@@ -41,9 +41,22 @@ if TYPE_CHECKING:
 @click.option(
     "--html", "page", metavar="FILE", type=option_types.Path(path_type=Path), help="Draw the run as an HTML page."
 )
+@click.option(
+    "--trace",
+    metavar="DIR",
+    type=option_types.Path(path_type=Path),
+    help="Write the run as a trace of model events to DIR/SEED-MODEL.jsonl. 'tautolog conform' checks these files.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def replay(
-    path: Path, *, fixes: tuple[str, ...], tries: int | None, out: Path | None, page: Path | None, as_json: bool
+    path: Path,
+    *,
+    fixes: tuple[str, ...],
+    tries: int | None,
+    out: Path | None,
+    page: Path | None,
+    trace: Path | None,
+    as_json: bool,
 ) -> int:
     """Replay a failure from the PLAN file that `tautolog simulate` or a stateful test saved.
 
@@ -74,13 +87,15 @@ def replay(
     except PlanError as error:
         raise Usage(f"{error}{_advice(path)}") from error
     wanted = _with_fixes(plan, fixes)
+    if trace is not None:
+        runs.make_folder(trace, "--trace")
     must_fail = known is not None and str(path) in wanted.without
     has_drill = "drill" in plan.workload
     if tries is None:
         tries = KNOWN_BUG_TRIES if must_fail and not has_drill else 0
     watch = None if page is None else Watch()
     try:  # A client may leave with a feature that the user has removed. But a name that the user has typed must exist.
-        result, story = _run(wanted, watch, all_clients=_clients_were_edited(plan))
+        result, story = _run(wanted, watch, all_clients=_clients_were_edited(plan), traced=trace is not None)
     except PlanError as error:
         raise Usage(f"plan {path}: {error}") from error
     _warn_of_missing_parts(plan, result)
@@ -88,14 +103,16 @@ def replay(
     found = reproduce(
         wanted, tries, lambda variation: _run(variation)[0], result, partial(_tries, replayed=result.plan)
     )
-    if found.result is not result:  # the tries keep neither a picture nor a story
+    if found.result is not result:  # the tries keep no picture, no story and no traces
         watch = None if page is None else Watch()
-        result, story = _run(found.plan, watch)
+        result, story = _run(found.plan, watch, traced=trace is not None)
     if must_fail and not result.outcome:
         reason = f"{path} is disabled, but no run has shown its bug"
         result = attrs.evolve(result, verdict=attrs.evolve(result.verdict, outcome=Outcome.UNKNOWN, reason=reason))
     if page is not None and watch is not None:
         write(page, render_page(watch, result, f"{path.stem}: {result.outcome}"))
+    if trace is not None:
+        _write_traces(result, trace)
     files = {}
     if out is not None and result.outcome is Outcome.VIOLATED:
         runs.write(out, result.plan.text().encode())
@@ -107,6 +124,8 @@ def replay(
         printing.json_line({**runs.fields(result, files), "differences": changes, **searched})
     else:
         runs.print_result(result, files)
+        if result.outcome is not Outcome.VIOLATED:
+            runs.print_models(result.models, "  ")
         if "features" in plan.workload or found.plan is not wanted or any(fault.on for fault in plan.faults):
             for fault in result.struck:  # the plan does not say when and where these faults strike
                 printing.line(f"  fault: {fault}")
@@ -134,15 +153,29 @@ def _with_fixes(plan: Plan, fixes: tuple[str, ...]) -> Plan:
     return attrs.evolve(plan, without=[name for name in plan.without if name not in fixes])
 
 
-def _run(plan: Plan, watch: Watch | None = None, *, all_clients: bool = False) -> tuple[Result, list[str]]:
+def _run(
+    plan: Plan, watch: Watch | None = None, *, all_clients: bool = False, traced: bool = False
+) -> tuple[Result, list[str]]:
     """Return the result, and the lines that tell the steps of a stateful test."""
     from tautolog.campaign.plans import run_plan
 
     if "steps" in plan.workload:
         from tautolog.testing.stateful.replay import run_steps
 
-        return run_steps(plan, watch)
-    return run_plan(plan, watch, all_clients=all_clients), []
+        return run_steps(plan, watch, traced=traced)
+    return run_plan(plan, watch, all_clients=all_clients, traced=traced), []
+
+
+def _write_traces(result: Result, folder: Path) -> None:
+    """The verdict stays that of the plan, so a trace that ends early is only a warning."""
+    from tautolog.cli.evidence import runs
+    from tautolog.invariants.refinement.lines import why_shortened
+
+    runs.write_traces(result, folder)
+    if not result.traces:
+        printing.problem(f"{folder} got no trace, because no model describes a step of this run")
+    elif reason := why_shortened(result.traces):
+        printing.problem(reason)
 
 
 def _tries(plan: Plan, replayed: Plan) -> Iterator[Plan]:

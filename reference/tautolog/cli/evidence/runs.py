@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,6 +15,7 @@ from tautolog.cli.printing import count
 
 if TYPE_CHECKING:
     from tautolog.campaign.run import Result
+    from tautolog.invariants.model_reports import ModelReport
 
 FALLBACK = "tautolog-simulation"
 """The folder for runs that do not hold, if the user gave none."""
@@ -53,6 +55,12 @@ def keep(result: Result, out: Path | None) -> dict[str, Path]:
     return {"history": path, "picture": picture, "plan": plan}
 
 
+def write_traces(result: Result, folder: Path) -> None:
+    """Write the trace of each model."""
+    for model, content in result.traces.items():
+        write(folder / f"{result.seed}-{model}.jsonl", content)
+
+
 def write(path: Path, content: bytes) -> None:
     """Write a whole file, or keep the old one and end the command with one sentence. Half of a history would get a wrong verdict."""
     partial = path.with_name(f".{path.name}.{os.getpid()}")
@@ -68,6 +76,8 @@ def write(path: Path, content: bytes) -> None:
 
 def fields(result: Result, files: dict[str, Path]) -> dict[str, Any]:
     """The result of a run for `--json`. `files` has the path of each kind of file."""
+    from tautolog.invariants.model_reports import reports_as_json
+
     return {
         "seed": result.seed,
         "verdict": str(result.outcome),
@@ -85,12 +95,14 @@ def fields(result: Result, files: dict[str, Path]) -> dict[str, Any]:
         "faults": result.faults,
         "situations": list(result.reached),
         "anomalies": result.verdict.anomalies,
+        "models": reports_as_json(result.models),
         **{kind: str(files[kind]) if kind in files else None for kind in ("history", "picture", "plan")},
     }
 
 
 def print_result(result: Result, files: dict[str, Path]) -> None:
     """Print the result of a run. `files` has the path of each kind of file."""
+    from tautolog.invariants.model_reports import other_rejections
     from tautolog.sim.faults import NAMES
     from tautolog_checkers.guarantees import broken_guarantee
 
@@ -104,6 +116,8 @@ def print_result(result: Result, files: dict[str, Path]) -> None:
         if guarantee is not None:
             printing.line(f"  broken guarantee: {guarantee}")
         printing.line(f"  {'found' if result.outcome == 2 else 'unknown'}: {result.verdict.reason}")
+        for line in other_rejections(result.models, result.verdict.reason):
+            printing.line(f"  {line}")
         work = result.plan.workload
         if "features" in work:
             features = ", ".join(work["features"]) or "none"
@@ -112,3 +126,9 @@ def print_result(result: Result, files: dict[str, Path]) -> None:
             printing.line(f"  {kind}: {path}")
         if "plan" in files:
             printing.line(f"  replay: tautolog replay {shlex.quote(str(files['plan']))}")
+
+
+def print_models(reports: Mapping[str, ModelReport], indent: str = "") -> None:
+    """Print how much each model has checked."""
+    for model, report in reports.items():
+        printing.line(f"{indent}model {model}: {report}")

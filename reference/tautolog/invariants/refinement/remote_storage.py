@@ -12,7 +12,6 @@ A topic that was created without tiered storage is left out. After an offset has
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -25,15 +24,18 @@ from tautolog.core.remote import keys
 from tautolog.core.remote.keys import UploadName
 from tautolog.core.remote.segments import SEGMENT
 from tautolog.core.runtime.store_calls import Delete, Put, StoreRequest
+from tautolog.invariants import Check
+from tautolog.invariants.model_reports import ModelReport
 from tautolog.invariants.refinement.lines import Line, in_parts
 from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim import probes
+from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.object_store import SimStore
 from tautolog.sim.steps import after_each_step
-from tautolog_modelcheck.conform.trace_file import parse_trace
+from tautolog_modelcheck.conform.trace_file import recording_of
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load
 
@@ -81,11 +83,10 @@ class _Story:
     """The leader epochs that have begun with an unclean election."""
 
 
-class RemoteStorageTrace:
-    """The trace of one run. `make_broker` creates a broker."""
+class RemoteStorageTrace(Check):
+    """The trace of one run. It observes the brokers that have a store."""
 
-    def __init__(self, make_broker: Callable[..., Any], store: SimStore) -> None:
-        self._make_broker = make_broker
+    def __init__(self, store: SimStore) -> None:
         self._stories: dict[TopicIdPartition, _Story | None] = {}
         self._states: dict[Partition, _State] = {}
         self._metadata_end = 0
@@ -93,14 +94,9 @@ class RemoteStorageTrace:
         self._senders: dict[str, tuple[_Story, int]] = {}
         store.on_executed.append(self._executed)
 
-    def make_broker(self, *arguments: Any, **options: Any) -> Any:
-        """Create a broker, and observe it if it has a store."""
-        broker = self._make_broker(*arguments, **options)
-        if broker.object_store.url:
-            self._watch(broker)
-        return broker
-
-    def _watch(self, broker: Broker) -> None:
+    def watch(self, broker: Broker, _disk: SimDisk) -> None:
+        if not broker.object_store.url:
+            return
         self._brokers = max(self._brokers, broker.node_id)
         store, node_id = broker.object_store, broker.node_id
 
@@ -186,24 +182,27 @@ class RemoteStorageTrace:
             if story is not None
             for offset in sorted({one.batches[-1][1] - 1 for one in story.objects.values()})
         ]
-        return sorted(parts, key=lambda part: -len({line["action"] for line in part.lines}))[:MOST_OFFSETS]
+        return sorted(parts, key=lambda part: -len({line["action"] for line in part.lines}))
 
     def document(self) -> list[Line]:
         """Return the lines of the trace, or none if nothing was uploaded."""
-        return _document(self._parts(), self._brokers)
+        return _document(self._parts()[:MOST_OFFSETS], self._brokers)
 
-    def check(self) -> None:
+    def check(self) -> ModelReport:
         """Raise `CheckFailed` if the model does not allow the trace."""
-        parts = self._parts()
+        every_part = self._parts()
+        parts = every_part[:MOST_OFFSETS]
         if not parts:
-            return
+            return ModelReport()
         lines = _document(parts, self._brokers)
-        recording = parse_trace([json.dumps(line) for line in lines])
+        recording = recording_of(lines)
         found = Validator(load(MODEL), recording.bounds).run(recording)
         if found.verdict != "holds":
             part, line = parts[sum("part" in one for one in lines[: found.line])], lines[found.line - 1]
             text = f"{part.story.name}, offset {part.offset}: model {MODEL}: {found.reason}"
             raise CheckFailed(int(line["node"].rpartition("-")[2]), text, Guarantee.REMOTE_RECORDS)
+        others = sum(len(part.lines) for part in every_part[MOST_OFFSETS:])
+        return ModelReport(found.events, {f"the trace follows {MOST_OFFSETS} offsets": others} if others else {})
 
 
 def _document(parts: list[_Offset], brokers: int) -> list[Line]:

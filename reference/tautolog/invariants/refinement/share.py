@@ -11,19 +11,22 @@ The share coordinator never makes a finished record available again. In the trac
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from tautolog.core.broker import Broker
 from tautolog.core.share.batches import Batch, RecordState, Stored
 from tautolog.core.share.in_flight import Acknowledged, AcknowledgeType, AcquireLimits, InFlight, StateChanges
 from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
+from tautolog.invariants import Check
+from tautolog.invariants.model_reports import ModelReport, combined
 from tautolog.invariants.refinement.lines import Line, shortened
 from tautolog.sim import probes
+from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
-from tautolog_modelcheck.conform.trace_file import parse_trace
+from tautolog_modelcheck.conform.trace_file import recording_of
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load
 
@@ -135,20 +138,17 @@ class Term:
         self._advanced()
 
 
-class ShareTrace:
+class ShareTrace(Check):
     """The terms of the share-partitions of one run, or `only` of one group. They begin at offset 0, and no records are deleted."""
 
-    def __init__(self, now_ns: Callable[[], int], make_broker: Callable[..., Any], only: str | None = None) -> None:
+    def __init__(self, now_ns: Callable[[], int], only: str | None = None) -> None:
         self._only = only
         self._now_ns = now_ns
-        self._make_broker = make_broker
         self._terms: dict[Key, list[Term]] = {}
         self._fences: dict[tuple[Key, int], bool] = {}
+        self._forgotten = 0
 
-    def make_broker(self, *arguments: Any, **options: Any) -> Any:
-        """Create a broker, and observe its share-partitions."""
-        broker = self._make_broker(*arguments, **options)
-
+    def watch(self, broker: Broker, _disk: SimDisk) -> None:
         def observed_read(read: Callable[..., Any], key: Key, leader_epoch: int) -> Any:
             state = read(key, leader_epoch)
             if isinstance(state, Stored):
@@ -167,23 +167,28 @@ class ShareTrace:
 
         probes.SHARE_LEADER_BEGIN.around(broker.share_fetches.leader, observed)
         probes.SHARE_COORDINATOR_READ.around(broker.share_coordinator, observed_read)
-        return broker
 
-    def check(self, records: Mapping[int, Container[int]] | None = None) -> None:
+    def check(self, records: Mapping[int, Container[int]] | None = None) -> ModelReport:
         """Raise `CheckFailed` unless the model allows the events of each record.
 
         `records` has the offsets of each partition's records, if other offsets are markers or aborted.
         """
+        reports = [ModelReport(unchecked={"a power cut has taken the stored state": self._forgotten})]
         for key, terms in self._terms.items():
             for offset in _offsets(terms):
                 if records is not None and offset not in records.get(key.partition, ()):
                     continue
-                if rejected := _rejected(terms, offset):
+                lines = _lines(terms, [offset])
+                if rejected := _rejected(terms, offset, lines):
                     raise rejected
+                reports.append(_report(terms, offset, lines))
+        return combined(reports)
 
     def end_at(self, key: Key, time_ns: int) -> None:
         """Forget the terms of a share-partition after a power cut has taken its stored state, because the model loses none."""
         if key in self._terms:
+            later = [term for term in self._terms[key] if term.began_ns >= time_ns]
+            self._forgotten += sum(len(events) for term in later for events in term.events.values())
             self._terms[key] = [term for term in self._terms[key] if term.began_ns < time_ns]
 
     def has_acquired(self, partition: int, offset: int, since_ns: int) -> bool:
@@ -196,7 +201,8 @@ class ShareTrace:
         """The lines of a trace with some records of one share-partition: those that the model rejects, or that have most kinds of events."""
 
         def rank(terms: list[Term], offset: int) -> tuple[bool, int]:
-            return _rejected(terms, offset) is not None, len({line.get("action") for line in _lines(terms, [offset])})
+            lines = _lines(terms, [offset])
+            return _rejected(terms, offset, lines) is not None, len({line.get("action") for line in lines})
 
         ranked = [
             (sorted(((rank(terms, offset), offset) for offset in _offsets(terms)), reverse=True), terms)
@@ -271,11 +277,18 @@ def _lines(terms: list[Term], offsets: list[int]) -> list[Line]:
     return [{"model": "share", "bounds": bounds}, *lines]
 
 
-def _rejected(terms: list[Term], offset: int) -> CheckFailed | None:
+def _report(terms: list[Term], offset: int, lines: list[Line]) -> ModelReport:
+    """Count the events of a record in the terms that its trace has, and in the later ones."""
+    followed = 1 + sum(line.get("action") == "change_leader" for line in lines)
+    events = [len(term.events.get(offset, ())) for term in terms]
+    ended = lines[-1].get("shortened", "")
+    return ModelReport(sum(events[:followed]), {ended: sum(events[followed:])}, ended)
+
+
+def _rejected(terms: list[Term], offset: int, lines: list[Line]) -> CheckFailed | None:
     """The first event of a record that the model does not allow, or None."""
-    lines = _lines(terms, [offset])
     bare = [{name: value for name, value in line.items() if name != "time"} for line in lines]  # the order is known
-    recording = parse_trace(map(json.dumps, bare))
+    recording = recording_of(bare)
     found = _validator(**recording.bounds).run(recording)
     if found.verdict != "violated":
         return None
@@ -292,5 +305,5 @@ def _parameters(action: str) -> list[str]:
 
 @lru_cache
 def _validator(**bounds: int) -> Validator:
-    """A validator compiles each step once. The bounds have minimums, so that most records use the same validator."""
+    """The bounds have minimums, so that most records use the same validator."""
     return Validator(load("share"), bounds)

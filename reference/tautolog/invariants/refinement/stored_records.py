@@ -29,6 +29,7 @@ from tautolog.core.metadata.records import (
 )
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Reply
+from tautolog.invariants import Check
 from tautolog.invariants.refinement.lines import Line, in_parts
 from tautolog.invariants.refinement.stored_files import StoredFiles, StoredPartition
 from tautolog.invariants.replicas.durable import PARTITION
@@ -212,19 +213,16 @@ class _Disk:
                 self.changed.add(manifest.PREFIX if path.startswith(manifest.PREFIX) else _folder_of(path))
 
 
-class StoredRecords:
-    """The stories of one run. `make_broker` creates a broker."""
+class StoredRecords(Check):
+    """The stories of one run."""
 
-    def __init__(self, make_broker: Callable[..., Any]) -> None:
-        self._make_broker = make_broker
+    def __init__(self) -> None:
         self._stories: dict[str, Story] = {}
         self._disks: dict[SimDisk, _Disk] = {}
         self._node_ids: list[int] = []
         self._cause = Cause.STEP
 
-    def make_broker(self, disk: SimDisk, *arguments: Any, **options: Any) -> Any:
-        """Create a broker, and observe it and its disk."""
-        broker = self._make_broker(disk, *arguments, **options)
+    def watch(self, broker: Broker, disk: SimDisk) -> None:
         known = self._disks.get(disk) or self._watch(disk, broker)
         self._look(known, runs=False)
         known.broker = broker
@@ -232,7 +230,6 @@ class StoredRecords:
         probes.REPLICATION_PLACED.before(broker.replicas.replication, partial(self._placing, known))
         probes.CONTROLLER_WRITE.before(broker.controller, partial(self._deciding, broker))
         after_each_step(broker, partial(self._stepped, known))
-        return broker
 
     def document(self, kind: type[Part]) -> list[Line]:
         """Return the lines of a trace, or none if no record was committed."""

@@ -16,6 +16,7 @@ from typing import Any, Concatenate, Final, NoReturn, ParamSpec, Self, cast
 
 from tautolog.common.fault_names import FaultNames
 from tautolog.drawing.watching import Watch
+from tautolog.invariants.model_reports import ModelReport
 from tautolog.sim.blame import SimulatorError
 from tautolog.sim.choices import Seeded
 from tautolog.sim.plan import Plan, PlanError
@@ -129,6 +130,7 @@ class Cluster:
 
     _repeated_plan = Plan(0)
     """A run that repeats a plan gets its placement and its timing."""
+    _is_traced = False
 
     def __init__(
         self,
@@ -157,7 +159,7 @@ class Cluster:
         placement, settings = Placement(self._repeated_plan.workload.get("placement", {})), None
         if isinstance(target, SimulatedKafka):
             timing = self._repeated_plan.settings.get("timing", 0)
-            transport = simulator = SimulatorTransport(target, seed, timing, placement, watch)
+            transport = simulator = SimulatorTransport(target, seed, timing, placement, watch, traced=self._is_traced)
             settings = simulator.known_settings
         else:
             transport = SocketTransport(target)
@@ -178,6 +180,7 @@ class Cluster:
         self._shrinks_alone = False
         """Whether a broken guarantee of a busy cluster ends a test of Hypothesis, which would take minutes to remove no rule."""
         self._ended = self._took_wrong_step = False
+        self._model_reports: dict[str, ModelReport] = {}
         self._earlier_error = sys.exception()
 
     def __enter__(self) -> Self:
@@ -196,6 +199,11 @@ class Cluster:
     def features(self) -> dict[str, int]:
         """The features of the workload, and how often the brokers have served each. With 0, a feature was not tested."""
         return {feature.name: feature.uses for feature in (self._work.features if self._work else ())}
+
+    @property
+    def model_reports(self) -> dict[str, ModelReport]:
+        """After a run with `check_models`: how many steps each model has checked, and why it has not checked others."""
+        return dict(self._model_reports)
 
     @property
     def lacks(self) -> frozenset[str]:
@@ -787,7 +795,7 @@ class Cluster:
             diagnosis = under_hypothesis.ending_the_search(unusable)
             diagnosis.add_note("\n".join(["steps:", *map(str, self._steps)]))  # they may have crashed the broker
             raise diagnosis from None
-        under_hypothesis.record_statistics(self.counts, findings.known_flaw)
+        under_hypothesis.record_statistics(self.counts, findings.known_flaw, findings.model_reports)
         if findings.is_violated:
             raise self._failure(findings)
         if error is not None:
@@ -855,6 +863,7 @@ class Cluster:
 
     def _finish(self, own_failure: str | None) -> failures.Findings:
         has_failed = own_failure is not None
+        transport = self._session.transport
         try:
             with self._ending_at_own_bugs():
                 findings = failures.Findings(
@@ -864,7 +873,9 @@ class Cluster:
                     self._simulated,
                     own_failure,
                     fail_on_known_flaws=self._fail_on_known_flaws,
+                    models=transport.models if isinstance(transport, SimulatorTransport) else None,
                 )
+            self._model_reports = findings.model_reports
             has_failed |= findings.is_violated
             return findings
         finally:
@@ -969,7 +980,8 @@ def _refusal(member: RecordedConsumer, producer: RecordedTransactions | None = N
 class Replay(Cluster):
     """Takes the steps of a plan again in the simulator."""
 
-    def __init__(self, target: SimulatedKafka, plan: Plan, watch: Watch | None) -> None:
+    def __init__(self, target: SimulatedKafka, plan: Plan, watch: Watch | None, *, traced: bool = False) -> None:
+        self._is_traced = traced
         self._repeated_plan, self._fail_on_known_flaws = plan, bool(plan.workload.get("fail_on_known_flaws"))
         self._begin(target, plan.seed, watch)
         if watch is not None:

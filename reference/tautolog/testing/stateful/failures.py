@@ -18,9 +18,12 @@ from tautolog import __version__
 from tautolog.campaign.run import Result
 from tautolog.drawing import page
 from tautolog.drawing.watching import Watch
+from tautolog.invariants.model_reports import ModelReport, first_rejection, other_rejections
+from tautolog.invariants.models import ModelCheck, failure_of
 from tautolog.sim.blame import SimulatorError
 from tautolog.sim.guarantees import CheckFailed, guarantee_of
 from tautolog.sim.plan import Plan
+from tautolog.sim.process import NodeFailed
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.saved import save
@@ -120,31 +123,57 @@ class Findings:
         own_failure: str | None,
         *,
         fail_on_known_flaws: bool,
+        models: ModelCheck | None = None,
     ) -> None:
         history, transport = session.history, session.transport
         self._failures = transport.failures if isinstance(transport, SimulatorTransport) else []
-        for failure, *_ in self._failures:
-            error = failure.__cause__
-            named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
-            history.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
-        history.note("cluster", "rules", RULES)
         self.session = session
+        for failure, *_ in self._failures:
+            self._note_failure(failure)
+        history.note("cluster", "rules", RULES)
         self.own_failure = own_failure
         self._fail_on_known_flaws = fail_on_known_flaws
         self._blame = session.model.blame()
         self._has_read_all = last_read is not None and last_read.ok and not session.unfinished
-        self.whole_history = history.lines()
         self._left_out = session.model.incomplete_topics()
-        self._checked_history = history.lines(self._left_out) if self._left_out else self.whole_history
-        self.of_checkers = check_history(read_lines(self._checked_history, Problems(NAME)), model="kafka")
+        self._check_history()
         # Only the simulator sees whether a request without a response has arrived.
         doubt = "; a late request would explain it, but its arrival was not seen" * transport.is_real
         flaws = (f"{violation.text} ({FLAW}); {violation.sighting}{doubt}" for violation in self._blame.of_protocol)
         self.known_flaw = next(flaws, None)
         self.cause, self.sighting = self._cause()
         """The one finding that is reported. A lost record breaks several guarantees, and later findings are mostly its consequences."""
+        self.model_reports: dict[str, ModelReport] = {}
+        if models is not None:
+            self._check_models(models)
         self.story = self._story(steps, last_read)
         self.plan = self._plan(steps, simulated)
+
+    def _note_failure(self, failure: NodeFailed) -> None:
+        error = failure.__cause__
+        named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
+        self.session.history.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
+
+    def _check_history(self) -> None:
+        history = self.session.history
+        self.whole_history = history.lines()
+        self._checked_history = history.lines(self._left_out) if self._left_out else self.whole_history
+        self.of_checkers = check_history(read_lines(self._checked_history, Problems(NAME)), model="kafka")
+
+    def _check_models(self, models: ModelCheck) -> None:
+        """A rejection is the cause only if nothing else is found, because other findings say what clients have lost."""
+        try:
+            self.model_reports = models.reports()
+        except SimulatorError as bug:
+            if self.cause is None:  # after a broken guarantee, a translator may get any input
+                raise
+            self.model_reports = dict.fromkeys(models.models, ModelReport(ended=str(bug)))
+        if self.cause is None and (rejection := first_rejection(self.model_reports.values())):
+            self._note_failure(failure_of(rejection))
+            self._check_history()
+            assert self.of_checkers.cause is not None
+            self.cause = attrs.evolve(self.of_checkers.cause, text=str(rejection))
+            self.sighting = Sighting(rejection.time_ns / MILLISECOND, f"broker-{rejection.node_id}")
 
     def about(self, violation: Violation) -> Findings:
         """The same run with another `cause`."""
@@ -316,6 +345,7 @@ class Findings:
             "tautolog": __version__,
         }
         settings |= {"check_invariants": True} if target.check_invariants else {}
+        settings |= {"check_models": transport.models.models} if transport.models.models else {}
         settings |= {"small_limits": True} if target.small_limits else {}
         settings |= {"timing": transport.timing} if transport.timing else {}
         digest = sha256(self.whole_history + "".join([*self.story, transport.disks()]).encode()).hexdigest()[:32]
@@ -341,6 +371,7 @@ class Findings:
             verdict=self.verdict,
             plan=self.plan,
             struck=transport.struck,
+            models=self.model_reports,
             seen=seen and (round(seen.at_ms * MILLISECOND), (seen.client,)),
         )
 
@@ -402,6 +433,7 @@ def message(findings: Findings) -> list[str]:
     found = ["Kafka has broken no guarantee"]
     if cause is not None:
         found = [f"broken guarantee: {guarantee_of_anomaly(cause)}", f"{cause.name}: {cause.text}"]
+        found += other_rejections(findings.model_reports, cause.text)
     return [*found, *course(findings)]
 
 

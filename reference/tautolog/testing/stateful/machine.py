@@ -57,7 +57,7 @@ MOST_LASTING_FAULTS: Final = 2
 SETUP_MS: Final = 30_000
 FIRST_TRANSACTIONAL: Final = "transactional-1"
 """The setup must not read the state of the machine, because the rule that starts the cluster may have changed it already."""
-_STOCK_TARGET: Final = SimulatedKafka(check_invariants=True)
+_STOCK_TARGET: Final = SimulatedKafka(check_invariants=True, check_models=True)
 
 
 class KafkaMachine(RuleBasedStateMachine):
@@ -77,7 +77,7 @@ class KafkaMachine(RuleBasedStateMachine):
 
     Args:
         target: as for `Cluster`. By default it is the attribute `target` of the class. The stock machine has
-            `SimulatedKafka(check_invariants=True)`, and a subclass `SimulatedKafka()`.
+            `SimulatedKafka(check_invariants=True, check_models=True)`, and a subclass `SimulatedKafka()`.
 
     Attributes:
         example_kinds: some of `busy`, `narrow`, `quiet` and `misbehaving`. The stock machine has all, and a subclass

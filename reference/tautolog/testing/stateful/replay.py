@@ -4,6 +4,7 @@ The `workload` of such a plan has the number of `brokers`, the `steps`, and perh
 The `settings` are `fsync`, `configs`, `check_invariants`, `small_limits` and the version of Tautolog. With `real`, the steps come from real brokers, and `finding` is the kind of their failure.
 The `workload` may then have an `excerpt`: fewer steps that are more likely to fail there again (`real/excerpt.py`).
 With the setting `test`, they come from that fixed test, whose single requests are not steps.
+`check_models` has the names of the models that check the run, so that saved steps get no model of a later release.
 The `placement` of the workload has the replicas of each created topic, and the setting `timing` the number of a try.
 """
 
@@ -21,6 +22,7 @@ from tautolog.drawing.watching import Watch
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.testing.stateful.cluster import STEPS, Cluster, Replay
 from tautolog.testing.stateful.real.transport import faults_of
+from tautolog.testing.stateful.simulator import SimulatorTransport
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog_checkers import Outcome
 
@@ -28,6 +30,7 @@ _SETTINGS: Final = (
     "fsync",
     "configs",
     "check_invariants",
+    "check_models",
     "small_limits",
     "timing",
     "tautolog",
@@ -39,11 +42,13 @@ _SETTINGS: Final = (
 _WORKLOAD: Final = ("brokers", "steps", "placement", "excerpt", "failure", "fail_on_known_flaws")
 
 
-def run_steps(plan: Plan, watch: Watch | None = None) -> tuple[Result, list[str]]:
+def run_steps(plan: Plan, watch: Watch | None = None, *, traced: bool = False) -> tuple[Result, list[str]]:
     """Return the result, and the lines that tell the steps. Raises `PlanError`."""
     target = _target(plan)
-    findings = Replay(target, plan, watch).run()
+    findings = Replay(target, plan, watch, traced=traced).run()
     result, own_failure = findings.result(), findings.own_failure
+    if traced and isinstance(transport := findings.session.transport, SimulatorTransport):
+        result = attrs.evolve(result, traces=transport.models.files() | transport.models.rejected_files())
     if own_failure is not None and not findings.is_violated and findings.plan.digest != plan.digest:
         reason = (
             f"the test had failed by itself ({own_failure}), and only the test can tell whether it fails in another run"
@@ -100,7 +105,7 @@ def _target(plan: Plan) -> SimulatedKafka:
     _check_steps(plan.workload["steps"])
     _check_steps(plan.workload.get("excerpt", []))
     options = {"config": plan.settings.get("configs", {}), "fsync": plan.settings.get("fsync", "always")}
-    options |= {name: plan.settings.get(name, False) for name in ("check_invariants", "small_limits")}
+    options |= {name: plan.settings.get(name, False) for name in ("check_invariants", "check_models", "small_limits")}
     try:
         return SimulatedKafka(plan.workload.get("brokers", 0), without=plan.without, **options)
     except ValueError as error:

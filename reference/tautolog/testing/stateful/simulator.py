@@ -22,6 +22,7 @@ from tautolog.core.runtime.protections import Protection
 from tautolog.drawing.watching import Watch
 from tautolog.invariants import steps
 from tautolog.invariants.attaching import AttachedChecks, all_checks
+from tautolog.invariants.models import OF_BROKERS, ModelCheck, chosen_models
 from tautolog.net.server.answers import OpenRequest
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.errors import ProtocolError
@@ -164,7 +165,14 @@ class SimulatorTransport:
     time_scale = 1
 
     def __init__(
-        self, target: SimulatedKafka, seed: int, timing: int, placement: Placement, watch: Watch | None
+        self,
+        target: SimulatedKafka,
+        seed: int,
+        timing: int,
+        placement: Placement,
+        watch: Watch | None,
+        *,
+        traced: bool = False,
     ) -> None:
         self.timing = timing
         """The number of a try, or 0. It changes the delays of the network and the disks, and the brokers' chance."""
@@ -195,6 +203,8 @@ class SimulatorTransport:
             checks = all_checks(self.world, brokers, self._observer, loads_every=_LOADS_EVERY)
             self._checks = AttachedChecks(self.world, brokers, checks)
             self._checks.keep_looking()
+        self.models = ModelCheck(self.now_ns, chosen_models(target.check_models), OF_BROKERS if traced else ())
+        AttachedChecks(self.world, self._cluster.brokers, [self.models])
         self.bootstrap: Sequence[tuple[str, int]] = self._cluster.bootstrap
         self._nodes: dict[str, ClientNode] = {}
         self._clients: dict[str, ClientProcess] = {}

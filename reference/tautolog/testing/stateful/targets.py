@@ -14,6 +14,7 @@ from tautolog.client.errors import InvalidInput
 from tautolog.common.passwords import takes_passwords
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.models import OF_BROKERS, chosen_models
 from tautolog.net.addresses import read_address
 from tautolog.net.refused import Refused
 from tautolog.net.security.client import ClientSecurity
@@ -45,6 +46,9 @@ class SimulatedKafka:
         check_invariants: whether the checks of `tautolog simulate` look into the brokers. Then the call during which a broker
             takes a wrong step ends the run, and raises `AssertionError`. It is off by default, except in the stock `KafkaMachine`.
         small_limits: whether the seed makes some internal limits tiny, so that a few records need a second buffer or slice.
+        check_models: whether the steps of the brokers must be steps of the [proved models](traces.md#checked-runs),
+            or the names of such models. `assert_holds` reports a step that one forbids. It is off by default,
+            except in the stock `KafkaMachine`, and does not depend on `check_invariants`.
 
     """
 
@@ -54,6 +58,7 @@ class SimulatedKafka:
     fsync: str = attrs.field(default="always", kw_only=True)
     check_invariants: bool = attrs.field(default=False, kw_only=True)
     small_limits: bool = attrs.field(default=False, kw_only=True)
+    check_models: bool | Sequence[str] = attrs.field(default=False, kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         if type(self.brokers) is not int or not 1 <= self.brokers <= MOST_BROKERS:
@@ -66,6 +71,10 @@ class SimulatedKafka:
         for name in ("check_invariants", "small_limits"):
             if type(value := getattr(self, name)) is not bool:
                 raise ValueError(f"{name}={value!r}: expected True or False")
+        try:
+            chosen_models(self.check_models, OF_BROKERS)
+        except ValueError as error:
+            raise ValueError(f"check_models={self.check_models!r}: {error}") from None
         if complaint := BrokerConfig.check(as_text(self.config)):
             raise ValueError(complaint)
 

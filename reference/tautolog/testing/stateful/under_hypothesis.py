@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any, Final, TypeVar, cast
 
+from tautolog.invariants.model_reports import ModelReport
 from tautolog.testing import terminal
 from tautolog.testing.stateful.model.late_requests import FLAW
 
@@ -64,11 +65,16 @@ def ending_the_search(error: _Error) -> _Error:
     return cast("_Error", both(*error.args))
 
 
-def record_statistics(counts: Mapping[str, int], known_flaw: str | None) -> None:
+def record_statistics(counts: Mapping[str, int], known_flaw: str | None, models: Mapping[str, ModelReport]) -> None:
     """For `--hypothesis-show-statistics`, which counts the examples with equal texts. So each count is rounded to a range."""
     if (hypothesis := _running_hypothesis()) is not None:
         terminal.count_work({"examples": 1, **counts})
-        for name, count in counts.items():
+        amounts = dict(counts)
+        for model, report in models.items():
+            amounts[f"steps that the model {model} has checked"] = report.checked
+            for reason, count in report.unchecked.items():
+                amounts[f"steps that the model {model} has not checked, because {reason}"] = count
+        for name, count in amounts.items():
             least = 10 ** (len(str(count)) - 1)
             hypothesis.event(name, f"{least} to {10 * least - 1}" if count else "none")
         if known_flaw is not None:

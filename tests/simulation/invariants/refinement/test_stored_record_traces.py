@@ -32,8 +32,14 @@ HEALING, DISKS = "replication-healing", "replication-disks"
 @pytest.fixture
 def traces(monkeypatch):
     """Returns the actions of both traces of a `World`, and why a model rejects its trace."""
-    stored = StoredRecords(Broker)
-    monkeypatch.setattr(ClusterWorld, "make_broker", stored.make_broker)
+    stored = StoredRecords()
+
+    def make_broker(disk, *arguments, **options):
+        broker = Broker(disk, *arguments, **options)
+        stored.watch(broker, disk)
+        return broker
+
+    monkeypatch.setattr(ClusterWorld, "make_broker", staticmethod(make_broker))
 
     def checked():
         documents = documents_of(stored)

@@ -242,7 +242,7 @@ def _target(address: str | None, options: dict[str, Any]) -> Target:
     others = {name: options[name] for name in ("prefix", "keep_topics", "time_scale")}
     try:
         if address is None:
-            return SimulatedKafka(without=options["without"], check_invariants=True)
+            return SimulatedKafka(without=options["without"], check_invariants=True, check_models=True)
         return ExternalKafka(address, client_config=options["command_config"], max_versions=versions, **lines, **others)
     except ValueError as error:
         raise Usage(in_options(str(error))) from None
