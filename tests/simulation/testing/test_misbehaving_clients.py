@@ -11,6 +11,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.api_keys import API_VERSIONS
 from tautolog.sim import plan
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka
+from tautolog.testing.stateful.background import INPUT
 from tautolog.testing.stateful.misbehaving import ALLOWED_CONFIGS, CLIENTS, PREFIX
 from tautolog.testing.stateful.replay import run_steps
 from tautolog.testing.stateful.scenarios import SubsystemScenario
@@ -37,6 +38,14 @@ def test_all_clients_hold_beside_each_other(lie):
     for seed in seeds(1, 5):
         misbehave(list(CLIENTS), size(1000, 5000), brokers=size(1, 3), seed=seed)
     assert senders >= {PREFIX + kind.name for kinds, _ in CLIENTS.values() for kind in kinds}
+
+
+def test_offsets_of_a_deleted_topic_are_not_missed():
+    with Cluster(SimulatedKafka(1)) as cluster:
+        cluster.start_workload(applications=["background-writer"], every_ms=1000, misbehaving=["stale transactions"])
+        cluster.wait(8000)
+        cluster.delete_topic(INPUT)
+        cluster.create_topic(INPUT, 2)
 
 
 def test_each_client_belongs_to_a_subsystem():

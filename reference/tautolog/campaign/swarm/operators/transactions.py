@@ -41,6 +41,13 @@ class Transactions(Operator):
         self._identities: list[tuple[int, int]] = []
         self._asked_to_commit: list[int] = []
         self._committed = -1
+        self._ids_of_topic: set[bytes] = set()
+        """The ids that the brokers had for the topic before the last acknowledged transaction."""
+
+    def _topic_ids(self) -> set[bytes]:
+        """The ids that the running brokers have for the topic."""
+        images = [node.image for node in map(self.cluster.node, self.cluster.ids) if node is not None]
+        return {image.topics[self._topic].topic_id for image in images if self._topic in image.topics}
 
     def step(self) -> Script[None]:
         """Run one transaction with a new epoch, as far as the faults allow. Some are left open."""
@@ -58,6 +65,7 @@ class Transactions(Operator):
             self.complain(f"it gave out {identity} after {self._identities}", Guarantee.UNIQUE_IDS)
         self._identities.append(identity)
         number = len(self._identities)
+        ids_of_topic = self._topic_ids()
         steps = [(broker, AddOffsetsToTxnRequest(name, *identity, name)), (of_group, self._commit(identity, number))]
         for to, body in steps:
             answer = yield from self.ask(to, body, until=4)
@@ -73,6 +81,7 @@ class Transactions(Operator):
             self.expect_error(answer, 0, *_FENCED)
             if commit and not error_of(answer):
                 self._committed = number
+                self._ids_of_topic = ids_of_topic
 
     def _commit(self, identity: tuple[int, int], offset: int) -> committing.TxnOffsetCommitRequest:
         parts = [committing.TxnOffsetCommitRequestPartition(0, offset)]
@@ -134,6 +143,8 @@ class Transactions(Operator):
             offset = None if of_group is None else (yield from self._check_offset(of_group, stable=True))
             if offset is None:
                 continue
-            if offset < self._committed and not (offset < 0 and self.cluster.offsets_expire):
+            # The deletion of a topic deletes its offsets.
+            may_be_gone = self.cluster.offsets_expire or not self._ids_of_topic <= self._topic_ids()
+            if offset < self._committed and not (offset < 0 and may_be_gone):
                 self.complain(f"the group has offset {offset}, not {self._committed}", Guarantee.COMMITTED_OFFSETS)
             return
