@@ -51,12 +51,14 @@ def mocks() -> list[Any]:
 def find_patchers() -> list[Any]:
     """The objects of `monkeypatch` and `mock.patch` that exist, because fixtures and decorators have made them."""
     kinds = _patcher_classes()
-    is_frozen = gc.get_freeze_count() > 0
-    gc.unfreeze()  # the search skips frozen objects
-    found = [one for one in gc.get_referrers(*kinds) if type(one) in kinds]
-    if is_frozen:
+    # The search skips frozen objects. `os` refers to `sys` and is older than any freeze, so its absence shows one.
+    # `gc.get_freeze_count` would take as long as a search of the whole heap.
+    referrers = gc.get_referrers(sys, *kinds)
+    if not any(referrer is vars(os) for referrer in referrers):
+        gc.unfreeze()
+        referrers = gc.get_referrers(*kinds)
         gc.freeze()
-    return found
+    return [referrer for referrer in referrers if type(referrer) in kinds]
 
 
 def _changes(patcher: Any) -> Iterator[tuple[Any, Step]]:
