@@ -47,7 +47,7 @@ jobs:
         uses: actions/cache/restore@v4
         with:
           path: ~/.cache/tautolog/nightly-queue.txt
-          key: nightly-queue-${{ github.run_id }}-${{ github.run_attempt }} # a cache never changes, so each run has its own
+          key: nightly-queue-${{ github.run_id }}-${{ github.run_attempt }} # a cache cannot be overwritten
           restore-keys: nightly-queue-
       - run: make ${{ matrix.target }} MINUTES=330
       - name: Save the queue, also after a failure

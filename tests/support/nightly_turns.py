@@ -11,7 +11,7 @@ USUAL_TURN_S = 60
 
 
 class Queue:
-    """The names of the tests in the order of their next turns, kept in a file. Without the file, the order is random."""
+    """The names of the tests in the order of their next turns, kept in a file. New names come first, shuffled."""
 
     def __init__(self, path, names):
         self._path = path
@@ -73,5 +73,5 @@ class Turns:
         return searches_s < SEARCH_SHARE * (searches_s + sum(map(self._charged_s, self._others.values())))
 
     def _charged_s(self, test):
-        """A running turn counts with its declared time, so the searches run beside a long test, and not only after it."""
+        """A running turn counts with its declared time, so the searches run beside a long test, not after it."""
         return self._spent_s[test] + self._running[test] * (60 * test.minutes or USUAL_TURN_S)

@@ -46,7 +46,7 @@ def needs_minutes(minutes):
 
 
 def sweep(*, each=()):
-    """Marks a test whose cases sweep over seeds, sizes or combinations. With `--sample`, as in `.ci/run`, two cases run.
+    """Marks a test whose cases sweep over seeds, sizes or combinations. With `--sample`, only two cases run.
 
     More cases run if that is needed for each value of the arguments in `each`, such as "store" or "case.store". A case
     that stands for one bug, guide, proof or recorded conversation is no sweep. No case may depend on another one.
@@ -55,5 +55,5 @@ def sweep(*, each=()):
 
 
 def nightly_search(cases):
-    """Marks a test that shares a third of each night with the other searches. `cases` names its cases in the summary."""
+    """Marks a test as one of the searches, which get a third of each night. The summary calls its cases `cases`."""
     return pytest.mark.nightly_search(cases)
