@@ -27,13 +27,15 @@ from tautolog.sim.machine import Machine
 from tautolog.sim.network import Link
 from tautolog.sim.object_store import StoreTrouble
 from tautolog.sim.process import Process, State
+from tautolog.sim.resolver import NameTrouble
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 
 OPTIONAL: Final = {"on": "", "skip": 0, "delay_us": 0, "lasting": False, "repairable": False}
 """The fields that a plan has only if they differ from these values. So the checksums of plans without them stay the same."""
-LASTING: Final = ("kill", "power-off", "cut", "cut-one-way", "isolate")
+DNS: Final = ("dns-slow", "dns-down")
+LASTING: Final = ("kill", "power-off", "cut", "cut-one-way", "isolate", *DNS)
 """The kinds of faults that can last."""
 _COORDINATORS: Final = ("groups", "transactions", "share_coordinator")
 _OWN_LOGS: Final = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC, "dlq.*")
@@ -133,6 +135,8 @@ def apply(world: World, fault: Fault) -> Callable[[], None]:
 def _keep(world: World, fault: Fault, *, stays: bool) -> None:
     """Decide whether the end of another fault on the same target can undo this one."""
     host, network = fault.target[0], world.network
+    if fault.kind in DNS:
+        return  # each one ends only itself
     if FAULTS[fault.kind].layer == "process":
         for process in world.processes.values():
             if host in {process.name, process.host}:
@@ -315,6 +319,16 @@ def _reload(world: World, fault: Fault) -> None:
         coordinator = getattr(node, _COORDINATORS[fault.amount % len(_COORDINATORS)], None)
         if coordinator is not None:
             process.loop.call_soon(process.server.driver.step, lambda _: node.after(0, coordinator.reload))
+
+
+def _dns(*, fails: bool) -> tuple[Act, Act]:
+    def trouble(world: World, fault: Fault) -> NameTrouble:
+        return NameTrouble(_machine(world, fault).host, max(fault.amount, 0), fails)
+
+    return (
+        lambda world, fault: world.name_troubles.append(trouble(world, fault)),
+        lambda world, fault: world.name_troubles.remove(trouble(world, fault)),
+    )
 
 
 # clocks
@@ -592,6 +606,14 @@ _KINDS: Final = (
         "reload", "cluster",
         "a coordinator forgets its state and loads it again, as after an exception; `amount` is 0 for groups, 1 for transactions, 2 for share states",
         _reload, _nothing, (0, 2), (0, 0),
+    ),
+    Kind(
+        "dns-slow", "cluster", "each lookup of its name by a broker takes `amount` ms longer",
+        *_dns(fails=False), (10, 10_000),
+    ),
+    Kind(
+        "dns-down", "cluster", "each lookup of its name by a broker fails after `amount` ms",
+        *_dns(fails=True), (0, 10_000),
     ),
     Kind("clock-drift", "clock", "`amount` parts per million fast", _drift, _end_drift, (-200_000, 200_000)),
     Kind("clock-forward", "clock", "the time of day is set `amount` ms ahead", _step_clock, _nothing, (1, 3_000_000)),

@@ -29,7 +29,8 @@ from tautolog.common.lookups import Query
 from tautolog.net.disk.cold_reads import ColdRead
 from tautolog.sim.disk import Sync
 from tautolog.sim.machine import LOCAL, LOCAL_NAMES, Machine, Tenant
-from tautolog.sim.scheduler import MICROSECOND, SECOND
+from tautolog.sim.resolver import Resolver
+from tautolog.sim.scheduler import MICROSECOND, MILLISECOND, SECOND
 from tautolog.sim.transport import Port, SimServer, SimTransport, SocketLoop
 
 T = TypeVar("T")
@@ -119,6 +120,7 @@ class SimLoop(SocketLoop):
         self.signals: dict[int, tuple[Callback, tuple[Any, ...]]] = {}
         self.transports = {}
         self._connected: dict[Any, SimTransport] = {}
+        self._resolver = Resolver(machine.site.name_troubles, self.find, self._after_thread)
         self._clock = self.machine.clock
         self._ready: deque[SimHandle] = deque()
         self._timers: list[tuple[float, int, SimHandle]] = []
@@ -411,7 +413,9 @@ class SimLoop(SocketLoop):
         if isinstance(owner, ColdRead):
             return self._read_in_thread(owner)
         if isinstance(owner, Query):
-            return self._look_up(owner.host, owner.port)
+            addresses: asyncio.Future[Any] = self._lookup_result()
+            self._resolver.in_own_thread(owner, addresses)
+            return addresses
         duration_ns = self.machine.schedule(owner, self.call_now) if isinstance(owner, Sync) else self.machine.sync_ns
         future: SimFuture[T] = self.create_future()
 
@@ -458,18 +462,16 @@ class SimLoop(SocketLoop):
 
     async def getaddrinfo(self, host: Any, port: Any, **_: Any) -> list[Any]:
         """The names of machines are their addresses."""
-        return self._entries(host, port)
+        result = self._lookup_result()
+        self._resolver.in_shared_thread(Query(host, port, {}), result)
+        return await result
 
-    def _entries(self, host: Any, port: Any) -> list[Any]:
-        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (self.find(host), int(port or 0)))]
+    def _lookup_result(self) -> asyncio.Future[list[Any]]:
+        # It takes no number, because the numbers decide the order in sets, and with it the digests of saved plans.
+        return SimFuture(loop=self)
 
-    def _look_up(self, host: Any, port: Any) -> asyncio.Future[Any]:
-        future: asyncio.Future[Any] = asyncio.Future(loop=self)
-        try:
-            future.set_result(self._entries(host, port))
-        except socket.gaierror as error:
-            future.set_exception(error)
-        return future
+    def _after_thread(self, milliseconds: int, callback: Callable[[None], None]) -> None:
+        self.scheduler.after(milliseconds * MILLISECOND, lambda _: self.call_now(callback))
 
     async def getnameinfo(self, sockaddr: Any, flags: int = 0) -> tuple[str, str]:  # noqa: ARG002  # same
         """The names of machines are their addresses."""

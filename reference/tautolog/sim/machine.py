@@ -16,6 +16,7 @@ from tautolog.core.runtime.ports import Instant
 from tautolog.sim.choices import Choices
 from tautolog.sim.disk import Directory, SimDisk, Sync
 from tautolog.sim.network import Connection, Network
+from tautolog.sim.resolver import NameTrouble
 from tautolog.sim.scheduler import MICROSECOND, MILLISECOND, Clock, Scheduler
 
 LOCAL: Final = "localhost"
@@ -41,6 +42,8 @@ class Site:
         self.machines: dict[str, Machine] = {}
         self.aliases: dict[str, dict[int, tuple[str, int]]] = {}
         """More addresses of servers: by a name and a port, the machine and its port. The name `LOCAL` is each machine itself."""
+        self.name_troubles: list[NameTrouble] = []
+        """The faults of DNS that have begun and not ended."""
         self.on_report: Callable[[str, str, str], None] = lambda _process, _level, _text: None
         """Called with each line that a process writes to its operator's log: process, level, text."""
         self.on_end: Callable[[str], None] = lambda _process: None

@@ -8,7 +8,7 @@ import pytest
 
 from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.healing.faults import draw_mistakes
-from tautolog.campaign.swarm.faults import draw_damaged_metadata, draw_faults
+from tautolog.campaign.swarm.faults import draw_damaged_metadata, draw_dns_faults, draw_faults
 from tautolog.campaign.swarm.features import Focus, draw_mix
 from tautolog.campaign.swarm.repairs import draw_damage
 from tautolog.campaign.swarm.tiering import draw_store_faults
@@ -59,6 +59,7 @@ def test_seeds_draw_valid_plans_with_every_kind_of_fault():
         faults = tuple(draw_faults(Seeded(seed).stream("faults"), mix, brokers, ["producer-1"], after_ms=100))
         faults += tuple(draw_damage(Seeded(seed).stream("damage"), mix, brokers, after_ms=100))
         faults += tuple(draw_damaged_metadata(Seeded(seed).stream("metadata"), mix, brokers, after_ms=100))
+        faults += tuple(draw_dns_faults(Seeded(seed).stream("dns"), mix, brokers, faults, after_ms=100))
         faults += tuple(draw_store_faults(Seeded(seed).stream("store"), mix, brokers, after_ms=100))
         faults += tuple(
             draw_mistakes(
@@ -90,6 +91,16 @@ def test_fault_of_a_second_broker_strikes_only_within_the_guarantees(cluster, fi
 def test_next_broker_may_lose_records_when_the_first_is_in_sync_again(cluster):
     faults = [(0, "power-off", 2), (3000, "power-off", 3)]
     assert struck(cluster, faults, Fsync.NEVER, run_ms=3010) == ["power-off"] * 2
+
+
+def test_name_stays_unknown_only_if_its_broker_is_gone(cluster):
+    faults = [
+        (0, "lasting dns-down", 2),
+        (1, "lasting kill", 2),
+        (2, "lasting dns-down", 3),
+        (3, "lasting dns-slow", 2),
+    ]
+    assert struck(cluster, faults) == ["kill", "dns-slow"]
 
 
 def test_no_disk_is_wiped_if_one_replica_can_commit(cluster):

@@ -1,5 +1,8 @@
 """Tests the effect of each fault on a real broker and on clients, during the fault and after it."""
 
+import socket
+from collections import Counter
+
 import pytest
 
 from support.clusters.sim_lab import BROKER, Lab
@@ -587,6 +590,44 @@ def test_clone_runs_with_the_same_node_id_until_the_end(lab):
     assert (twin.node.node_id, twin.node.quorum.directory_id) == (original.node_id, original.quorum.directory_id)
     lab.run(3000)
     assert twin.state is State.DOWN
+
+
+@covers("dns-slow", "dns-down")
+@pytest.mark.parametrize("kind", ["dns-slow", "dns-down"])
+def test_two_slow_lookups_keep_other_names_waiting(lab, kind):
+    lab.producer()
+    loop, began_ms, ends = lab.world.processes[BROKER].loop, lab.now_ms, []
+
+    async def look_up(host):
+        try:
+            await loop.getaddrinfo(host, 9092)
+        except socket.gaierror as error:
+            ends.append((host, round(lab.now_ms - began_ms, -2), error.errno))
+        else:
+            ends.append((host, round(lab.now_ms - began_ms, -2), None))
+
+    lab.fault(kind, BROKER, for_ms=500, amount=1000)
+    for host in (BROKER, PRODUCER, BROKER, PRODUCER, BROKER):
+        loop.create_task(look_up(host))
+    lab.run(1500)
+    slow = BROKER, 1000, socket.EAI_AGAIN if kind == "dns-down" else None
+    assert Counter(ends) == Counter([(PRODUCER, 0, None), slow, slow, (PRODUCER, 1000, None), (BROKER, 1000, None)])
+
+
+@pytest.mark.parametrize("kind", ["dns-slow", "dns-down"])
+@pytest.mark.parametrize("delay_ms", [1, 4000])
+def test_failover_needs_no_dns(kind, delay_ms):
+    with World(Seeded(1)) as world:
+        cluster = Cluster(world, 3)
+        cluster.start([])
+        world.run_for(3000)
+        dead, *others = sorted(cluster.brokers, key=lambda broker: broker.node.quorum.leader is None)
+        for broker in cluster.brokers:
+            apply(world, Fault(0, kind, (broker.host,), amount=delay_ms, lasting=True))
+        dead.kill()
+        node_id = cluster.brokers.index(dead) + 1
+        world.run_for(2000)
+        assert all(broker.node.image.brokers[node_id].fenced for broker in others)
 
 
 STORE_FAULTS = {

@@ -24,7 +24,13 @@ from tautolog.campaign.applications import (
 from tautolog.campaign.participants import Make, Participants
 from tautolog.campaign.swarm import neighbours, repairs, settings, shipped, tiering
 from tautolog.campaign.swarm.aiming import draw_aimed_faults
-from tautolog.campaign.swarm.faults import draw_bad_disks, draw_damaged_metadata, draw_faults, draw_new_disks
+from tautolog.campaign.swarm.faults import (
+    draw_bad_disks,
+    draw_damaged_metadata,
+    draw_dns_faults,
+    draw_faults,
+    draw_new_disks,
+)
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
 from tautolog.campaign.swarm.idling import IdleApplication
@@ -140,6 +146,8 @@ class Swarm(Participants):
             )  # with all other faults, the absences rarely take their course
             faults = [fault for fault in faults if stream.happens(per_million)]
             faults += draw_absences(stream, self.mix, brokers, after_ms=after_ms)
+        stream = self.world.choices.stream("faults/dns")
+        faults += draw_dns_faults(stream, self.mix, brokers, faults, after_ms=after_ms)
         return sorted(faults, key=lambda one: one.at_ms)
 
     def populate(self) -> None:

@@ -7,8 +7,8 @@ causes the event of the next one: a crash is followed by an election, a recovery
 A seed has only some kinds of faults and scenarios, so that each of them comes several times. All durations follow the timeouts of the run.
 
 The focus and the features of a seed add faults: full and stalled disks, failed writes of coordinators, disks that are replaced in turn,
-outages of the object store, and clients that stay dead. A seed with the focus `moves` has only short delays and errors, because a client
-that waits for a timeout does little else.
+outages of the object store and of DNS, and clients that stay dead. A seed with the focus `moves` has only short delays
+and errors, because a client that waits for a timeout does little else.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import attrs
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.core.coordinator.journal import RELOAD_AGAIN_MS
 from tautolog.sim.choices import Stream
-from tautolog.sim.faults import FAULTS, Fault
+from tautolog.sim.faults import DNS, FAULTS, Fault
 from tautolog.sim.page_cache import PageCache
 from tautolog.sim.work import charge_work
 from tautolog.sim.world import World
@@ -185,6 +185,28 @@ def draw_damaged_metadata(stream: Stream, mix: Mix, brokers: Sequence[str], *, a
             yield Fault(at_ms, "kill", (intact,), stream.between(timeout, 3 * timeout))
     amount = stream.between(*FAULTS["damaged-metadata"].amounts)
     yield Fault(at_ms, "damaged-metadata", (damaged,), stream.between(1, timeout // 4), amount)
+
+
+def draw_dns_faults(
+    stream: Stream, mix: Mix, brokers: Sequence[str], plan: Sequence[Fault], *, after_ms: int
+) -> list[Fault]:
+    """Lookups are slow or fail. In containers, that often happens to the name of a broker for as long as it is down."""
+    timeout = mix.timeout_ms
+    if len(brokers) < 2 or mix.focus is Focus.MOVES:
+        return []
+
+    def drawn(like: Fault) -> Fault:
+        delay_ms = stream.between(1, stream.pick([timeout // 4, 4 * timeout, 10 * timeout]))
+        return attrs.evolve(like, kind=stream.pick(DNS), amount=delay_ms)
+
+    outages = [fault for fault in plan if fault.kind in _ENDS and fault.target[0] in {*brokers, "@node", "@controller"}]
+    faults = [drawn(outage) for outage in outages if outage.lasting and stream.below(4)]
+    if stream.happens(200_000):
+        faults += [drawn(outage) for outage in outages if not outage.lasting and stream.below(2)]
+        at_ms = after_ms + stream.between(100, mix.seconds * 500)
+        target = stream.pick(["@brokers", "@brokers", stream.pick(brokers)])
+        faults.append(drawn(Fault(at_ms, "", (target,), stream.between(timeout, 6 * timeout))))
+    return faults
 
 
 Scenario = Callable[[int], Iterator[Fault]]

@@ -10,6 +10,8 @@ that shrinking or a campaign makes from another one.
 * Any unclean shutdown needs that no other broker is still without such records.
 * `wipe`, `damaged-metadata` and a lasting fault of a broker need three brokers or more, no other one that has a lasting fault or waits for its vote, and no
   earlier `remove-voter`. A majority of the voters must stay, and a broker with a new disk is not the voter that it was.
+* A lasting fault of DNS strikes only the name of a broker that is gone for good, because a broker that restarts could
+  not reach a living one.
 * `remove-voter` needs that no other broker waits for its vote or has a lasting fault.
 
 The seeds draw only damage that a broker can notice:
@@ -30,7 +32,7 @@ from typing import Final
 
 from tautolog.campaign.swarm.features import Focus, Mix
 from tautolog.net.server.node import Fsync
-from tautolog.sim.faults import Fault
+from tautolog.sim.faults import DNS, Fault
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 
@@ -63,6 +65,8 @@ class Tolerance:
         """Whether the guarantees still hold after this fault."""
         if fault.target[0] not in self._brokers:
             return True
+        if fault.kind in DNS:
+            return not fault.lasting or (self._lasting and self._not_voting == fault.target[0])
         if (
             self._not_voting is not None
             and not self._lasting
