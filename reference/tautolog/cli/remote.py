@@ -17,6 +17,7 @@ from tautolog.client import configs as client_config
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError
 from tautolog.common import values
+from tautolog.common.passwords import only_name
 
 BOOTSTRAP: Final = "127.0.0.1:9092"
 
@@ -125,7 +126,8 @@ def pair(text: str, option: str) -> tuple[str, str]:
     """Read NAME=VALUE."""
     name, equals, value = text.partition("=")
     if not equals or not name:
-        raise Usage(f"{option} {text!r}: write NAME=VALUE")
+        shown = only_name(text) if option in {"-X", "--set"} else text  # clients and brokers have secret configs
+        raise Usage(f"{option} {shown!r}: write NAME=VALUE")
     return name, value
 
 

@@ -1,4 +1,4 @@
-"""Keeps passwords out of the reports of failures.
+"""Keeps passwords out of logs, and out of the reports of failures.
 
 pytest prints the arguments of the functions in a traceback, also into its JUnit report, and error trackers collect all local variables.
 So an error that leaves a function with a login keeps its traceback, but loses the variables of those frames.
@@ -6,6 +6,8 @@ So an error that leaves a function with a login keeps its traceback, but loses t
 
 from __future__ import annotations
 
+import logging
+import re
 import sys
 import traceback
 from collections.abc import Callable
@@ -14,6 +16,27 @@ from typing import ParamSpec, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+
+def only_name(text: str) -> str:
+    """Return what an error may show of a text that should be NAME=VALUE, but is not. The rest may be a password.
+
+    >>> only_name("num.partitions"), only_name("sasl.password:word"), only_name("word")
+    ('num.partitions', 'sasl.password…', '…')
+    """
+    name = re.match(r"[a-z]+(?:\.[a-z0-9_]+)+(?=$|[\s:])", text)
+    shown = name[0] if name else ""
+    return shown if shown == text else f"{shown}…"
+
+
+def hide_logins(record: logging.LogRecord) -> bool:
+    """A filter for a library that logs each request and response at DEBUG. Those of a login have its secret."""
+    if isinstance(record.args, tuple):
+        record.args = tuple(
+            f"{type(argument).__name__}(…)" if type(argument).__name__.startswith("SaslAuthenticate") else argument
+            for argument in record.args
+        )
+    return True
 
 
 def forget_variables(error: BaseException, handled: BaseException | None = None) -> None:

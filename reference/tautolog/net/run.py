@@ -24,8 +24,9 @@ from tautolog.common.binding import bind
 from tautolog.common.descriptors import raise_limit
 from tautolog.core import api
 from tautolog.core.broker import Broker
+from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.configs.definitions import Resource
+from tautolog.core.configs.definitions import Resource, base_name
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.quorum.records import Voter, VoterEndpoint
@@ -40,6 +41,7 @@ from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.config_notices import Notices
 from tautolog.net.descriptors import divide
+from tautolog.net.disk.access import warning_about_readers, warning_about_root
 from tautolog.net.disk.clean_stop import CleanStop
 from tautolog.net.disk.directory import (
     MARKER,
@@ -238,6 +240,8 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             if not isinstance(result, Found):
                 return result
             found = result
+        if warning := warning_about_root(options.data):
+            _say("warning", warning)
         identity, _lock = _claim(options, found)
         if object_store is not None:
             note_use(options.data, options.settings[URL])
@@ -259,6 +263,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         clean_stop = CleanStop(options.data)
         broker = _broker(identity, voters, storage, listeners, settings, root=options.data, fsync=options.fsync)
         _follow_configs(broker, listeners.security)
+        _watch_credentials(broker, options.data)
         if not crc32c.FAST:
             _say("warning", SLOW_CHECKSUM)
         limits = _limits(broker, shares.clients)
@@ -278,7 +283,8 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 object_store=object_store,
             )
             server.driver.stops_on_bugs = os.environ.get(STOP_ON_BUG) == "1"
-            _observe(options, broker, server, web, DiskProbe(broker, server, storage, options.data))
+            disk = DiskProbe(broker, server, storage, options.data)
+            _observe(options, broker, server, web, disk, listeners.security)
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, server.stop)
             allocator.start()  # before the recovery, whose scan needs a large buffer for each piece
@@ -378,11 +384,33 @@ def _follow_configs(broker: Broker, security: Security) -> None:
     broker.metadata.subscribe(changed)
 
 
-def _observe(options: Options, broker: Broker, server: Server, web: WebServer | None, disk: DiskProbe) -> None:
+def _watch_credentials(broker: Broker, root: Path) -> None:
+    """When the metadata has its first credentials, warn if other users can read them."""
+    is_checked = False
+
+    def changed(changes: Changes) -> None:
+        nonlocal is_checked
+        if is_checked:
+            return
+        image = broker.image
+        names = (name for key in changes.configs if key[0] == Resource.BROKER for name in image.configs.get(key, ()))
+        stored = (definitions.broker().get(base_name(name)) for name in names)
+        if image.users or any(definition and definition.sensitive for definition in stored):
+            is_checked = True
+            if warning := warning_about_readers(root):
+                _say("warning", warning)
+
+    broker.metadata.subscribe(changed)
+
+
+def _observe(
+    options: Options, broker: Broker, server: Server, web: WebServer | None, disk: DiskProbe, security: Security
+) -> None:
     """Measure the requests and serve the metrics, if the options ask for it."""
     if options.metrics is None and options.slow_request_ms is None:
         return
-    meter = server.driver.meter = Meter(server.driver.receive, options.slow_request_ms)
+    with_login = {name for name, policy in security.policies.items() if policy.protocol.sasl}
+    meter = server.driver.meter = Meter(server.driver.receive, options.slow_request_ms, with_login)
     if web is not None:
         from tautolog.net.monitor.monitor import Monitor  # noqa: PLC0415  # a broker without metrics starts faster
 

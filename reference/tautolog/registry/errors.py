@@ -9,6 +9,7 @@ class Code(IntEnum):
     """The first three digits are the status of HTTP."""
 
     BAD_REQUEST = 400
+    FORBIDDEN = 403
     INCOMPATIBLE = 409
     NO_SUBJECT = 40401
     NO_VERSION = 40402

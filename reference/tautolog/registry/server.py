@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import deepcopy
 from pathlib import Path
+from typing import Final
 from wsgiref.types import InputStream, StartResponse, WSGIApplication, WSGIEnvironment
 
 from tautolog.common.web import WebServer
@@ -14,6 +15,8 @@ from tautolog.registry import api
 from tautolog.registry.errors import Code, Refused
 from tautolog.registry.files import SchemaFiles
 from tautolog.registry.store import Store
+
+_WITHOUT_PREFLIGHT: Final = ("", "text/plain", "application/x-www-form-urlencoded", "multipart/form-data")
 
 
 class CannotStart(Exception):  # noqa: N818  # named after what happened
@@ -57,11 +60,26 @@ def application(respond: Callable[[str, str, bytes | None], api.Response]) -> WS
             body = _chunks(environ["wsgi.input"])
         else:
             body = None if size is None else environ["wsgi.input"].read(size)
-        response = respond(environ["REQUEST_METHOD"], environ["REQUEST_URI"], body)
+        if _is_forged(environ):
+            response = api.refusal(Refused(Code.FORBIDDEN, "The pages of other sites may not change the registry"))
+        else:
+            response = respond(environ["REQUEST_METHOD"], environ["REQUEST_URI"], body)
         start_response(response.status, response.headers)
         return [response.body]
 
     return serve
+
+
+def _is_forged(environ: WSGIEnvironment) -> bool:
+    """Whether a page of another origin has sent a change for which browsers need no preflight.
+
+    The registry permits no preflight, so any other request with an origin has passed a proxy that permits it.
+    """
+    origin = environ.get("HTTP_ORIGIN")
+    if origin is None or origin.partition("://")[2] == environ.get("HTTP_HOST"):
+        return False
+    media_type = environ.get("CONTENT_TYPE", "").partition(";")[0].strip().lower()
+    return environ["REQUEST_METHOD"] == "POST" and media_type in _WITHOUT_PREFLIGHT
 
 
 def _chunks(stream: InputStream) -> bytes | None:

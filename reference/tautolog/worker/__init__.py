@@ -6,6 +6,7 @@ Applications import this package. `docs/how-to/write-a-worker.md` shows how to u
 import logging
 
 from tautolog.common.extras import how_to_install
+from tautolog.common.passwords import hide_logins
 
 try:
     import aiokafka as _aiokafka  # noqa: F401  # only for a clear error message
@@ -39,3 +40,4 @@ __all__ = [
 
 logging.getLogger("tautolog.worker").addFilter(name_group)
 logging.getLogger("tautolog.worker").addFilter(escape_record)  # the text of a message must not forge a line of the log
+logging.getLogger("aiokafka.conn").addFilter(hide_logins)

@@ -49,7 +49,7 @@ def recover(
     producer id. Never do that after a move, which loses nothing.
 
     Recover exactly one node, because each recovered node starts a cluster of its own. With --node, the same command is
-    right on every host.
+    right on every host. Under root, new files get the owner of the directory's meta.properties.
 
     Exit codes: 0 done, 1 refused, 74 the disk failed.
     """
@@ -123,6 +123,7 @@ def _recovery(root: Path, lost: list[int], *, restored: bool, write: bool) -> Cl
     from tautolog.core.runtime.ports import Storage
     from tautolog.core.runtime.runtime import Runtime
     from tautolog.net.clock import SystemChance, now
+    from tautolog.net.disk.access import as_owner
     from tautolog.net.disk.directory import MARKER, check, claim, predict_kept_data
     from tautolog.net.disk.overlay import Overlay
     from tautolog.net.disk.storage import FileStorage
@@ -135,9 +136,10 @@ def _recovery(root: Path, lost: list[int], *, restored: bool, write: bool) -> Cl
     with ExitStack() as stack:
         storage: Storage
         if write:
-            identity, lock = claim(root)
+            system = as_owner(root)
+            identity, lock = claim(root, system=system)
             stack.callback(os.close, lock)
-            storage = files = FileStorage(root)
+            storage = files = FileStorage(root, system=system)
             stack.callback(files.close)
         else:
             storage = Overlay(root)

@@ -19,6 +19,7 @@ from tautolog.cli.server.observing import ObservingOptions, observing_options
 from tautolog.client.config_files import read_settings
 from tautolog.common import values
 from tautolog.common.importing import without_collections
+from tautolog.common.passwords import only_name
 from tautolog.net.disk.directory import Refused
 
 POLICIES = ("never", "interval", "always")
@@ -279,6 +280,6 @@ def read_pairs(pairs: tuple[str, ...]) -> dict[str, str]:
     for pair in pairs:
         name, equals, text = pair.partition("=")
         if not equals:
-            raise Usage(f"--set {pair}: write NAME=VALUE, for example --set num.partitions=3")
+            raise Usage(f"--set {only_name(pair)}: write NAME=VALUE, for example --set num.partitions=3")
         settings[name.strip()] = text.strip()
     return settings

@@ -37,6 +37,7 @@ from tautolog.common.stray_files import is_stray
 from tautolog.core.log.checkpoints import checkpoint
 from tautolog.core.quorum import state
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
+from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull, SyncFailed
 from tautolog.net.disk.cold_reads import ColdRead, KeptReads
 from tautolog.net.disk.directory import is_hidden
@@ -629,7 +630,8 @@ class FileStorage:
         if missing:
             self._unsynced.add_name(path, levels=1 + len(missing))
         for new in missing:
-            self._system.mkdir(new)
+            has_credentials = new == f"{self._root}/{METADATA_FOLDER}"
+            self._system.mkdir(new, 0o770 if has_credentials else 0o777)
         if missing:
             self._own_folders.add(parent(path))
 

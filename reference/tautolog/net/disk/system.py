@@ -100,7 +100,7 @@ class System(Protocol):
         """Bytes for a unique id."""
 
 
-class _Real:
+class RealSystem:
     """The system on which this process runs. Each request reads or writes, so these two calls have no Python function around them."""
 
     pwrite = staticmethod(os.pwrite)
@@ -210,7 +210,7 @@ def _fallocate(descriptor: int, length: int) -> bool:
     return True
 
 
-REAL: Final[System] = _Real()
+REAL: Final[System] = RealSystem()
 
 
 def read_file(system: System, path: str) -> bytes:

@@ -23,11 +23,11 @@ import logging
 import math
 import random
 from bisect import bisect_left
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from time import perf_counter
 from typing import Final
 
-from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.core.runtime.node import ANONYMOUS, CONTROLLERS, Peer, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.messages.api_keys import FETCH, NAMES
 
@@ -98,15 +98,21 @@ class Sample:
 
 
 class Meter:
-    """Passes requests to `receive`, and measures them. A request is slow from `slow_ms` on."""
+    """Passes requests to `receive`, and measures them. A request is slow from `slow_ms` on.
 
-    def __init__(self, receive: Callable[[Instant, Peer, Request], None], slow_ms: int | None) -> None:
+    On the listeners in `with_login`, a peer counts as a client only after its login, or anybody could fill the table.
+    """
+
+    def __init__(
+        self, receive: Callable[[Instant, Peer, Request], None], slow_ms: int | None, with_login: Collection[str] = ()
+    ) -> None:
+        self._with_login = with_login
         self._receive = receive
         self._slow_s = math.inf if slow_ms is None else slow_ms / 1000
         self._of_clients = {key: Times(name.title().replace("_", "")) for key, name in NAMES.items()}
         self._of_clients[FETCH] = Times("FetchConsumer")
         self._of_nodes = self._of_clients | {FETCH: Times("FetchFollower")}
-        self._nodes = Client()
+        self._unlisted = Client()
         self._earlier: dict[str | None, int] = {}
         self._second = self._lines = self._left_out = 0
         self.times = [*self._of_clients.values(), self._of_nodes[FETCH]]
@@ -130,7 +136,9 @@ class Meter:
 
     def _count(self, peer: Peer, request: Request, size: int, weight: int, began: float, local: float) -> None:
         if peer.listener == CONTROLLERS:
-            times, client = self._of_nodes[request.key], self._nodes
+            times, client = self._of_nodes[request.key], self._unlisted
+        elif peer.listener in self._with_login and peer.principal == ANONYMOUS:
+            times, client = self._of_clients[request.key], self._unlisted
         else:
             times = self._of_clients[request.key]
             client = self.clients.get(request.client_id) or self._client(request.client_id or "")

@@ -72,8 +72,13 @@ def with_scram(mechanism: scram.Mechanism, users: Users, first: bytes) -> Exchan
     return Success(user, last)
 
 
-def with_plain(passwords: Mapping[str, str], users: Users, first: bytes) -> Exchange:
-    """Run PLAIN: compare with `passwords`, or if there are none, with the SCRAM credentials of `users`."""
+def with_plain(
+    passwords: Mapping[str, str], users: Users, first: bytes, enabled: Callable[[], set[int]] = set
+) -> Exchange:
+    """Run PLAIN: compare with `passwords`, or if there are none, with the SCRAM credentials of `users`.
+
+    It prefers the credentials of the `enabled` SCRAM mechanisms, because operators change only those; SHA-256 is first.
+    """
     yield from ()
     try:
         acts_as, user, password = first.decode().split("\0", 2)
@@ -84,7 +89,7 @@ def with_plain(passwords: Mapping[str, str], users: Users, first: bytes) -> Exch
     if user in passwords:
         expected, given = passwords[user].encode(), password.encode()
     elif not passwords and (credentials := dict(users().get(user, {}))):  # a copy, because this runs in a thread
-        keys = credentials[min(credentials)]
+        keys = credentials[min(credentials.keys() & enabled() or credentials)]
         derived = scram.BY_NUMBER[keys.mechanism].from_password(user, password, keys.salt, keys.iterations)
         expected, given = keys.stored_key, derived.stored_key
     else:

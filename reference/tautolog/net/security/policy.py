@@ -74,6 +74,11 @@ class Security:
         """Whether `sasl.jaas.config` of a listener for clients has had users."""
         return any(policy.has_users for policy in self.policies.values())
 
+    def scram_mechanisms(self) -> set[int]:
+        """The numbers of the SCRAM mechanisms that any listener for clients offers. Threads may call this."""
+        names = {name for key, policy in self.policies.items() if key != self._nodes for name in policy.mechanisms}
+        return {mechanism.number for name, mechanism in scram.BY_NAME.items() if name in names}
+
     def attach(self, config: BrokerConfig, users: Users) -> None:
         """Follow the configs and the users of the running broker."""
         self.config, self.users = config, users
@@ -173,6 +178,11 @@ class Policy:
         self._started = True
         if self._tokens is not None:
             self._tokens.start()
+
+    @property
+    def mechanisms(self) -> Collection[str]:
+        """The names of the SASL mechanisms that this listener offers."""
+        return self._loaded.mechanisms.keys()
 
     def settings(self, mechanism: str = "") -> Settings:
         """The present configs of this listener, or of one of its mechanisms."""
@@ -280,7 +290,8 @@ class Policy:
             return Mechanism(partial(with_token, self._tokens.check), lifetime_ms)
         if name == PLAIN:
             passwords = _passwords(settings)
-            return Mechanism(partial(with_plain, passwords, users), lifetime_ms, slow=not passwords)
+            begin = partial(with_plain, passwords, users, enabled=security.scram_mechanisms)
+            return Mechanism(begin, lifetime_ms, slow=not passwords)
         return Mechanism(partial(with_scram, scram.BY_NAME[name], users), lifetime_ms)
 
     def _read_key_set(self) -> Tokens:

@@ -23,6 +23,8 @@ HTTP_SECONDS: Final = 10.0
 
 _OPTION: Final = r"""([^\s=;"']+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))"""
 _JAAS: Final = rf"\s*[\w.$]+\s+(?i:required|requisite|sufficient|optional)((?:\s+{_OPTION})*)\s*(?:;\s*)?"
+_CONTENT: Final = re.compile(r"-----BEGIN|^(?:LS0t|M[A-Z])[A-Za-z0-9+/=\s]{56,}$|^eyJ[\w-]+\.[\w-]+\.")
+"""PEM; PEM or DER in Base64; a JWT."""
 
 
 class SettingsError(Exception):
@@ -75,17 +77,30 @@ def jaas_options(settings: Settings) -> dict[str, str]:
     return {name: re.sub(r"\\(.)", r"\1", "".join(value)) for name, *value in re.findall(_OPTION, found[1])}
 
 
+def without_secret(location: str) -> str:
+    """Return a path or an address as an error may show it, because users put keys, tokens and logins there.
+
+    >>> [without_secret(text) for text in ("-----BEGIN PRIVATE KEY----- MC4", "https://ann:word@idp/keys?key=7", "a@b")]
+    ['(a key or a token, not its location)', 'https://…@idp/keys?…', 'a@b']
+    """
+    if _CONTENT.search(location):
+        return "(a key or a token, not its location)"
+    if location.startswith("file:") or not re.match(r"[^/\\]{2,}:", location):  # one letter is a drive of Windows
+        return location
+    return re.sub(r"\?.*", "?…", re.sub(r"^(\w+://)?.*@", r"\1…@", location, flags=re.DOTALL), flags=re.DOTALL)
+
+
 def read_file(config: str, location: str) -> str:
     """Return the text of the file that a config names. Devices and pipes are refused, because reading them may never end."""
     path = Path(values.path(location))
     try:
         if path.stat().st_size > MAX_FILE_BYTES or not path.is_file():
-            raise SettingsError(f"{config}={location}: name a regular file of at most 4 MB")
+            raise SettingsError(f"{config}={without_secret(location)}: name a regular file of at most 4 MB")
         return read_text(path.absolute(), limit=MAX_FILE_BYTES, latin1=True)
     except UnreadableError as error:
-        raise NotTextError(f"{config}={location}: {error.cause}") from None
+        raise NotTextError(f"{config}={without_secret(location)}: {error.cause}") from None
     except (OSError, ValueError) as error:
-        raise SettingsError(f"{config}={location}: {getattr(error, 'strerror', error)}") from None
+        raise SettingsError(f"{config}={without_secret(location)}: {getattr(error, 'strerror', error)}") from None
 
 
 def read_url(config: str, url: str, form: dict[str, str] | None = None, login: str | None = None) -> str:
@@ -94,7 +109,7 @@ def read_url(config: str, url: str, form: dict[str, str] | None = None, login: s
     from urllib.request import Request, urlopen  # noqa: PLC0415  # same
 
     if not url.startswith(("file:", "http://", "https://")):
-        raise SettingsError(f"{config}={url}: begin with https://, http:// or file:")
+        raise SettingsError(f"{config}={without_secret(url)}: begin with https://, http:// or file:")
     try:
         if url.startswith("file:"):
             return read_file(config, unquote(urlsplit(url).path))
@@ -104,4 +119,9 @@ def read_url(config: str, url: str, form: dict[str, str] | None = None, login: s
         with urlopen(request, timeout=HTTP_SECONDS) as answer:  # noqa: S310  # same
             return str(answer.read(MAX_FILE_BYTES), "utf-8")
     except (OSError, ValueError, HTTPException) as error:
-        raise SettingsError(f"{config}={url}: {getattr(error, 'reason', error)}") from None
+        shown, reason = without_secret(url), getattr(error, "reason", error)
+        if re.match(r"\w+://[^/]*@", url):
+            reason = "an address cannot have a login"
+        elif shown != url and isinstance(error, (ValueError, HTTPException)):
+            reason = "the address or the response is not valid"  # the text of these errors may quote the address
+        raise SettingsError(f"{config}={shown}: {reason}") from None

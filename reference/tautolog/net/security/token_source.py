@@ -16,7 +16,7 @@ from urllib.parse import quote_plus
 import attrs
 
 from tautolog.common.oauth import OAuthToken, TokenFetcher, checked_extensions, expiry_of_jwt, without_tuple
-from tautolog.net.security.settings import Settings, SettingsError, jaas_options, read_url
+from tautolog.net.security.settings import Settings, SettingsError, jaas_options, read_url, without_secret
 
 TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"  # noqa: S105  # the name of a config
 TOKEN_FUNCTION: Final = "sasl.oauthbearer.token.function"  # noqa: S105  # same
@@ -87,7 +87,7 @@ class TokenSource(TokenFetcher):
             response = json.loads(text)
             token = OAuthToken(response["access_token"])
         except (ValueError, KeyError, TypeError):
-            raise SettingsError(f"{TOKEN_URL}={url}: the response has no access_token") from None
+            raise SettingsError(f"{TOKEN_URL}={without_secret(url)}: the response has no access_token") from None
         with contextlib.suppress(ValueError, KeyError, TypeError, OverflowError):
             if (seconds := float(response["expires_in"])) > 0:  # some providers send it as a text
                 return OAuthToken(token.value, expires_at=began + seconds)

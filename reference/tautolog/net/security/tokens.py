@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import jwt
 
-from tautolog.net.security.settings import Settings, SettingsError, read_url
+from tautolog.net.security.settings import Settings, SettingsError, read_url, without_secret
 from tautolog.net.server.node import Say
 from tautolog.protocol.scram import LoginError
 
@@ -105,7 +105,9 @@ class Tokens:
         with contextlib.suppress(*_INVALID):
             keys = [key for listed in json.loads(text)["keys"] for key in _for_signatures(listed)]
         if not keys:
-            raise SettingsError(f"{URL}={self._url}: this is not a key set (JWKS) with a public signing key")
+            raise SettingsError(
+                f"{URL}={without_secret(self._url)}: this is not a key set (JWKS) with a public signing key"
+            )
         return keys
 
     def _refresh(self) -> None:

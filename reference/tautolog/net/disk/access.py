@@ -1,0 +1,82 @@
+"""Who owns the files of a data directory, and who else can read its credentials. No existing file is changed."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+import stat
+from pathlib import Path
+
+from tautolog.core.runtime.node import METADATA_FOLDER
+from tautolog.net.disk.directory import MARKER
+from tautolog.net.disk.system import REAL, RealSystem, System
+
+
+class _ForOwner(RealSystem):
+    """Gives each new file and folder to a user at once, so that an interrupted command leaves none of root.
+
+    The process stays root, because that user may not reach the directory or the program, as in the volumes of Docker.
+    """
+
+    def __init__(self, user: int, group: int) -> None:
+        self._owner = user, group
+
+    def open(self, path: str, flags: int, mode: int = 0o666) -> int:
+        if not flags & os.O_CREAT:
+            return super().open(path, flags, mode)
+        try:
+            descriptor = super().open(path, flags | os.O_EXCL, mode)
+        except FileExistsError:
+            if flags & os.O_EXCL:
+                raise
+            return super().open(path, flags, mode)  # it keeps its owner, because it may be a link to any file
+        with contextlib.suppress(OSError):  # some file systems have one owner for all files
+            os.fchown(descriptor, *self._owner)
+        return descriptor
+
+    def mkdir(self, path: str, mode: int = 0o777) -> None:
+        super().mkdir(path, mode)
+        with contextlib.suppress(OSError):  # as above
+            os.lchown(path, *self._owner)
+
+
+def as_owner(root: Path) -> System:
+    """The system calls with which an offline command writes into a data directory, so that its broker can go on."""
+    owner = _other_owner(root)
+    return REAL if owner is None else _ForOwner(*owner)
+
+
+def warning_about_root(root: Path) -> str | None:
+    """The warning for a broker that runs as root in the directory of another user."""
+    owner = _other_owner(root)
+    if owner is None:
+        return None
+    repair = shlex.join(["chown", "-R", f"{owner[0]}:{owner[1]}", str(root)])
+    return (
+        f"this broker runs as root, but {root} belongs to user {owner[0]}, who cannot write the new files: "
+        f"before that user starts a broker, run {repair}"
+    )
+
+
+def warning_about_readers(root: Path) -> str | None:
+    """The warning for a node whose metadata has credentials, if all users of the machine can read it."""
+    folder = (root / METADATA_FOLDER).resolve()
+    try:
+        if not all(path.stat().st_mode & stat.S_IXOTH for path in (folder, *folder.parents)):
+            return None
+        if not any(path.stat().st_mode & stat.S_IROTH for path in folder.glob("*.log")):
+            return None
+    except OSError:
+        return None
+    repair = shlex.join(["chmod", "o-rwx", str(folder)])
+    return f"other users of this machine can read the credentials in the metadata log: run {repair}"
+
+
+def _other_owner(root: Path) -> tuple[int, int] | None:
+    """The user and the group of the directory's marker, if this process is root and that user is not."""
+    try:
+        marker = (root / MARKER).stat()
+    except OSError:
+        return None
+    return (marker.st_uid, marker.st_gid) if os.geteuid() == 0 and marker.st_uid else None
