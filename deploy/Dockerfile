@@ -7,13 +7,15 @@ COPY files files
 COPY reference reference
 COPY spec spec
 RUN python -m venv /opt/tautolog \
-    && /opt/tautolog/bin/pip install --no-cache-dir --constraint requirements.lock ".[fast,codecs,regex,oauth,schemas,remote]"
+    && /opt/tautolog/bin/pip install --no-cache-dir --constraint requirements.lock ".[fast,codecs,regex,oauth,schemas,remote,worker]"
 
 FROM python:3.13-slim
 # Many health checks of compose files run `nc -z`.
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends netcat-openbsd \
     && rm -rf /var/lib/apt/lists/*
+# The base image has no .pyc files, and user 1000 cannot write them, so each start would compile the standard library.
+RUN python -c "import compileall, sysconfig; compileall.compile_dir(sysconfig.get_path('stdlib'), quiet=1)"
 COPY deploy/image /opt/image
 # The user id and the folders are those of the image apache/kafka, so the mounts of its compose files still fit.
 # A new volume gets the owner of the image's folder, so those of Bitnami's and wurstmeister's images exist, too. Group 0 is for `user: 1001`.
