@@ -555,6 +555,31 @@ def test_lookup_that_outlasts_its_call_gives_the_new_address_to_later_calls(run,
     run(scenario())
 
 
+def test_call_after_a_timeout_tries_the_next_address_first(run, monkeypatch):
+    def getaddrinfo(*_, **__):
+        return [(sockets.AF_INET, sockets.SOCK_STREAM, 0, "", (address, 0)) for address in ("127.0.0.2", "127.0.0.1")]
+
+    async def scenario():
+        async with SmallServer() as server:
+            loop, tried = asyncio.get_running_loop(), []
+            connect = loop.create_connection
+
+            async def create_connection(factory, address, port):
+                tried.append(address)
+                return await (loop.create_future() if address == "127.0.0.2" else connect(factory, address, port))
+
+            monkeypatch.setattr(sockets, "getaddrinfo", getaddrinfo)
+            loop.create_connection = create_connection
+            caller = Caller(("node", server.addresses["PLAINTEXT"][1]))
+            while not tried:
+                assert (await over_new_connection(caller, timeout_ms=20)).kind is FailureKind.TIMED_OUT
+            assert isinstance(await over_new_connection(caller), Answer)
+            assert tried == ["127.0.0.2", "127.0.0.1"]
+            caller.calls.close()
+
+    run(scenario())
+
+
 def test_ip_address_needs_no_lookup(run, resolver):
     async def scenario():
         return [await Calls(Mock()).addresses(host) for host in ("127.0.0.1", "fe80::1%eth0")]

@@ -49,6 +49,8 @@ PROGRESS_S: Final = 0.2
 """The interval at which the node learns that an answer still arrives."""
 LOOKUP_S: Final = 0.2
 """A connection waits this long for a new address if it has an older one. An election can afford it."""
+MAX_SILENT_ADDRESSES: Final = 16
+"""The limit for each host, because a node in a container gets a new address at each start."""
 CONNECT_S: Final = 3.0
 """The kernel waits longer and longer between its attempts to connect. A new attempt notices sooner that a network works again."""
 MOST_REFUSALS: Final = 10
@@ -92,6 +94,7 @@ class Calls:
         self.shared_buffer = memoryview(bytearray(READ_BYTES))
         self._channels: dict[Destination, _Channel] = {}
         self._lookups = Lookups(look_up_in_own_thread, LOOKUP_S)
+        self._silent: dict[str, list[str]] = {}
 
     def send(self, call: Call) -> None:
         """Send a request, over a new connection if there is none."""
@@ -107,15 +110,24 @@ class Calls:
         channel.send(call)
 
     async def addresses(self, host: str) -> list[str]:
-        """The IP addresses of a host.
+        """The IP addresses of a host. The one that was silent most recently comes last.
 
         Each node stays connected to the others (`tautolog.core.peers`), so it knows them before a failover needs them.
         """
         try:
             ip_address(host)
         except ValueError:
-            return [entry[4][0] for entry in await self._lookups.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
-        return [host]
+            pass
+        else:
+            return [host]
+        entries = await self._lookups.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        ranks = {address: rank for rank, address in enumerate(self._silent.get(host, ()))}
+        return sorted((entry[4][0] for entry in entries), key=lambda address: ranks.get(address, -1))
+
+    def note_silence(self, host: str, address: str) -> None:
+        """An address has not responded in time. A vote times out before `CONNECT_S`, so it would never try the next."""
+        others = [other for other in self._silent.get(host, ()) if other != address]
+        self._silent[host] = [*others, address][-MAX_SILENT_ADDRESSES:]
 
     def ended(self, destination: Destination) -> None:
         """A connection has ended."""
@@ -243,7 +255,12 @@ class _Channel(asyncio.BufferedProtocol):
                 except ssl.SSLError as failure:
                     self._not_accepted(explain(failure))
                     return
+                except asyncio.CancelledError:  # a call has timed out
+                    self._calls.note_silence(host, address)
+                    raise
                 except OSError as refusal:
+                    if not isinstance(refusal, ConnectionError):
+                        self._calls.note_silence(host, address)
                     kind, reason = _kind_of(refusal), str(refusal)
                 else:
                     return
