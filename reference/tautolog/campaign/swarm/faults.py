@@ -196,11 +196,18 @@ def draw_dns_faults(
         return []
 
     def drawn(like: Fault) -> Fault:
-        delay_ms = stream.between(1, stream.pick([timeout // 4, 4 * timeout, 10 * timeout]))
-        return attrs.evolve(like, kind=stream.pick(DNS), amount=delay_ms)
+        longest_ms = 10 * timeout if like.lasting else stream.pick([timeout // 4, 4 * timeout, 10 * timeout])
+        return attrs.evolve(like, kind=stream.pick(DNS), amount=stream.between(1, longest_ms))
 
-    outages = [fault for fault in plan if fault.kind in _ENDS and fault.target[0] in {*brokers, "@node", "@controller"}]
-    faults = [drawn(outage) for outage in outages if outage.lasting and stream.below(4)]
+    faults = []
+    if Feature.LIVENESS in mix and len(brokers) >= 3 and stream.below(3):
+        # Only a lasting fault shows a cluster that cannot recover. This one is late, so that it prevents few others.
+        at_ms = after_ms + stream.between(mix.seconds * 500, mix.seconds * 900)
+        target = stream.pick(brokers)
+        faults.append(Fault(at_ms, stream.pick(["kill", "power-off"]), (target,), lasting=True))
+    targets = {*brokers, "@node", "@controller"}
+    outages = [fault for fault in (*plan, *faults) if fault.kind in _ENDS and fault.target[0] in targets]
+    faults += [drawn(outage) for outage in outages if outage.lasting and stream.below(5)]
     if stream.happens(200_000):
         faults += [drawn(outage) for outage in outages if not outage.lasting and stream.below(2)]
         at_ms = after_ms + stream.between(100, mix.seconds * 500)
