@@ -58,6 +58,10 @@ class Site(ExitStack):
         self.callback(_stop, process)
         return process
 
+    def kill(self, process):
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
     def await_line(self, host, process, pattern):
         """Wait until the log of the host has a line, and return the log."""
         log = self.folder / host

@@ -3,13 +3,25 @@
 import configparser
 import re
 import shlex
+import subprocess
 
 import pytest
 import yaml
 
-from support.containers import DEPLOY, IMAGE_COMMAND, Site
+from support.containers import DEPLOY, DOCKERFILE, IMAGE_COMMAND, Site
 
 pytestmark = pytest.mark.slow
+
+
+def test_image_has_the_worker_and_a_compiled_standard_library():
+    assert "worker" in re.search(r'"\.\[(.*)\]"', DOCKERFILE)[1].split(",")
+    assert "compileall" in DOCKERFILE.rpartition("\nFROM ")[2].partition("\nUSER ")[0]
+
+
+def test_clone_on_windows_keeps_the_line_ends_of_the_scripts():
+    for script in ("install", "run", "healthy", "kafka_tools.py"):
+        command = ["git", "-c", "core.autocrlf=true", "cat-file", "--filters", f"HEAD:deploy/image/{script}"]
+        assert b"\r" not in subprocess.check_output(command, cwd=DEPLOY)
 
 
 def test_compose_file(tmp_path):
