@@ -14,7 +14,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 MINUTES ?= 60
 
-.PHONY: run test test-slow test-installs test-newest drivers check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
+.PHONY: run test test-slow test-installs test-newest test-image drivers check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
 
 run: $(DEMO_READY)
 	@$(BIN)/tautolog demo
@@ -50,6 +50,10 @@ test-newest:
 	@$(subst $(VENV),$(NEWEST),$(INSTALL)) --editable '.[worker,testing,codecs,schemas]' --group test
 	@$(NEWEST)/bin/python -m pytest -k "not cannot_have_a_second_copy" \
 		$(patsubst %,tests/simulation/testing/test_%.py,kills machine patches separate_copies starts threads)
+
+# It needs Docker, so `.ci/run` leaves it out.
+test-image: $(READY)
+	@$(BIN)/python tests/docker_image.py
 
 # The programs with which tests drive real clients. The tests call this target. go.sum, pom.xml and package-lock.json fix the versions.
 DRIVERS := tests/support/drivers
@@ -91,7 +95,7 @@ nightly: $(SLOW_READY)
 
 nightly-bugs: $(READY)
 	@$(BIN)/python -m benchmarks.bugs histories --profiles small,small-cluster,default,power-cut,cluster --seconds 600 --shrink
-	@for set in coordinators fatal-errors loading moves steps tiered workers; do $(BIN)/python -m benchmarks.bugs $$set || exit; done
+	@for set in coordinators fatal-errors loading moves network steps tiered workers; do $(BIN)/python -m benchmarks.bugs $$set || exit; done
 	@$(BIN)/python -m benchmarks.bugs.score --control --count 40 --seconds 20
 	@$(BIN)/python -m benchmarks.bugs.score --sample $$(date +%Y%m%d) --seed $$(date +%Y%m%d)
 	@$(BIN)/python -m benchmarks.bugs.conditions core/replication tests/unit/core/replication

@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [nightly, nightly-bugs, nightly-lowest, nightly-kafka, docs]
+        target: [nightly, nightly-bugs, nightly-lowest, nightly-kafka, test-image, docs]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -27,7 +27,13 @@ SECRET = "s3cr3t"
 def test_debug_log_of_a_transactional_worker_has_no_secret(secured, caplog, mechanism):
     security, others = client_config.split(secured.client_config("SASL_SSL", mechanism))
     kafka = QUICK | client_config.for_aiokafka(security)
-    worker = Worker(f"debug-{mechanism}", bootstrap=others["bootstrap.servers"], guarantee="transactional", kafka=kafka)
+    worker = Worker(
+        f"debug-{mechanism}",
+        bootstrap=others["bootstrap.servers"],
+        guarantee="transactional",
+        store="memory:",
+        kafka=kafka,
+    )
     topic, handled = f"debug-{mechanism}", []
     worker.on(topic)(handled.append)
 
