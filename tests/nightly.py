@@ -31,6 +31,8 @@ OPTIONS = ("-m", "not apache_kafka", "--failures-at-once", "--tb=short", "--forc
 STOP_S = 10
 """The turns end this long before the time is over, so that their tests can stop their servers."""
 PASSED, FAILED, SKIPPED, STOPPED = "passed", "FAILED", "skipped", "stopped"
+PASSED_CASE = re.compile(r"(?m)^\S+::\S+ PASSED")
+"""A search prints a line for each case, because a turn that is stopped may end without pytest's summary."""
 
 
 class Night:
@@ -70,7 +72,7 @@ class Night:
     def _turn(self, test, seed):
         name, began = test.name, time.monotonic()
         with tempfile.NamedTemporaryFile("r", encoding="utf-8") as early:
-            code, output = self._pytest(name, seed, early.name)
+            code, output = self._pytest(test, seed, early.name)
             if failure := early.read():
                 output += f"\nthe turn ended during the shrinking of this failure:\n{failure}\n"
                 output += reports.REPEAT + reports.command(name, seed)
@@ -84,19 +86,19 @@ class Night:
         with self._lock:
             self._order.end(test, time.monotonic() - began, was_stopped=code is None)
             if test.search:
-                self._searched[test.search] += count_cases(output)
+                self._searched[test.search].update(passed=len(PASSED_CASE.findall(output)), failed=len(repeats))
             self.turns.append((name, result))
             self.repeats += repeats
             say(f"{result:8}{time.monotonic() - began:5.0f} s  seed {seed:<9}  {name}")
             if result in {FAILED, SKIPPED}:
                 say(output)
 
-    def _pytest(self, name, seed, early):
+    def _pytest(self, test, seed, early):
         """Return the exit code, or None if the time was over first, and the output."""
-        command, environment = (
-            [sys.executable, "-m", "pytest", *OPTIONS, name],
-            os.environ | {sizes.VARIABLE: str(seed), early_failures.VARIABLE: early},
-        )
+        command = [sys.executable, "-m", "pytest", *OPTIONS, test.name]
+        if test.search:
+            command.append("--verbosity=1")
+        environment = os.environ | {sizes.VARIABLE: str(seed), early_failures.VARIABLE: early}
         with tempfile.TemporaryFile("w+", errors="replace") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": subprocess.STDOUT}
             with subprocess.Popen(
@@ -123,12 +125,6 @@ class Night:
         if self._searched:
             lines.append(f"the searches had {self._order.search_share():.0%} of the time")
         return "\n".join([*lines, *(reports.REPEAT + command for command in self.repeats)])
-
-
-def count_cases(output):
-    """The counts in the summary of pytest, which it also prints after an interrupt."""
-    summaries = re.findall(r"(?m)^[= ]*\d+ \w+.* in [\d.]+s", output) or [""]
-    return Counter({result: int(count) for count, result in re.findall(r"(\d+) (passed|failed)", summaries[-1])})
 
 
 def default_queue():
