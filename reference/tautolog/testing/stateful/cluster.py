@@ -333,6 +333,7 @@ class Cluster:
     ) -> CallResult:
         """Send a record with the next number. The value of the result is a `NumberedRecord`.
 
+        `key`, `value` and `headers` take text (`str`), and not bytes. A key must be printable.
         The record's value is its number, unless you pass `value` or `tombstone`; then a header has the number.
         `padding` adds bytes. With `timeout_ms=0`, the record is still in flight during the next call. A transactional
         producer begins a transaction if it has none.
