@@ -35,7 +35,7 @@ One lost record, for example, is `vanished` for the checkers and `RECORDS_SURVIV
 Each section begins with what you may rely on, given `acks=all`, idempotent producers and no unclean election. With the
 server's default `--fsync interval`, a power cut can still
 [lose records and commits](../how-to/run-a-broker.md#choose-when-data-is-synced-to-the-disk). The section
-then lists the tools and any models that check the guarantee:
+then names the known exceptions, and lists the tools and any models that check the guarantee:
 
 - **test-broker** is [`tautolog test-broker`](../how-to/test-a-broker.md), `KafkaMachine` and `Cluster`. They print the
   first sentence. Their checks have [limits](stateful-test.md#guarantees-and-their-limits).
@@ -71,7 +71,10 @@ def _section(name: str, section: Section, in_use: set[str]) -> list[str]:
     lines = list(_reports(name, sentence, in_use))
     if section.properties:
         lines.append(f"models: {', '.join(map(describe_property, section.properties))}")
-    return [f"### `{name}`", opening, "\n".join(f"- {line}" for line in lines)]
+    blocks = [f"### `{name}`", opening]
+    if section.exceptions:
+        blocks.append(f"**Exceptions:** {section.exceptions}")
+    return [*blocks, "\n".join(f"- {line}" for line in lines)]
 
 
 def _reports(name: str, sentence: str, in_use: set[str]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The written parts of `docs/reference/guarantees.md`: the order of the guarantees, their examples and their models."""
+"""The written parts of `docs/reference/guarantees.md`: the order of the guarantees, and what to say of each."""
 
 from __future__ import annotations
 
@@ -12,12 +12,30 @@ class Section(NamedTuple):
     """The conditions of the guarantee and an example of a violation, where its sentence is not enough."""
     properties: tuple[str, ...] = ()
     """The properties of the formal models that cover it, each as `MODEL.PROPERTY`."""
+    exceptions: str = ""
+    """The known cases in which a correct broker or worker does not keep it."""
 
+
+LATE_REQUEST = (
+    "With version 1 of transactions, a delayed request can break this guarantee "
+    "([KAFKA-17754](stateful-test.md#kafka-17754))."
+)
+POWER_CUT = "../how-to/run-a-broker.md#what-a-power-cut-can-still-do"
+SKIPS_AFTER_POWER_CUT = f"Without `--fsync always`, a consumer can [skip new records after a power cut]({POWER_CUT})."
+REUSED_OFFSETS = "If Kafka has lost records, a worker can [skip new ones](../explanation/workers.md#reused-offsets)."
+STORE_FAILOVER = (
+    "A failover of [Redis](../explanation/workers.md#redis-failovers) or [PostgreSQL](postgresql.md#failures) can lose "
+    "the store's last writes."
+)
+RESTORED_EPOCHS = (
+    "A restored cluster reuses leader epochs and producer ids, unless you "
+    "[run `recover --restored`](../how-to/move-a-data-directory.md#restore)."
+)
 
 PARTS: dict[str, dict[str, Section]] = {
     "Records": {
         "lost-record": Section(
-            "A record stays until retention, compaction or a deletion removes it, unless all its copies are lost. "
+            "A record stays until retention, compaction or a deletion removes it. "
             "An application gives it a result or a dead letter. "
             "Violation: a send gets offset 7, but after a failover the partition ends at 7.",
             (
@@ -32,37 +50,63 @@ PARTS: dict[str, dict[str, Section]] = {
                 "remote-claim.published_is_readable",
                 "delivery.at_least_once",
             ),
+            exceptions=(
+                "All replicas that have the record can lose it, or [be offline while a replica that has lost it is "
+                "elected](../explanation/replication.md#what-can-still-lose-a-record). A broker can [remove the last "
+                "copy](removals.md#when-the-last-copy-can-still-be-lost), for example because of a wrong clock. "
+                f"{LATE_REQUEST} {REUSED_OFFSETS}"
+            ),
         ),
         "early-acknowledgement": Section(
-            "Safe means replicated, and with `--fsync always` also synced. "
+            "Safe means replicated to the in-sync replicas, and with `--fsync always` also synced. "
+            "With the default `min.insync.replicas=1`, the leader can be the only one. "
             "Violation: with `acks=all`, a leader responds before its in-sync follower has the record.",
             ("replication-elr.committed_to_min_isr", "idempotence.acknowledged_is_stored"),
         ),
         "silent-loss": Section(
             properties=("replication-healing.loss_is_known", "replication-disks.loss_is_reported"),
+            exceptions=(
+                "It may not know of a loss [if all replicas return with older "
+                "copies](../decisions/0018-healing-never-destroys-a-good-copy.md#cost), or if the loss [looks like "
+                "normal operation](removals.md#when-the-last-copy-can-still-be-lost)."
+            ),
         ),
         "skipped-record": Section(
             "Violation: a consumer gets offsets 3 and 5, although 4 has a record.",
             ("replication-consumer.nothing_skipped", "groups.at_least_once", "groups-848.at_least_once"),
+            exceptions=(
+                "A consumer that lags by more than `delete.retention.ms` can miss a tombstone. "
+                f"{SKIPS_AFTER_POWER_CUT} {LATE_REQUEST}"
+            ),
         ),
         "moved-record": Section(
             "Violation: the retry of an idempotent producer stores a duplicate.",
             ("replication.commits_agree", "replication-cleanup.replicas_agree", "idempotence.no_duplicate"),
+            exceptions="New records can get the offsets of [lost ones](#lost-record).",
         ),
         "changed-record": Section(),
         "reordered-record": Section(properties=("idempotence.in_order", "idempotence.no_gap")),
         "forbidden-record": Section(
             "Only `read_committed` hides aborted and open transactions.",
             ("transactions.no_aborted_read", "transactions.stable_is_decided"),
+            exceptions=f"[Deleted records can return](#undeleted-record). {LATE_REQUEST}",
         ),
         "wrong-offset": Section(
             "Violation: ListOffsets returns the end 9, and later 8.",
             ("replication.high_watermark_is_safe", "transactions.stable_is_decided"),
+            exceptions=(
+                "The end can go back after [a loss](#lost-record), and a former leader may report an old one. "
+                f"{LATE_REQUEST}"
+            ),
         ),
-        "wrong-lookup": Section(),
-        "wrong-epoch": Section(properties=("replication-cleanup.leader_knows_epochs",)),
+        "wrong-lookup": Section(exceptions="After a deletion of records, it may find nothing, as in Apache Kafka."),
+        "wrong-epoch": Section(properties=("replication-cleanup.leader_knows_epochs",), exceptions=RESTORED_EPOCHS),
         "undeleted-record": Section(
-            "The election of a replica that was absent can undo it.", ("replication-cleanup.deletion_stays",)
+            properties=("replication-cleanup.deletion_stays",),
+            exceptions=(
+                "The election of a replica that was absent [can undo "
+                "it](../explanation/replication.md#the-start-of-a-log)."
+            ),
         ),
     },
     "Transactions": {
@@ -74,53 +118,92 @@ PARTS: dict[str, dict[str, Section]] = {
                 "transactions.zombie_is_fenced",
                 "transactions-disks.committed_is_whole",
             ),
+            exceptions=(
+                "With version 1 of transactions, a delayed request can take effect in the producer's next "
+                "transaction, and commit or abort a part of it ([KAFKA-17754](stateful-test.md#kafka-17754)). No "
+                "broker can prevent that, and the model `transactions` proves atomicity only for version 2, which "
+                "librdkafka and aiokafka lack. With `--fsync never`, a power cut can tear a transaction."
+            ),
         ),
         "zombie-write": Section(
             "The models prove only that it cannot commit.",
             ("transactions.zombie_is_fenced", "transactions-1.zombie_is_fenced"),
         ),
-        "unstable-offset": Section(),
+        "unstable-offset": Section("The client must ask for stable offsets (KIP-447).", exceptions=LATE_REQUEST),
         "not-serializable": Section(
             "**Do not rely on this:** Kafka does not guarantee it, so the checkers allow these anomalies by default."
         ),
     },
     "Consumer groups and share groups": {
         "lost-commit": Section(
-            "Offsets can expire. Violation: a group commits 5, and its next member starts at 3.",
+            "Violation: a group commits 5, and its next member starts at 3.",
             ("groups.offsets_never_go_back", "groups-848.offsets_never_go_back"),
+            exceptions=(
+                "A delayed commit can overwrite a newer one, as in Apache Kafka: a client gets no response to its "
+                "commit of 3, commits 5 on a new connection, and then the first request arrives. The group reads "
+                f"some records again, but loses none. A power cut can [lose a commit]({POWER_CUT}), and after a loss "
+                "of records the coordinator [caps the offset](#commit-beyond-end). Offsets can expire. "
+                f"{LATE_REQUEST}"
+            ),
         ),
         "changed-commit": Section(),
         "commit-beyond-end": Section(
+            "If a partition has lost records, the coordinator caps the offset where they began. "
             "Violation: a power cut shortens a partition to 3 records, but its group resumes at 5.",
             ("groups-disks.nothing_skipped",),
+            exceptions=SKIPS_AFTER_POWER_CUT,
         ),
         "two-owners": Section(properties=("groups.one_owner_per_generation", "groups-848.one_owner")),
-        "early-handover": Section(properties=("groups.one_owner", "groups-848.released_before_given")),
+        "early-handover": Section(
+            properties=("groups.one_owner", "groups-848.released_before_given"),
+            exceptions=(
+                "A member that was removed, or a static member that has missed a rebalance, may still process the "
+                "partition. It [cannot commit](#zombie-commit)."
+            ),
+        ),
         "zombie-commit": Section(properties=("groups.no_zombie_commits", "groups-848.no_zombie_commits")),
         "fenced-member": Section(),
         "undelivered-record": Section(
-            "The broker gives up at the delivery limit.",
-            ("share.start_passes_finished", "share.every_record_is_finished"),
+            properties=("share.start_passes_finished", "share.every_record_is_finished"),
+            exceptions=f"The broker gives up at the delivery limit. {SKIPS_AFTER_POWER_CUT}",
         ),
         "redelivered-record": Section(
-            "A released record does return, and a former leader may still deliver an accepted one.",
+            "A released record does return.",
             ("share.acknowledged_is_final", "share.one_holder", "share.within_delivery_limit"),
+            exceptions=(
+                "A former leader may still deliver an accepted record. A power cut can [lose an "
+                f"acknowledgement]({POWER_CUT})."
+            ),
         ),
     },
     "Applications and workers": {
         "not-exactly-once": Section(
             "A worker has one effect for each record only with [the right setting](../how-to/choose-a-guarantee.md).",
             ("delivery.effect_at_most_once", "delivery.dead_letter_xor_effect"),
+            exceptions=(
+                f"{LATE_REQUEST} Tautolog's worker is safe from that flaw, but it [remembers ids](handlers.md#ids) "
+                f"only for two weeks. {REUSED_OFFSETS} {STORE_FAILOVER}"
+            ),
         ),
         "excess-duplicates": Section(),
-        "reordered-processing": Section(properties=("delivery.in_order",)),
+        "reordered-processing": Section(
+            properties=("delivery.in_order",),
+            exceptions=(
+                "In a worker, later messages overtake a [delayed "
+                "message](../how-to/delay-messages.md#what-you-can-rely-on) and a redriven dead letter."
+            ),
+        ),
         "changed-result": Section("Violation: a sum is 100 without faults, and 107 after a crash."),
-        "wrong-delay": Section(properties=("delay.never_early", "delay.never_lost")),
+        "wrong-delay": Section("The worker's own clock measures the delay.", ("delay.never_early", "delay.never_lost")),
         "torn-outbox": Section(
             properties=(
                 "delivery-outbox.sent_only_if_committed",
                 "delivery-outbox.committed_is_not_lost",
                 "delivery-outbox.in_order_of_commits",
+            ),
+            exceptions=(
+                "A record [can arrive again](../how-to/send-from-a-worker.md#what-you-can-rely-on) after later ones, "
+                f"and one that is sent without `transaction=` can outlive its row. {STORE_FAILOVER}"
             ),
         ),
     },
@@ -128,6 +211,11 @@ PARTS: dict[str, dict[str, Section]] = {
         "two-leaders": Section(
             "It may still respond from stale state.",
             ("replication.one_leader_per_epoch", "quorum.one_leader_per_epoch"),
+            exceptions=(
+                "`recover` on several nodes [splits the "
+                "cluster](../how-to/replace-a-disk.md#if-the-cluster-is-split), and controllers with empty disks can "
+                "[bootstrap a second one](clocks-and-identity.md#a-cluster-bootstrapped-twice)."
+            ),
         ),
         "needless-election": Section(properties=("quorum.followed_leader_stays",)),
         "lost-state": Section(
@@ -139,8 +227,12 @@ PARTS: dict[str, dict[str, Section]] = {
                 "quorum-damage.leader_is_complete",
                 "quorum-voters.leader_is_complete",
             ),
+            exceptions=(
+                "[Recovery from a lost majority](../how-to/replace-a-disk.md#recover-from-a-lost-majority) drops the "
+                "changes that only the lost voters had."
+            ),
         ),
-        "reused-id": Section(),
+        "reused-id": Section(exceptions=RESTORED_EPOCHS),
         "unfinished-move": Section(),
         "wrong-leader": Section(),
         "wrong-permission": Section(),
@@ -150,10 +242,17 @@ PARTS: dict[str, dict[str, Section]] = {
         "unconverged": Section(
             "Violation: a transaction stays open for ever.",
             ("transactions.no_transaction_hangs", "groups.converges", "groups-848.converges"),
+            exceptions=(
+                "A partition that has lost records [can wait for "
+                "you](../how-to/replace-a-disk.md#if-a-partition-has-no-leader), and so can a [corrupt range without "
+                "a good copy](../how-to/repair-a-damaged-log.md#without-a-good-copy)."
+            ),
         ),
         "stalled": Section(),
-        "slowed-client": Section(),
-        "early-expiry": Section("A wrong clock can expire offsets early."),
+        "slowed-client": Section(
+            exceptions="With `--fsync interval`, records wait for the syncs of a transaction in their partition.",
+        ),
+        "early-expiry": Section(exceptions="[A wrong clock](clocks-and-identity.md#clocks) can expire offsets early."),
     },
     "Other findings": {
         "broker-failed": Section(

@@ -121,6 +121,13 @@ def test_search_for_a_name_or_a_sentence_finds_its_section():
         assert sentence.lower() in SECTIONS[guarantee].lower()
 
 
+def test_guarantees_that_a_late_request_excuses_name_that_exception():
+    limits = PAGE.with_name("stateful-test.md").read_text("utf-8")
+    names = re.search(r"^- ([^:]+): See \[KAFKA-17754\]", limits, re.MULTILINE)[1]
+    excepted = {name for name, text in SECTIONS.items() if re.search(r"\*\*Exceptions:.*KAFKA-17754", text)}
+    assert excepted == set(re.findall(r"`(.+?)`", names))
+
+
 def test_page_has_the_default_of_fsync():
     commands = PAGE.with_name("cli.md").read_text("utf-8")
     default = re.search(r"## tautolog serve\n.*?`--fsync .*?\[default: (\w+)\]", commands, re.DOTALL)[1]
