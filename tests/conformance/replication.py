@@ -35,7 +35,7 @@ from conformance.cluster import ClusterTalk, Kafka
 from tautolog.core.metadata import records as metadata
 from tautolog.core.metadata.image import Image
 from tautolog.experiments.systems.kafka import ApacheKafka, cluster, start_all
-from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, Registration, View
+from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, Registration, ReplicaView
 from tautolog.invariants.refinement.replication.replicas import trace_of
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
@@ -74,7 +74,7 @@ class Replica:
     """A replica of Apache Kafka in one process, as far as its broker has logged it."""
 
     def __init__(self, node_id: int, before: Replica | None = None) -> None:
-        self.view = View(0, node_id, 0, 0, metadata.NO_LEADER, -1, -1, MIN_ISR, 0, 0, 0, ())
+        self.view = ReplicaView(0, node_id, 0, 0, metadata.NO_LEADER, -1, -1, MIN_ISR, 0, 0, 0, ())
         if before is not None:
             self._change(process=before.view.process + 1, end=before.view.end, epochs=before.view.epochs)
 

@@ -1,24 +1,33 @@
-"""Traces of simulated runs: what the brokers did, as events of the models. `tautolog conform` checks them.
+"""Traces of simulated runs: what the brokers did, as events of the models. `cluster.ClusterTraces` collects them.
 
-A trace ends early if its model cannot describe the rest. The numbers keep the states of the models small enough for a check:
+A trace says what happened, and never corrects it. If the model lacks a step, the trace ends, but only for one of the
+causes below, which a config, a request or a fault of the run must confirm. A disabled protection is no such cause. Any
+other unknown step is a violation. Where it can, a trace then begins a new *part*, in which the model starts again.
 
-* `quorum`: the quorum reaches epoch 20, a disk is replaced, or the voters change.
-* `replication-elr`: the replicas of the partition change; a replica outside the ISR and the ELR is elected that is not the last known
-  leader; the controller changes the partition in another way that the model does not have; a replica leads without records that it has
-  lost and that others had seen; or there are more than 24 leader epochs.
-* `groups`: there are more than 32 generations. `groups-848`: the group changes more than 48 times.
+* `quorum`: the quorum reaches epoch 64, a disk is replaced, a fault damages the metadata log, or somebody has asked for
+  other voters. There is no new part.
+* `replication-elr`: the causes are listed in `replication.parts.End`. Most are elections of a replica that is not
+  eligible. A new part also begins with other replicas, with another minimum ISR, and after 40 changes of the partition.
+* `transactions`: a request has version 1 of the protocol, an operator writes a marker, a client commits although none
+  of its batches is stored, or a partition loses committed records or is replaced. A new part begins when no transaction
+  is open, also after eight epochs and with a new producer id.
+* `groups-848`: a static member leaves while it must revoke partitions. A new part also begins when the group is new or
+  converted, and after 32 epochs.
+* `groups`: there are more than 32 generations.
 * `share`: a leader reads the state twice in one leader epoch while a write has no response, and another read follows.
 
 What each trace follows, and what it does not show:
 
-* `quorum`: the elections, fetches and commits of the metadata quorum.
-* `replication-elr`: partition 0 of the topic `orders`. It does not show the real order between brokers: the simulator looks for one that
-  the model allows.
+* `quorum`: the elections, fetches and commits of the metadata quorum, with a sample of its records.
+* `replication-elr`: each partition, with all its elections and changes of the ISR. It has the records around each
+  change of a role, and about six others in each part. It does not show refused AlterPartition requests, the decision
+  at which a part begins, or what happens later to the records of an earlier part.
+* `transactions`: each transactional id, with the first batch and the marker of each transaction in each partition.
+* `groups-848`: each group of KIP-848, with all its partitions and eight committed offsets of each. It does not show a
+  partition that the assignor has left out.
 * `idempotence`: the producer and the partition with the most repeated batches.
 * `groups`: the classic group and the partition whose commits come from the most members and generations. It does not show a rebalance
   that never ends.
-* `groups-848`: such a group of KIP-848, with all its partitions, unless it has static members.
-* `transactions`: the transactional id with the most partitions and transactions, in version 2 of the protocol.
 * `share`: eight records of one share-partition. `--profile share-groups` checks all records, also without `--trace`.
 * `remote-storage`: twelve single offsets of tiered partitions, in seeds of `swarm`, also without `--trace`. It shows neither the ISR nor
   a gap between two segments, which other checks find.

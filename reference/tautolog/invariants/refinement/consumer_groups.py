@@ -207,15 +207,25 @@ def _by_instances(events: Sequence[GroupChanged | Commit]) -> Iterator[GroupChan
 
 
 class Epoch(NamedTuple):
-    """A member epoch in the code and in the model. In the first one of a part, the member may use each earlier one."""
+    """A member epoch in the code and in the model.
 
+    A client of the model sends only epochs that it has had. A real one may send any, so this one also stands for those
+    from `lowest` on, which the member has skipped.
+    """
+
+    lowest: int = -1
     real: int = -1
     model: int = -1
-    is_first: bool = False
 
     def covers(self, commit: Commit) -> bool:
         """Whether a member with this epoch has sent the commit."""
-        return commit.epoch == self.real or (self.is_first and commit.epoch < self.real)
+        return self.lowest <= commit.epoch <= self.real
+
+    def then(self, real: int, model: int) -> Epoch:
+        """Return the next epoch of the member."""
+        if real == self.real:
+            return self._replace(model=model)
+        return Epoch(real if self.real < 0 else self.real + 1, real, model)
 
 
 @attrs.define
@@ -296,7 +306,7 @@ class _ConsumerGroupWriter:
         yield self._target(had)
         for name, given in state.assignments.items():
             real = given.previous_epoch if given.epoch == LEFT_FOR_A_MOMENT else given.epoch
-            yield self._advance(name, Assignment(assigned=had[name]), Epoch(real, self._epoch, is_first=True))
+            yield self._advance(name, Assignment(assigned=had[name]), Epoch(0, real, self._epoch))
             yield from self._take(name)
         for name, given in state.assignments.items():
             if given.revoking:  # the target may have changed again since
@@ -313,7 +323,7 @@ class _ConsumerGroupWriter:
 
     def _target(self, targets: Mapping[str, Collection[TopicIdPartition]]) -> Line:
         rows = [[self._member(name), self._partition(at)] for name, target in targets.items() for at in sorted(target)]
-        unassigned = set(self._partitions.values()) - {partition for _, partition in rows}
+        unassigned = set(range(max(len(self._partitions), 1))) - {partition for _, partition in rows}
         rows += [[self._member(NOBODY), partition] for partition in sorted(unassigned)]
         self._target_epoch = self._epoch
         return {**_action("compute_target_assignment", now=self._epoch), "chosen": {"chosen": rows}}
@@ -361,7 +371,7 @@ class _ConsumerGroupWriter:
             yield from self._take(name)
             # The new process of a static member may get just what the old one had.
             if lost or (client.epoch.model, client.answered) != (self._target_epoch, frozenset(new.assigned)):
-                yield self._advance(name, new, Epoch(new.epoch, self._target_epoch))
+                yield self._advance(name, new, client.epoch.then(new.epoch, self._target_epoch))
 
     def _advance(self, name: str, new: Assignment, epoch: Epoch) -> Line:
         client = self._clients[name]
@@ -380,7 +390,7 @@ class _ConsumerGroupWriter:
 
     def _commit(self, commit: Commit) -> Iterator[Line]:
         client = self._clients.setdefault(commit.member, Client())
-        if commit.epoch == client.answered_epoch.real:
+        if client.answered_epoch.covers(commit):
             yield from self._take(commit.member)
         yield from self._send(commit.member, commit.offsets, until=commit)
         self._waiting.remove(commit)
@@ -401,7 +411,7 @@ class _ConsumerGroupWriter:
         for partition in lost:
             del client.owned[partition]
             yield _action("revoke_partition", owner=self._member(name), lost=self._partition(partition))
-        if client.epoch != client.answered_epoch or client.owned.keys() != client.answered:
+        if client.epoch.model != client.answered_epoch.model or client.owned.keys() != client.answered:
             yield from self._send(name, client.owned)
             client.epoch = client.answered_epoch
             client.owned = {at: client.owned.get(at, self._committed.get(at, 0)) for at in sorted(client.answered)}

@@ -152,7 +152,7 @@ class QuorumTrace:
     def _epoch_at(self, quorum: Quorum, offset: int) -> int:
         """The epoch of a record. If a snapshot has replaced it, each log with the snapshot's last record had it."""
         log = quorum.log
-        if offset >= log.start_offset:
+        if offset >= max(log.start_offset, log.snapshot.offset):
             return log.epoch_at(offset)
         end, epoch = log.snapshot.offset, log.snapshot.epoch
         logs = (voter.log for voter in self._voters.values() if voter.log[end - 1 : end] == [epoch])
@@ -178,36 +178,33 @@ class QuorumTrace:
     def _forget_records(self, quorum: Quorum, known: Voter) -> None:
         """Undo the last changes of this voter's log, until it is the beginning of the log on its disk."""
         saved = self._epochs(quorum, 0)
-        if quorum.log.start_offset == quorum.log.end_offset > 0:
-            saved = known.log[: quorum.log.start_offset]  # `_observe_log` notes a snapshot that it has not seen yet
+        if quorum.log.snapshot.offset >= quorum.log.end_offset:
+            saved = known.log[: len(saved)]  # `_observe_log` notes a snapshot that it has not seen yet
         known.fetched = -1, 0
-        place = len(self._changes)
-        while known.log != saved[: len(known.log)]:
-            place -= 1
+        for place in reversed(range(len(self._changes))):
+            if known.log == saved[: len(known.log)]:
+                return
             change = self._changes[place]
             if change.voter != quorum.node_id:
                 continue
-            if change.action == "acknowledge" and change.offset > len(saved):
+            same = _same(known.log, saved)  # a single voter has already appended in its next epoch
+            if change.action == "acknowledge" and change.offset > same:
                 del self._changes[place]
             elif change.action == "truncate":
-                known.log += change.epochs
+                known.log[change.offset :] = change.epochs
                 del self._changes[place]
             elif change.action == "append" and change.offset < len(known.log):
-                lost = max(len(saved), known.log.index(change.epoch))
+                lost = max(same, known.log.index(change.epoch))
                 del known.log[lost:]
                 self._changes.insert(place + 1, attrs.evolve(change, action="restart_leader", offset=lost, epochs=()))
             elif change.action == "fetch":
-                del known.log[change.offset :]
-                kept = change.epochs[: max(0, len(saved) - change.offset)]
-                if [*known.log, *kept] != saved:
-                    kept = ()
-                known.log += kept
-                self._changes[place] = attrs.evolve(change, epochs=kept)
+                del known.log[max(same, change.offset) :]
+                self._changes[place] = attrs.evolve(change, epochs=tuple(known.log[change.offset :]))
 
     # writing
 
     def document(self, voters: Sequence[int] = ()) -> list[dict[str, Any]]:
-        """Return the lines of the trace, as in `docs/reference/traces.md`. By default, each observed node is a voter."""
+        """Return the lines of the trace (`docs/reference/traces.md`). By default, each observed node is a voter."""
         numbers = {node_id: number for number, node_id in enumerate(sorted(voters or self._voters))}
         written = _QuorumWriter(_selected(self._changes), numbers)
         events = [
@@ -297,6 +294,12 @@ class WatchedQuorum:
         unchecked = {self._ended: self._unchecked} if self._ended else {}
         parts = [self._trace.document(self._voters)]
         return [SubjectTrace(QuorumTrace.model, "", parts, self._checked, unchecked, self._ended, self._unknown)]
+
+
+def _same(first: Sequence[int], second: Sequence[int]) -> int:
+    """The length of the common beginning of two logs."""
+    pairs = enumerate(zip(first, second, strict=False))
+    return next((offset for offset, (left, right) in pairs if left != right), min(len(first), len(second)))
 
 
 def _selected(changes: Sequence[Change]) -> list[int]:

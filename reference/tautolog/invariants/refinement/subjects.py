@@ -53,5 +53,5 @@ class SubjectTrace:
 
 
 def in_order(lines: Sequence[Line]) -> list[Line]:
-    """Return the lines without their times. The validator would try each order of the events that have the same time."""
+    """Return the lines without their times. The validator would try each order of events with the same time."""
     return [{key: value for key, value in line.items() if key != "time"} for line in lines]

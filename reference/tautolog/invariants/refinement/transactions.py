@@ -33,7 +33,7 @@ from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Tr
 from tautolog.invariants.refinement.lines import Line
 from tautolog.invariants.refinement.replication.history import PartitionHistory
 from tautolog.invariants.refinement.replication.watching import PartitionHistories
-from tautolog.invariants.refinement.subjects import SubjectTrace
+from tautolog.invariants.refinement.subjects import SubjectTrace, UnknownStep
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.write_txn_markers import WriteTxnMarkersRequest
@@ -45,7 +45,7 @@ from tautolog.sim import probes
 
 MODEL: Final = "transactions"
 MOST_EPOCHS: Final = 8
-"""After so many epochs, a new part of the trace begins as soon as no transaction is open. That keeps the states small."""
+"""After so many epochs, a new part begins as soon as no transaction is open. That keeps the states small."""
 END_WITH_EPOCH: Final = 5
 """The first version of EndTxn that belongs to version 2 of the transaction protocol."""
 
@@ -212,46 +212,82 @@ class TransactionsTrace:
                 events.setdefault(name, []).append(event)
             elif event.producer_id in names:
                 events[names[event.producer_id]].append(event)
-        return [_trace(name, own, self._of_operators) for name, own in events.items()]
+        return [_Parts(self._of_operators).trace(name, own) for name, own in events.items()]
 
 
-def _trace(name: str, events: Sequence[Changed | Stored], of_operators: set[tuple[int, int]]) -> SubjectTrace:
-    parts: list[tuple[Changed, list[Changed | Stored]]] = []
-    unchecked: Counter[str] = Counter()
-    states: list[Changed] = []
-    stored: set[tuple[int, int]] = set()
-    cause = NEW_ID
-    for event in events:
-        history, epoch, end = event.written
-        if not history.keeps(epoch, end):
-            cause = cause or (LOST if history.has_committed(epoch, end) else "")
-            continue
-        if isinstance(event, Stored):
-            if event.commits is None:
-                stored.add((event.producer_id, event.epoch))
-            elif (event.producer_id, event.epoch) in of_operators and not _is_decided(event, states):
-                cause = cause or OPERATOR
-            is_old = not cause and event.producer_id != parts[-1][0].transaction.producer_id
-            if cause or is_old:
-                unchecked[cause or NEW_ID] += 1
+class _Parts:
+    """Cuts the events of one transactional id into parts. `of_operators` has the markers that clients have sent."""
+
+    def __init__(self, of_operators: set[tuple[int, int]]) -> None:
+        self._of_operators = of_operators
+        self._parts: list[tuple[Changed, list[Changed | Stored]]] = []
+        self._states: list[Changed] = []
+        self._cause = NEW_ID
+        """Why no part is open."""
+        self._unchecked: Counter[str] = Counter()
+        self._unknown: UnknownStep | None = None
+        self._stored: set[tuple[int, int]] = set()
+        """The producer id and the epoch of each transaction with a batch."""
+        self._last: dict[TopicPartition, Stored] = {}
+        """The last event of each partition in the open part."""
+
+    def trace(self, name: str, events: Sequence[Changed | Stored]) -> SubjectTrace:
+        """Return the trace of these events."""
+        for event in events:
+            history, epoch, end = event.written
+            if not history.keeps(epoch, end):
+                if not self._cause and history.has_committed(epoch, end):
+                    self._cause = LOST
+            elif isinstance(event, Stored):
+                self._add_stored(event)
             else:
-                parts[-1][1].append(event)
-            continue
-        new = event.transaction
-        cause = cause or _why_not_followed(states[-1].transaction, event, stored)
-        states.append(event)
-        if cause:
-            unchecked[cause] += 1
+                self._add_state(event)
+        parts = [_TransactionWriter(self._states, first, later).document() for first, later in self._parts if later]
+        checked = sum(len(later) for _, later in self._parts)
+        ended = next((cause for cause in self._unchecked if cause != NEW_ID), "")
+        return SubjectTrace(MODEL, name, parts, checked, self._unchecked, ended, self._unknown)
+
+    def _add(self, event: Changed | Stored) -> None:
+        if self._cause:
+            self._unchecked[self._cause] += 1
         else:
-            parts[-1][1].append(event)
-        if new.state is not State.ONGOING and new.state not in DECIDED:
-            first = None if cause else parts[-1][0].transaction
-            if first is None or new.producer_id != first.producer_id or new.epoch >= first.epoch + MOST_EPOCHS:
-                parts.append((event, []))
-                cause = ""
-    documents = [_TransactionWriter(states, first, later).document() for first, later in parts if later]
-    ended = next((cause for cause in unchecked if cause != NEW_ID), "")
-    return SubjectTrace(MODEL, name, documents, sum(len(later) for _, later in parts), unchecked, ended)
+            self._parts[-1][1].append(event)
+
+    def _add_stored(self, event: Stored) -> None:
+        identity = event.producer_id, event.epoch
+        if not self._cause and event.producer_id != self._parts[-1][0].transaction.producer_id:
+            self._unchecked[NEW_ID] += 1
+            return
+        if event.commits is None:
+            self._stored.add(identity)
+        elif identity in self._of_operators and not _is_decided(event, self._states):
+            self._cause = self._cause or OPERATOR
+        if self._last.get(event.topic_partition, event).written.history is not event.written.history:
+            self._cause = self._cause or LOST  # another topic has got this name
+        self._last[event.topic_partition] = event
+        self._add(event)
+
+    def _add_state(self, event: Changed) -> None:
+        new = event.transaction
+        self._cause = self._cause or _why_not_followed(self._states[-1].transaction, event, self._stored)
+        self._states.append(event)
+        self._add(event)
+        if new.state is State.ONGOING or new.state in DECIDED:
+            return
+        first = None if self._cause else self._parts[-1][0].transaction
+        if first is not None:
+            self._check_markers(event)
+        if first is None or new.producer_id != first.producer_id or new.epoch >= first.epoch + MOST_EPOCHS:
+            self._parts.append((event, []))
+            self._cause = ""
+            self._last.clear()
+
+    def _check_markers(self, event: Changed) -> None:
+        """The model writes a missing marker when the coordinator gets its confirmation. The code must not."""
+        for (topic, index), last in self._last.items():
+            if last.commits is None and not last.written.history.is_deleted and self._unknown is None:
+                text = f"the coordinator has completed a transaction that has no marker in {topic}-{index}"
+                self._unknown = UnknownStep(text, int(event.node.removeprefix("broker-")), event.time_ns)
 
 
 def _is_decided(marker: Stored, states: Sequence[Changed]) -> bool:

@@ -3,26 +3,23 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from itertools import count
 
 import pytest
 
 from properties.core import test_cluster_faults
 from support.clusters.cluster_world import ClusterWorld
-from support.clusters.traces import validated
+from support.clusters.traces import traced_brokers, validated
 from support.sizes import seeds
-from tautolog.core.broker import Broker
 from tautolog.core.errors import InvariantBroken
+from tautolog.core.quorum.voter_changes import remove_voter
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
-from tautolog.invariants.refinement.traces import Traces
 from tautolog.sim.guarantees import CheckFailed
 
 
 def traced(monkeypatch, seed, *without):
     """Run producers with faults, and check the traces of the quorum and of one partition."""
-    traces = Traces(count().__next__, Broker, "orders")
-    monkeypatch.setattr(ClusterWorld, "make_broker", traces.make_broker)
+    traces = traced_brokers(monkeypatch, ClusterWorld, "make_broker", "quorum", "replication-elr")
     with suppress(*(AssertionError, CheckFailed, InvariantBroken) if without else ()):
         test_cluster_faults.play(seed, without=frozenset(without))
     return {model: validated(trace.decode().splitlines()) for model, trace in traces.files().items()}
@@ -36,8 +33,7 @@ def test_brokers_conform_to_their_models(monkeypatch, seed):
 
 
 def test_failed_start_is_not_part_of_the_trace(monkeypatch):
-    traces = Traces(count().__next__, Broker, "orders")
-    monkeypatch.setattr(ClusterWorld, "make_broker", traces.make_broker)
+    traces = traced_brokers(monkeypatch, ClusterWorld, "make_broker", "quorum", "replication-elr")
     world = ClusterWorld(1).start()
     process = world.processes[1]
     process.kill()
@@ -63,3 +59,14 @@ def test_partition_without_a_protection_is_rejected_at_the_wrong_step(monkeypatc
     found = next(one for one in runs if one.verdict == "violated")
     assert found.reason.startswith("advance_high_watermark(")
     assert "member(group, r) → leader_isr(replica, r)" in found.reason
+
+
+def test_voters_change_only_on_request(monkeypatch):
+    traces = traced_brokers(monkeypatch, ClusterWorld, "make_broker", "quorum")
+    world = ClusterWorld(3).start()
+    quorum = next(process.broker.quorum for process in world.processes.values() if process.broker.quorum.leader)
+    voter = quorum.voters.get(quorum.others()[0])
+    quorum.runtime.after(0, lambda: remove_voter(quorum, None, voter.voter_id, voter.voter_directory_id))
+    world.run(1000)
+    (trace,) = traces.traces()
+    assert (trace.ended, "nobody has asked for that" in trace.unknown.text) == ("", True)

@@ -1,19 +1,16 @@
 """A consumer group of KIP-848 behaves like the model `groups-848`. Without a protection it does not."""
 
-from itertools import count
-
 import attrs
 import pytest
 
 from support.clusters import sim_lab
-from support.clusters.traces import validated
+from support.clusters.traces import rejection, traced_brokers, validated
 from support.groups.consumer_members import ConsumerMember, settle
 from support.sizes import seeds
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
-from tautolog.core.broker import Broker
 from tautolog.core.runtime.protections import Protection
-from tautolog.invariants.refinement.traces import Traces
+from tautolog.invariants.refinement.consumer_groups import LEFT_WHILE_REVOKING
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.link import Destination
@@ -26,8 +23,7 @@ class Group:
     """One broker, and the members a, b and c of one group. Each sends a heartbeat when a test says so."""
 
     def __init__(self, monkeypatch, without):
-        self.traces = Traces(count().__next__, Broker, "orders")
-        monkeypatch.setattr(sim_lab, "Broker", self.traces.make_broker)
+        self.traces = traced_brokers(monkeypatch, sim_lab, "Broker", "groups-848")
         self.lab = sim_lab.Lab(1, SETTINGS, partitions=2, without=without)
         self.client = self.lab.client("members", Admin)
         self.ask("find_coordinator", 4, FindCoordinatorRequest(coordinator_keys=["g"]))  # creates the internal topic
@@ -116,3 +112,37 @@ def test_simulated_group_conforms():
 def test_groups_conform_in_random_runs():
     runs = seeds(1, 30)
     assert conforming(runs, PROFILES["consumer-groups"]) > 0.6 * len(runs)
+
+
+def restarted_static_member(group):
+    """A static member gets a partition, leaves for a moment, and returns with another id."""
+    old = ConsumerMember(group, "old", "orders", instance_id="static")
+    settle(group.members[0], old)
+    old.request(-2)
+    new = ConsumerMember(group, "new", "orders", instance_id="static")
+    settle(new)
+    assert new.indexes() == old.indexes() != []
+    assert new.commit(2, *new.indexes(), topic="orders") == 0
+    return new
+
+
+@pytest.mark.parametrize("without", [[], [Protection.MEMBER_EPOCH_FENCE]], ids=["correct", "unfenced"])
+def test_group_with_a_static_member_has_a_trace(monkeypatch, without):
+    group = Group(monkeypatch, without)
+    member = restarted_static_member(group)
+    member.commit(3, *group.members[0].indexes(), topic="orders")
+    (trace,) = group.traces.traces()
+    assert (len(trace.parts), trace.ended) == (1, "")
+    assert rejection(trace).partition("(")[0] == ("commit_offset" if without else "")
+
+
+def test_static_member_that_leaves_while_it_revokes_begins_a_new_part(monkeypatch):
+    group = Group(monkeypatch, ())
+    group.members[0].request(-1)
+    static = ConsumerMember(group, "old", "orders", instance_id="static")
+    for member in static, group.members[1], static:
+        member.beat()
+    static.request(-2)
+    settle(group.members[1])
+    (trace,) = group.traces.traces()
+    assert (rejection(trace), len(trace.parts), trace.ended) == ("", 2, LEFT_WHILE_REVOKING)

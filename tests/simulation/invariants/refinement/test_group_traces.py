@@ -1,18 +1,15 @@
 """A consumer group behaves like the model `groups`. Without a protection it does not."""
 
 import json
-from itertools import count
 
 import pytest
 
 from support.clusters import sim_lab
-from support.clusters.traces import validated
+from support.clusters.traces import traced_brokers, validated
 from support.sizes import seeds
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
-from tautolog.core.broker import Broker
 from tautolog.core.runtime.protections import Protection
-from tautolog.invariants.refinement.traces import Traces
 
 pytestmark = pytest.mark.slow
 
@@ -23,8 +20,7 @@ class Group:
     """One broker, and the members of one group."""
 
     def __init__(self, monkeypatch, without, **settings):
-        self.traces = Traces(count().__next__, Broker, "orders")
-        monkeypatch.setattr(sim_lab, "Broker", self.traces.make_broker)
+        self.traces = traced_brokers(monkeypatch, sim_lab, "Broker", "groups")
         self.lab = sim_lab.Lab(1, settings, without=without)
         assert self.lab.sent(self.lab.producer(), b"1")
         self.members = []

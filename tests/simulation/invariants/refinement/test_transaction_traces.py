@@ -1,14 +1,12 @@
 """Transactions behave like the model `transactions`. Without a protection they do not."""
 
-from itertools import count
-
 import pytest
 
 from support.clusters import sim_lab
-from support.clusters.traces import validated
-from tautolog.core.broker import Broker
+from support.clusters.traces import rejection, traced_brokers, validated
 from tautolog.core.runtime.protections import Protection
-from tautolog.invariants.refinement.traces import Traces
+from tautolog.core.transactions.markers import Markers
+from tautolog.invariants.refinement import transactions
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
@@ -28,8 +26,7 @@ class Transactions:
     """One broker and one transactional id. The first transaction is aborted, and the second one is open."""
 
     def __init__(self, monkeypatch, without):
-        self.traces = Traces(count().__next__, Broker, "orders")
-        monkeypatch.setattr(sim_lab, "Broker", self.traces.make_broker)
+        self.traces = traced_brokers(monkeypatch, sim_lab, "Broker", "transactions")
         self.lab = sim_lab.Lab(1, SETTINGS, partitions=2, without=without)
         self.producer = self.client("producer-1")
         self.begin()
@@ -114,3 +111,38 @@ def test_transaction_without_a_protection_is_rejected_at_the_wrong_step(monkeypa
     found = run.validated()
     assert found.verdict == "violated"
     assert found.reason.startswith(f"{action}(")
+
+
+def only_trace(run):
+    (trace,) = run.traces.traces()
+    return trace
+
+
+@pytest.mark.slow
+def test_each_transactional_id_has_a_trace(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    run.producer = run.lab.client("producer-2", TransactionalProducer, transactional_id="other")
+    run.begin()
+    assert {trace.subject: (rejection(trace), trace.checked > 0) for trace in run.traces.traces()} == {
+        "id": ("", True),
+        "other": ("", True),
+    }
+
+
+@pytest.mark.slow
+def test_marker_of_an_operator_is_a_listed_cause(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    client, topics = run.producer.node, [WritableTxnMarkerTopic("orders", [0])]
+    marker = WritableTxnMarker(client.producer_id, client.epoch + 1, False, topics, 0, 0)
+    run.late(WRITE_MARKERS, WriteTxnMarkersRequest([marker]))
+    assert (rejection(only_trace(run)), only_trace(run).ended) == ("", transactions.OPERATOR)
+
+
+@pytest.mark.slow
+def test_transaction_that_completes_without_its_marker_is_rejected(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    monkeypatch.setattr(Markers, "write", lambda *arguments: arguments[-1]())
+    run.producer.act(lambda now: run.producer.node.end(now, commit=True))
+    assert run.lab.until(run.producer.node.take_ended)
+    run.lab.run(100)
+    assert rejection(only_trace(run)) == "the coordinator has completed a transaction that has no marker in orders-0"

@@ -11,8 +11,8 @@ from typing import NamedTuple, NoReturn
 
 from tautolog.core.metadata.records import NO_LEADER
 from tautolog.invariants.refinement.lines import Line
-from tautolog.invariants.refinement.replication.history import Decision, Registration, View
-from tautolog.invariants.refinement.replication.parts import End, Part, Stop
+from tautolog.invariants.refinement.replication.history import Decision, Registration, ReplicaView
+from tautolog.invariants.refinement.replication.parts import End, PartitionPart, Stop
 from tautolog.invariants.refinement.subjects import UnknownStep
 
 
@@ -35,7 +35,7 @@ class Hooks(NamedTuple):
 class ControllerSteps:
     """The controller's state in the model. It writes to `lines`."""
 
-    def __init__(self, part: Part, lines: list[Line], hooks: Hooks) -> None:
+    def __init__(self, part: PartitionPart, lines: list[Line], hooks: Hooks) -> None:
         self._part = part
         self._lines = lines
         self._hooks = hooks
@@ -80,14 +80,16 @@ class ControllerSteps:
             self._take(self._part.decisions[self.done])
             self.done += 1
 
-    def take_restart(self, view: View) -> None:
+    def take_restart(self, view: ReplicaView) -> None:
         """A process acts, so its registration and its losses come first."""
-        for place, decision in enumerate(self._part.decisions):
-            if decision.time_ns <= view.time_ns and any(
-                registration[:2] == (view.node_id, view.process) for registration in decision.registered
-            ):
-                self.take_while(lambda _, place=place: self.done <= place)  # type: ignore[misc]
-        decisions = self._part.decisions
+        decisions, process = self._part.decisions, (view.node_id, view.process)
+        for decision in decisions:
+            if decision.time_ns <= view.time_ns and any(started[:2] == process for started in decision.registered):
+                registered_end = decision.metadata_end
+                break
+        else:
+            return
+        self.take_while(lambda last: last.metadata_end < registered_end)
         self.take_while(lambda _: view.node_id in self._restarted and decisions[self.done].time_ns <= view.time_ns)
         if view.node_id in self._restarted:
             self._restart(view.node_id)
@@ -104,9 +106,10 @@ class ControllerSteps:
 
     def _request(self, old: Decision, new: Decision) -> Request | None:
         """Return the request without which the controller may not make this change."""
-        if NO_LEADER in {old.leader, new.leader} or new.leader not in old.isr | {*self._joined(old, new)}:
+        joined = self._joined(old, new)
+        if old.leader == NO_LEADER or new.leader not in {*old.isr, *joined}:
             return None
-        if joined := self._joined(old, new):
+        if joined:
             return Request(joined[0], joins=True)
         healthy = (old.isr - new.isr) & new.active - new.without_disk
         return Request(self._in_leaving_order(healthy, new)[0], joins=False) if healthy else None
@@ -116,7 +119,7 @@ class ControllerSteps:
         return [] if new.isr == {new.leader} and new.replicas == old.replicas else sorted(new.isr - old.isr)
 
     def _in_leaving_order(self, leaving: Iterable[int], new: Decision) -> list[int]:
-        """In the model, replicas leave one by one, and only the last ones stay eligible. So a later leader goes last."""
+        """In the model, replicas leave one by one, and only the last stay eligible. So a later leader goes last."""
         later = [decision.leader for decision in self._part.decisions if decision.epoch > new.epoch]
         return sorted(leaving, key=lambda node_id: ([*later, node_id].index(node_id), node_id), reverse=True)
 
@@ -168,7 +171,7 @@ class ControllerSteps:
             cause = End.ELIGIBLE_LOST
         elif new.by_logs and new.min_isr == 1 and new.leader in old.crashed:
             cause = End.LAST_FOLLOWER
-        elif new.by_logs and _has_all_commits(new.leader, views):
+        elif new.by_logs and (self._elr - self._behind) & new.active and _has_all_commits(new.leader, views):
             cause = End.LONGEST_LOG
         if cause is not None:
             raise Stop(cause, new.time_ns)
@@ -249,13 +252,13 @@ class ControllerSteps:
             self._write("restart_unclean", **values, epoch=self.last_epoch)
 
 
-def _has_all_commits(node_id: int, views: list[View]) -> bool:
+def _has_all_commits(node_id: int, views: list[ReplicaView]) -> bool:
     """Whether the last observed log of a replica has the last committed record."""
     own = [view for view in views if view.node_id == node_id]
     if not own:
         return False
-    newest = max(views, key=lambda view: view.high_watermark)
+    log, newest = own[-1], max(views, key=lambda view: view.high_watermark)
     last = newest.high_watermark - 1
-    return last < own[-1].start or (
-        last < own[-1].end and (last < newest.start or own[-1].has(last, newest.epoch_at(last)))
-    )
+    if last < max(log.start, newest.start):  # it is deleted, so only the offsets can be compared
+        return last < log.end
+    return log.has(last, newest.epoch_at(last))

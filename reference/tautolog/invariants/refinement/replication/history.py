@@ -10,7 +10,7 @@ from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.sim.losses import Cause
 
 
-class View(NamedTuple):
+class ReplicaView(NamedTuple):
     """The state of a replica after a change."""
 
     time_ns: int
@@ -24,6 +24,7 @@ class View(NamedTuple):
     partition_epoch: int
     min_isr: int
     start: int
+    """Retention has deleted the records below it, or compaction has removed them before this replica got its copy."""
     end: int
     high_watermark: int
     epochs: tuple[tuple[int, int], ...]
@@ -92,21 +93,20 @@ class PartitionHistory:
 
     topic: str
     index: int
-    views: list[View] = attrs.field(factory=list)
+    views: list[ReplicaView] = attrs.field(factory=list)
     decisions: list[Decision] = attrs.field(factory=list)
-    deleted_ns: int | None = None
-    """When the topic was deleted."""
-    _leaders: dict[int, View] = attrs.field(factory=dict)
+    is_deleted: bool = False
+    _leaders: dict[int, ReplicaView] = attrs.field(factory=dict)
     """The first state of the leader of each epoch."""
 
-    def add(self, view: View) -> None:
+    def add(self, view: ReplicaView) -> None:
         """Note a change of a replica."""
         self.views.append(view)
         if view.leader == view.node_id:
             self._leaders.setdefault(view.epoch, view)
 
     def keeps(self, epoch: int, end: int) -> bool:
-        """Whether the record before `end`, which the leader of `epoch` has written, has survived the later elections."""
+        """Whether the record before `end`, which the leader of `epoch` has written, has survived later elections."""
         # A leader that has deleted the record cannot tell.
         witnesses = [view for view in self._leaders.values() if view.epoch > epoch and view.start < end]
         return not witnesses or max(witnesses, key=lambda view: view.epoch).has(end - 1, epoch)

@@ -13,7 +13,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from tautolog.core.metadata.records import NO_LEADER
-from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, View
+from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, ReplicaView
 from tautolog.invariants.refinement.subjects import UnknownStep
 
 MAX_CHANGES: Final = 40
@@ -39,7 +39,7 @@ class End(StrEnum):
     UNCLEAN_ELECTION = "a config or an operator has allowed an unclean election"
     ELIGIBLE_LOST = "a fault has taken records from an eligible replica, and the new leader is not eligible"
     LAST_FOLLOWER = "with min.insync.replicas=1, the last follower has replaced a leader that stayed away"
-    LONGEST_LOG = "a comparison of the logs has elected a replica that is not eligible, but has all committed records"
+    LONGEST_LOG = "a comparison of the logs has preferred a replica with all committed records to an eligible one"
     LEFT_TOGETHER = "several replicas have left the ISR at once, and the model keeps only the last ones eligible"
     DAMAGE = "a fault has damaged the files of a replica"
     TRUNCATION_UNDONE = "a power cut has undone a truncation"
@@ -55,34 +55,34 @@ class Stop(Exception):  # noqa: N818  # it is no error
         self.time_ns = time_ns
 
 
-class Change(NamedTuple):
+class ReplicaChange(NamedTuple):
     """A state of a replica, with the one before it. `epoch` is the highest leader epoch that the replica has known."""
 
     epoch: int
     number: int
-    view: View
-    before: View | None
+    view: ReplicaView
+    before: ReplicaView | None
 
 
-def changes_of(history: PartitionHistory) -> list[Change]:
+def changes_of(history: PartitionHistory) -> list[ReplicaChange]:
     """Return the changes of all replicas, in the order of the trace."""
-    changes: list[Change] = []
-    latest: dict[int, Change] = {}
+    changes: list[ReplicaChange] = []
+    latest: dict[int, ReplicaChange] = {}
     for view in history.views:
         last = latest.get(view.node_id)
         if last is not None and _has_unseen_write(last.view, view, changes):
             written = last.view._replace(end=view.end, epochs=view.epochs)
-            last = Change(last.epoch, len(changes), written, last.view)
+            last = ReplicaChange(last.epoch, len(changes), written, last.view)
             changes.append(last)
         if last is None:
-            latest[view.node_id] = Change(view.epoch, len(changes), view, None)
+            latest[view.node_id] = ReplicaChange(view.epoch, len(changes), view, None)
         else:
-            latest[view.node_id] = Change(max(view.epoch, last.epoch), len(changes), view, last.view)
+            latest[view.node_id] = ReplicaChange(max(view.epoch, last.epoch), len(changes), view, last.view)
         changes.append(latest[view.node_id])
     return sorted(changes, key=lambda change: change[:2])
 
 
-def _has_unseen_write(last: View, view: View, changes: Sequence[Change]) -> bool:
+def _has_unseen_write(last: ReplicaView, view: ReplicaView, changes: Sequence[ReplicaChange]) -> bool:
     """Whether a process has ended in the middle of an append, so that only its successor shows these records."""
     if view.process == last.process or view.end <= max(last.end, view.start):
         return False
@@ -90,13 +90,13 @@ def _has_unseen_write(last: View, view: View, changes: Sequence[Change]) -> bool
     return not any(change.view.node_id == view.node_id and change.view.has(*record) for change in changes)
 
 
-class Part:
+class PartitionPart:
     """The decisions from `first` on and the changes that one instance of the model can follow.
 
     `following` is the decision that does not fit, for the reason `cut`.
     """
 
-    def __init__(self, decisions: Sequence[Decision], first: int, changes: Sequence[Change]) -> None:
+    def __init__(self, decisions: Sequence[Decision], first: int, changes: Sequence[ReplicaChange]) -> None:
         start = decisions[first]
         end, self.cut = _end(decisions, first)
         self.decisions = decisions[first:end]
@@ -109,7 +109,7 @@ class Part:
             and change.view.node_id in start.replicas
             and not self._is_later(change.view)
         ]
-        self.earlier: list[Change] = []
+        self.earlier: list[ReplicaChange] = []
         """The changes in the first epoch before its leader has entered this part."""
         if first and decisions[first - 1].epoch == start.epoch:
             entry = _entry(start, self.changes)
@@ -127,7 +127,7 @@ class Part:
         """The offsets of the records in the trace."""
         self._logs: dict[tuple[object, ...], list[int]] = {}
 
-    def _is_later(self, view: View) -> bool:
+    def _is_later(self, view: ReplicaView) -> bool:
         """Whether this is a leader that already knows a decision behind the part."""
         if view.leader != view.node_id:
             return False
@@ -155,7 +155,7 @@ class Part:
         """Return how many records of the trace are below an offset."""
         return bisect_left(self.selected, offset)
 
-    def log_of(self, view: View | None) -> list[int]:
+    def log_of(self, view: ReplicaView | None) -> list[int]:
         """Return the leader epoch of each record of the trace that a log has, or `DELETED`. Do not change the list."""
         if view is None:
             return []
@@ -171,7 +171,7 @@ class Part:
         return self._logs[key]
 
 
-def can_begin(decisions: Sequence[Decision], first: int, changes: Sequence[Change]) -> bool:
+def can_begin(decisions: Sequence[Decision], first: int, changes: Sequence[ReplicaChange]) -> bool:
     """Whether a part can begin at a decision. Within an epoch, the leader must have worked with exactly that state."""
     start = decisions[first]
     if start.leader == NO_LEADER:
@@ -185,7 +185,7 @@ def can_begin(decisions: Sequence[Decision], first: int, changes: Sequence[Chang
     return end == len(decisions) or entry.view.metadata_end < decisions[end].metadata_end
 
 
-def _entry(start: Decision, changes: Sequence[Change]) -> Change | None:
+def _entry(start: Decision, changes: Sequence[ReplicaChange]) -> ReplicaChange | None:
     """Return the first change of the leader after it has applied a decision, with its configs."""
     for change in changes:
         view = change.view
@@ -208,11 +208,11 @@ def _end(decisions: Sequence[Decision], first: int) -> tuple[int, Cut]:
     return len(decisions), Cut.PENDING
 
 
-def _leadership(view: View) -> tuple[object, ...]:
+def _leadership(view: ReplicaView) -> tuple[object, ...]:
     return view.process, view.epoch, view.partition_epoch, view.proposal, view.counted
 
 
-def _end_of_epochs_before(epoch: int, view: View) -> int:
+def _end_of_epochs_before(epoch: int, view: ReplicaView) -> int:
     """The offset behind the last record of this log that an earlier leader has written, or 0."""
     if not view.epochs or view.epochs[0][0] >= epoch:
         return 0

@@ -11,13 +11,13 @@ import attrs
 from tautolog.core.metadata.records import NO_LEADER
 from tautolog.invariants.refinement.lines import Line
 from tautolog.invariants.refinement.replication.controller import ControllerSteps, Hooks, Request
-from tautolog.invariants.refinement.replication.history import PartitionHistory, Registration, View
+from tautolog.invariants.refinement.replication.history import PartitionHistory, Registration, ReplicaView
 from tautolog.invariants.refinement.replication.parts import (
     DELETED,
-    Change,
     Cut,
     End,
-    Part,
+    PartitionPart,
+    ReplicaChange,
     Stop,
     can_begin,
     changes_of,
@@ -40,7 +40,7 @@ def trace_of(history: PartitionHistory) -> SubjectTrace:
         if not can_begin(decisions, first, changes):
             first += 1
             continue
-        part = Part(decisions, first, changes)
+        part = PartitionPart(decisions, first, changes)
         writer = _Writer(part, checked)
         try:
             writer.write()
@@ -66,7 +66,7 @@ def trace_of(history: PartitionHistory) -> SubjectTrace:
 
 
 @attrs.define
-class _Replica:
+class _ModelReplica:
     """One replica in the model. Epochs are those of the code."""
 
     number: int
@@ -80,20 +80,20 @@ class _Replica:
     """As a leader, the model's number of its metadata record."""
     is_truncating: bool = False
     """Whether it has removed only a part of the records that its leader lacks. The model removes all at once."""
-    views: dict[int, View] = attrs.field(factory=dict)
+    views: dict[int, ReplicaView] = attrs.field(factory=dict)
     """The last state of each of its processes so far."""
 
 
 class _Writer:
     """Writes one part. It adds the number of each change that it has followed to `checked`."""
 
-    def __init__(self, part: Part, checked: set[int]) -> None:
+    def __init__(self, part: PartitionPart, checked: set[int]) -> None:
         self._part = part
         self._checked = checked
         self._lines: list[Line] = []
         self._controller = ControllerSteps(part, self._lines, Hooks(self._lose, self._ask_again))
-        self._replicas = {node_id: _Replica(number) for node_id, number in self._controller.numbers.items()}
-        self._leading: dict[int, View] = {}
+        self._replicas = {node_id: _ModelReplica(number) for node_id, number in self._controller.numbers.items()}
+        self._leading: dict[int, ReplicaView] = {}
         """The last state of the leader of each epoch so far."""
         self._committed = self._deleted = 0
         """How many records any leader has committed, and deleted."""
@@ -129,20 +129,20 @@ class _Writer:
         }
         return [{"model": MODEL, "bounds": bounds}, *self._lines]
 
-    def _write(self, view: View, action: str, **values: int) -> None:
+    def _write(self, view: ReplicaView, action: str, **values: int) -> None:
         self._lines.append({"action": action, "values": values, "node": f"broker-{view.node_id}", "time": view.time_ns})
 
-    def _unknown(self, view: View, text: str) -> NoReturn:
+    def _unknown(self, view: ReplicaView, text: str) -> NoReturn:
         raise Stop(UnknownStep(text, view.node_id, view.time_ns), view.time_ns)
 
-    def _epoch(self, view: View, epoch: int) -> int:
+    def _epoch(self, view: ReplicaView, epoch: int) -> int:
         """Return the model's number for a leader epoch that a replica knows."""
         self._controller.take_while(lambda decision: decision.epoch < epoch)
         if epoch not in self._controller.epochs:
             self._unknown(view, f"the replica knows the leader epoch {epoch}, which the controller has not begun")
         return self._controller.epochs[epoch]
 
-    def _change(self, change: Change) -> None:
+    def _change(self, change: ReplicaChange) -> None:
         _, _, view, before = change
         replica = self._replicas[view.node_id]
         replica.views[view.process] = view
@@ -165,7 +165,7 @@ class _Writer:
 
     # restarts
 
-    def _check_start(self, view: View, old: list[int], new: list[int]) -> None:
+    def _check_start(self, view: ReplicaView, old: list[int], new: list[int]) -> None:
         """Compare the log of a new process with the last one of its predecessor."""
         same = _common(old, new)
         if same < len(old) and not view.faults:
@@ -201,7 +201,7 @@ class _Writer:
         replica.epoch, replica.process, replica.is_truncating = -1, process, False
         return kept
 
-    def _restarted(self, view: View) -> None:
+    def _restarted(self, view: ReplicaView) -> None:
         """Let the trace have the losses with which this process, or an earlier one, has started."""
         for node_id, process in self._starts:
             if node_id == view.node_id and process <= view.process and self._has_lost(node_id, process):
@@ -209,7 +209,7 @@ class _Writer:
 
     # a leader
 
-    def _as_leader(self, replica: _Replica, view: View) -> None:
+    def _as_leader(self, replica: _ModelReplica, view: ReplicaView) -> None:
         epoch = self._epoch(view, view.epoch)
         self._controller.take_while(lambda decision: decision.partition_epoch < view.partition_epoch)
         if view.partition_epoch not in self._controller.records:
@@ -239,7 +239,7 @@ class _Writer:
         if is_new and request and view.proposal and (request.node_id in view.proposal) == request.joins:
             self._ask(replica, view, request)
 
-    def _lead(self, replica: _Replica, view: View, epoch: int, record: int) -> None:
+    def _lead(self, replica: _ModelReplica, view: ReplicaView, epoch: int, record: int) -> None:
         self._restarted(view)
         log = [written for written in self._part.log_of(view) if written != view.epoch]
         log = _filled(log, replica.log)
@@ -251,24 +251,27 @@ class _Writer:
         replica.epoch, replica.process, replica.learned = view.epoch, view.process, record
         replica.log, replica.is_truncating = log, False
 
-    def _learn(self, replica: _Replica, view: View, record: int) -> None:
+    def _learn(self, replica: _ModelReplica, view: ReplicaView, record: int) -> None:
         if replica.learned < record:
             values = {"replica": replica.number, "epoch": self._epoch(view, view.epoch)}
             self._write(view, "learn_partition_record", **values, old=replica.learned, new=record)
             replica.learned = record
 
-    def _count(self, leader: View, node_id: int, broker_epoch: int) -> None:
+    def _count(self, leader: ReplicaView, node_id: int, broker_epoch: int) -> None:
         """The leader knows the position of a follower, so the follower has finished its truncation."""
         follower = self._replicas.get(node_id)
-        if follower is None or not follower.views or follower.epoch == leader.epoch:
+        if follower is None or not follower.views:
             return
         view = follower.views.get(self._processes.get((node_id, broker_epoch), max(follower.views)))
-        if view is not None and view.epoch == leader.epoch and view.process >= follower.process:
-            view = view._replace(time_ns=leader.time_ns, leader=leader.node_id)
+        if view is None or view.epoch != leader.epoch or view.process < follower.process:
+            return
+        view = view._replace(time_ns=leader.time_ns, leader=leader.node_id)
+        self._restarted(view)
+        if follower.epoch != leader.epoch:
             self._follow(follower, view, view)
             self._fetch(follower, view)
 
-    def _commit(self, replica: _Replica, view: View, end: int) -> None:
+    def _commit(self, replica: _ModelReplica, view: ReplicaView, end: int) -> None:
         values = {"replica": replica.number, "epoch": self._epoch(view, view.epoch)}
         for offset in range(replica.committed, min(end, len(replica.log))):
             written = self._epoch(view, replica.log[offset])
@@ -276,7 +279,7 @@ class _Writer:
             replica.committed = offset + 1
         self._committed = max(self._committed, replica.committed)
 
-    def _ask(self, replica: _Replica, view: View, request: Request) -> None:
+    def _ask(self, replica: _ModelReplica, view: ReplicaView, request: Request) -> None:
         values = {"replica": replica.number, "epoch": self._epoch(view, view.epoch), "base": replica.learned}
         other = self._replicas[request.node_id].number
         if request.joins:
@@ -293,7 +296,7 @@ class _Writer:
 
     # a follower
 
-    def _as_follower(self, replica: _Replica, view: View, before: View, *, has_shrunk: bool) -> None:
+    def _as_follower(self, replica: _ModelReplica, view: ReplicaView, before: ReplicaView, *, has_shrunk: bool) -> None:
         source = self._replicas[view.leader]
         observed = self._part.log_of(view)
         log = _filled(observed, source.log)
@@ -311,16 +314,15 @@ class _Writer:
             if has_heard:
                 self._hear_watermark(replica, view)
 
-    def _kept(self, replica: _Replica, view: View, before: View) -> int:
-        """Return how many of its records a follower has kept. Nobody can tell that for those that a leader has deleted."""
+    def _kept(self, replica: _ModelReplica, view: ReplicaView, before: ReplicaView) -> int:
+        """Return how many of its records a follower has kept. Nobody can tell that for deleted ones."""
         source = self._replicas[view.leader]
         kept = min(_common(replica.log, _filled(self._part.log_of(seen), source.log)) for seen in (before, view))
         return max(kept, min(_common(replica.log, source.log), self._deleted))
 
-    def _follow(self, replica: _Replica, view: View, before: View) -> None:
+    def _follow(self, replica: _ModelReplica, view: ReplicaView, before: ReplicaView) -> None:
         """The follower has reached its leader, and had the log of `before` when it sent its first accepted position."""
         epoch = self._epoch(view, view.epoch)
-        self._restarted(view)
         source, kept = self._replicas[view.leader], self._kept(replica, view, before)
         if replica.is_truncating and kept < _common(replica.log, source.log):
             raise Stop(End.TRUNCATION_INTERRUPTED, view.time_ns)
@@ -334,7 +336,7 @@ class _Writer:
         replica.committed = min(replica.committed, kept)
         replica.epoch, replica.is_truncating = view.epoch, False
 
-    def _fetch(self, replica: _Replica, view: View) -> None:
+    def _fetch(self, replica: _ModelReplica, view: ReplicaView) -> None:
         source = self._replicas[view.leader]
         log = _filled(self._part.log_of(view), source.log)
         for offset in range(len(replica.log), len(log)):
@@ -343,7 +345,7 @@ class _Writer:
             replica.log.append(log[offset])
             replica.committed = min(source.committed, offset + 1)
 
-    def _hear_watermark(self, replica: _Replica, view: View) -> None:
+    def _hear_watermark(self, replica: _ModelReplica, view: ReplicaView) -> None:
         source = self._replicas[view.leader]
         heard = min(self._part.count_below(view.high_watermark), len(replica.log))
         if heard > self._committed and not (self._part.is_capped and view.epoch == self._part.decisions[-1].epoch):

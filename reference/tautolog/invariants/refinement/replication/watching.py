@@ -16,7 +16,7 @@ from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.records import MetadataRecord, RegisterBrokerRecord, RemoveTopicRecord
 from tautolog.core.partition.partition import Partition
-from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, Registration, View
+from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, Registration, ReplicaView
 from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
@@ -95,7 +95,7 @@ class PartitionHistories:
         deleted = {record.topic_id for record in records if isinstance(record, RemoveTopicRecord)}
         for (topic_id, _), history in self.histories.items() if deleted else ():
             if topic_id in deleted:
-                history.deleted_ns = self.now_ns()
+                history.is_deleted = True
         brokers = broker.image.brokers
         active = frozenset(node_id for node_id, known in brokers.items() if known.active)
         without_disk = frozenset(node_id for node_id, known in brokers.items() if disks.is_offline(known))
@@ -189,7 +189,9 @@ class _Replicas:
         faults = Cause(0)
         for loss in self._disk.losses.ever(Cause.ANY, partition.log.folder):
             faults |= loss.cause
-        view = View(
+        epochs = tuple(log.epochs.entries)
+        first_known = min(epochs[0][1], log.end_offset) if epochs else log.end_offset
+        view = ReplicaView(
             self._histories.now_ns(),
             self._broker.node_id,
             self._process,
@@ -198,10 +200,10 @@ class _Replicas:
             partition.leader_epoch,
             partition.partition_epoch,
             min(log.config.min_insync_replicas, len(partition.replicas)),
-            log.start_offset,
+            max(log.start_offset, first_known),
             log.end_offset,
             log.high_watermark,
-            tuple(log.epochs.entries),
+            epochs,
             () if in_sync is None else tuple((node, known.broker_epoch) for node, known in in_sync.progress.items()),
             None if in_sync is None or in_sync.proposal is None else tuple(in_sync.proposal),
             faults,
