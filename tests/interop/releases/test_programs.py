@@ -18,6 +18,7 @@ from support.served import TIMEOUT_S
 from support.sizes import size
 from support.wire.admin import Admin
 from support.workers import QUICK, Environment, running, until
+from tautolog.testing.schema_registry.served import ServedRegistry
 from tautolog.worker import Worker
 
 pytestmark = pytest.mark.slow
@@ -29,6 +30,8 @@ PROGRAMS = {
 }
 # Most programs stay the same. Each is kept once, under the last release that has it.
 PROGRAMS = {name: code for code, name in {code: name for name, code in PROGRAMS.items()}.items()}
+SENDERS = {name: PROGRAMS.pop(name) for name, code in list(PROGRAMS.items()) if "def send_invoice(" in code}
+"""The programs without a handler."""
 ORDER = {"id": 7, "item": "tea", "count": 5, "amount": 20}
 EXPECTED = {  # by page and group: the topics of its handlers, and a text in its effects
     "write-a-worker order-processor": ("orders clicks", "b'ada' {'id': 7"),
@@ -112,6 +115,17 @@ def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, reque
     output = (tmp_path / "output").read_text()
     assert "dead letter" not in output
     assert effect in "\n".join([output, *effects])
+
+
+@pytest.mark.parametrize("name", SENDERS)
+def test_sender_of_a_released_guide_writes_avro(name, serve, tmp_path):
+    bootstrap = serve().bootstrap
+    with contextlib.closing(ServedRegistry()) as registry:
+        code = SENDERS[name].replace("http://127.0.0.1:8081", registry.url)
+        code = code.replace('Worker("billing",', f'Worker("billing", bootstrap="{bootstrap}",')
+        subprocess.run([sys.executable, "-c", f"{code}\nsend_invoice('Ada', 450)"], check=True, cwd=tmp_path)
+    (invoice,) = asyncio.run(Environment(bootstrap).read("invoices", 1))
+    assert (invoice.key, invoice.value[5:]) == (b"Ada", b"\x84\x07")
 
 
 def test_settings_of_aiokafka_that_a_released_guide_allows(broker):
