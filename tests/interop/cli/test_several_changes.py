@@ -132,10 +132,11 @@ def test_deletion_of_topics_tells_a_timeout_from_a_refusal(served, alter):
     assert "; topic missing does not exist" in result.stderr
 
 
-def test_refused_config_does_not_hold_back_new_partitions(served):
+def test_mistyped_config_adds_no_partitions_so_that_the_command_can_be_corrected(served):
     run(served, "topic create grown")
     result = run(served, "topic alter grown --config cleanup.policy=never --partitions 2", 1)
-    assert (result.stdout, "refused" in result.stderr) == ("altered topic grown: 2 partitions\n", True)
+    assert (result.stdout, "refused" in result.stderr, "no partitions were added" in result.stderr) == ("", True, True)
+    assert "2 partitions" in run(served, "topic alter grown --config cleanup.policy=compact --partitions 2").stdout
 
 
 def test_timeout_of_a_controller_is_no_refusal(served, alter):

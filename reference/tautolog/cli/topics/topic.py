@@ -146,7 +146,9 @@ def alter(
             texts = [*map("=".join, changes.items()), *(f"{config} removed" for config in dropped)]
             with outcomes.changing(", ".join(texts)):
                 change_topic(link, name, changes | dict.fromkeys(dropped))
-        if partitions is not None:
+        if partitions is not None and outcomes.failed:  # new partitions cannot be removed again
+            printing.problem("no partitions were added, because the change of the configs has not succeeded")
+        elif partitions is not None:
             with outcomes.changing(printing.count(partitions, "partition")):
                 topics.add_partitions(link, name, partitions)
     if outcomes.done:
