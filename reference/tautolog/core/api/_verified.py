@@ -63,7 +63,8 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
         for partition, later in dict(reversed(_transactional(broker, request))).items():  # the first batch of each
             if partition not in unknown and not _is_open(broker, partition, later):  # it has changed in the meantime
                 errors[partition] = ErrorCode.NOT_ENOUGH_REPLICAS
-            known = later.producer_id in broker.replicas.partitions[partition].log.local.producers.producers
+            states = broker.replicas.partitions[partition].log.local.producers
+            known = later.producer_id in states.producers or states.uncertain  # its first batches may be in a gap
             if adds and not known and later.base_sequence > 0:  # each transaction begins with sequence number 0
                 errors.setdefault(partition, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
         then(_for_client(errors, request.version))

@@ -35,7 +35,7 @@ were created before it, and none knows `Log`. Read them in this order:
 | `truncation/` | `tail_truncation`, `full_truncation` | removing records at the end |
 | `retention/` | `retention` | removing records at the start |
 | `compaction/` | `compaction`, `swaps` | removing records in the middle |
-| `corruption/` | `integrity`, `recent`, `repair` | a disk that returns wrong bytes; skip the calls of these parts at first |
+| `corruption/` | `integrity`, `recent`, `derived`, `repair` | wrong or missing bytes; skip these parts at first |
 
 `config.py` declares the configs of a topic, and `watch.py` has what the logs of a node share.
 

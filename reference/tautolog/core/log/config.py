@@ -118,6 +118,10 @@ class LogConfig(NamedTuple):
         """Whether only the last record of each key is kept: `cleanup.policy` contains `compact`."""
         return "compact" in self.cleanup_policy
 
+    def compacted_to(self, cleaned_to: int) -> int:
+        """Below this offset, compaction may have removed records, here or on the replica that this log has copied."""
+        return _MAX if self.compacts else cleaned_to
+
     @property
     def local(self) -> LogConfig:
         """For a tiered topic: the configs whose retention is that of the local copies of remote records."""

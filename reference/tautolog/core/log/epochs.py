@@ -8,11 +8,14 @@ The cache of a log reaches back to the last deleted record, whose epoch is the *
 included term of a snapshot. With it, an emptied log still has a last record that can be compared, and a gap at the
 start of a compacted log has an epoch. No batch has the start epoch, so the log's checkpoint stores it, in the same
 atomic write as the start offset. It is unknown if that file was lost, or is from before data version 6.
+
+A cache that was built across a gap is provisional (`corruption/derived.py`). It then has `guesses`, in which it
+continues the epoch before the gap.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Mapping
 from typing import Final
 
@@ -27,12 +30,14 @@ NO_OFFSET: Final = -1
 class EpochCache:
     """Epochs and their first offsets, both strictly ascending. `changed` means that the file is out of date."""
 
-    __slots__ = ("_epochs", "_starts", "changed")
+    __slots__ = ("_epochs", "_starts", "changed", "guesses")
 
     def __init__(self) -> None:
         self._epochs: list[int] = []
         self._starts: list[int] = []
         self.changed = True  # a log with a checkpoint has this file, even if it is empty
+        self.guesses: list[range] = []
+        """The offset ranges in which unknown epochs may begin, in order."""
 
     @property
     def latest(self) -> int:
@@ -74,10 +79,38 @@ class EpochCache:
         index = bisect_right(self._starts, offset) - 1
         return self._epochs[index] if index >= 0 else NO_EPOCH
 
+    def guess_at(self, offset: int) -> range | None:
+        """Return the guess that has this offset, if any."""
+        return next((guess for guess in self.guesses if offset in guess), None)
+
+    def known_epoch_at(self, offset: int) -> int:
+        """`epoch_at`, but -1 in place of a guess."""
+        return NO_EPOCH if self.guesses and self.guess_at(offset) else self.epoch_at(offset)
+
+    def allows(self, epoch: int, offset: int) -> bool:
+        """Whether the record at `offset` can have this leader epoch."""
+        if (guess := self.guess_at(offset)) is None:
+            return epoch == self.epoch_at(offset)
+        following = bisect_left(self._starts, guess.stop)
+        return self.epoch_at(guess.start) <= epoch and (
+            following == len(self._epochs) or epoch <= self._epochs[following]
+        )
+
+    def confirm(self, guess: range) -> None:
+        """End a guess whose epochs are included now."""
+        self.guesses.remove(guess)
+        self.changed = True
+
+    def guess_with_end_of(self, epoch: int) -> range | None:
+        """Return the guess in which this epoch may end, if any."""
+        following = bisect_right(self._epochs, epoch)
+        return self.guess_at(self._starts[following] - 1) if following < len(self._starts) else None
+
     def end_offset_for(self, epoch: int, log_end_offset: int) -> tuple[int, int]:
         """Return the largest known epoch that is not above `epoch`, and the offset at which it ends in this log (KIP-279).
 
-        The result is (-1, -1) if `epoch` is negative or newer than all known epochs.
+        The result is (-1, -1) if `epoch` is negative or newer than all known epochs. An epoch that may end in a guess
+        gets the end of that guess, so that nobody truncates records that this log may have.
         """
         epochs, starts = self._epochs, self._starts
         if epoch < 0 or not epochs or epoch > epochs[-1]:
@@ -85,10 +118,16 @@ class EpochCache:
         if epoch == epochs[-1]:
             return epoch, log_end_offset
         index = bisect_right(epochs, epoch)
-        return (epochs[index - 1] if index else epoch), starts[index]
+        if not index or (self.guesses and self.guess_with_end_of(epoch)):
+            return epoch, starts[index]
+        return epochs[index - 1], starts[index]
 
     def truncate_from_end(self, end_offset: int) -> None:
         """Remove epochs that begin at or after `end_offset`, after the log was truncated there."""
+        if self.guesses:
+            self.guesses = [
+                range(guess.start, min(guess.stop, end_offset)) for guess in self.guesses if guess.start < end_offset
+            ]
         while self._starts and self._starts[-1] >= end_offset:
             self._epochs.pop()
             self._starts.pop()
@@ -96,6 +135,10 @@ class EpochCache:
 
     def truncate_from_start(self, start_offset: int) -> None:
         """Remove epochs that ended before `start_offset`. The epoch at `start_offset` now begins there."""
+        if self.guesses:
+            self.guesses = [
+                range(max(guess.start, start_offset), guess.stop) for guess in self.guesses if guess.stop > start_offset
+            ]
         drop = bisect_right(self._starts, start_offset) - 1
         if drop >= 0 and self._starts[drop] != start_offset:
             self._starts[drop] = start_offset

@@ -11,6 +11,7 @@ from tautolog.core.log.checkpoints.writer import Checkpoints
 from tautolog.core.log.compaction.compactor import Compactor
 from tautolog.core.log.compaction.swap import Swaps
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.corruption.derived import DerivedState
 from tautolog.core.log.corruption.integrity import Integrity
 from tautolog.core.log.corruption.recent import RecentAppends
 from tautolog.core.log.corruption.repair import LogRepair
@@ -71,7 +72,8 @@ class Log:
         self.retention = Retention(local, integrity, checkpoints, compaction, deletions)
         self.tail_truncation = tail = TailTruncation(local, integrity, recent, checkpoints, entry, compaction, marker)
         self.full_truncation = FullTruncation(local, integrity, checkpoints, entry, deletions, marker, tail)
-        self.repair = LogRepair(local, checkpoints, compaction)
+        self.derived = derived = DerivedState(local, integrity, self.reader, checkpoints)
+        self.repair = LogRepair(local, checkpoints, compaction, derived)
 
     # A read-only view of `local`. Code that runs for each request reads `local` itself, and saves the call.
 
@@ -139,6 +141,7 @@ class Log:
             self.integrity.load()
         for offset in loaded.suspicions:
             self.integrity.suspect(offset, always=True)
+        self.integrity.suspect_gaps()
         self._work.logs[checkpoints] = None  # after the last pause, because the owner may give up there
         if local.segments and local.end_offset > self.manifest_entry.noted_end:
             self.manifest_entry.grown()

@@ -142,7 +142,7 @@ class LogReader:
     def _batches_from(self, offset: int, *, skip_damaged: bool) -> Iterator[tuple[Batch, Buffer]]:
         for segment in self._local.reader.segments_from(offset):
             if skip_damaged:
-                yield from verified(segment, offset)
+                yield from filter(None, verified(segment, offset))
             else:
                 for _, batch, chunk in self._integrity.batches(segment, offset):
                     yield batch, chunk

@@ -675,6 +675,11 @@ class Partition:
                 log.epochs.assign(self.leader_epoch, log.end_offset)
             self._flushed()
 
+    def producers_replaced(self) -> None:
+        """The log has derived its producer states again, so the last stable offset may have moved either way."""
+        self.read_cache = ReadCache()
+        self.purgatory.complete_fetches(self.last_stable_offset)
+
     def check_invariants(self) -> None:
         """What a leader knows of its followers belongs to its current epoch, and other replicas know nothing."""
         self.purgatory.check_invariants()

@@ -206,7 +206,11 @@ class Leading:
         ):
             return None
         segment = policy.next_segment(log, remote)
-        if segment is None or any(damage.segment is segment for damage in log.integrity.unrepaired):
+        if (
+            segment is None
+            or log.local.is_provisional
+            or any(damage.segment is segment for damage in log.integrity.unrepaired)
+        ):
             return None
         return segment if policy.lag_is_over(log, segment, self._runtime.now.wall_ms) else None
 

@@ -4,6 +4,7 @@ The request is a Fetch on the listener for nodes, with Kafka's replica id for to
 earlier release takes the sender for an unknown follower, and refuses. The answer has only batches that its sender has just checked.
 
 The sender's log may have another history. But an epoch has one leader, so a batch with the same offset and epoch is the same batch.
+Where the receiver has only a guess of its epochs, it compares the record after that guess instead.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from collections.abc import Callable, Generator
 from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
 
 from tautolog.common.steps import Steps, bytes_cost
+from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.log.segments.segment import MAX_OFFSET
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import failed
 from tautolog.core.runtime.disk_reads import awaiting_disk
@@ -39,6 +42,7 @@ REPLICA_ID: Final = -2
 CHANNEL: Final = "repair"
 MOST_BYTES: Final = 1 << 19
 TIMEOUT_MS: Final = 5000
+_UNKNOWN: Final = -1
 
 T = TypeVar("T")
 Wait: TypeAlias = Callable[[Action], object]
@@ -65,6 +69,7 @@ def answering(
     """Answer a request for a copy.
 
     The answer says where `last_fetched_epoch` ends here, and names each aborted batch instead of each aborted transaction.
+    It has -1 in place of the end of the epoch or the last stable offset, if that would come from provisional state.
     """
     if len(body.topics) != 1 or len(body.topics[0].partitions) != 1:
         return FetchResponse(0, ErrorCode.INVALID_REQUEST)
@@ -85,12 +90,15 @@ def _read(partition: Partition | None, wanted: FetchPartition) -> PartitionData:
         max(wanted.fetch_offset, log.start_offset), size, log.end_offset, at_least_one=True
     )
     aborted = filter(log.producers.was_aborted, batches(records)) if log.producers.aborted else ()
+    is_guess = log.epochs.guess_with_end_of(wanted.last_fetched_epoch) is not None
     return PartitionData(
         wanted.partition,
         high_watermark=partition.high_watermark,
-        last_stable_offset=partition.last_stable_offset,
+        last_stable_offset=_UNKNOWN if log.producers.uncertain else partition.last_stable_offset,
         log_start_offset=log.start_offset,
-        diverging_epoch=EpochEndOffset(*log.local.end_offset_for_epoch(wanted.last_fetched_epoch)),
+        diverging_epoch=EpochEndOffset(
+            *log.local.end_offset_for_epoch(NO_EPOCH if is_guess else wanted.last_fetched_epoch)
+        ),
         aborted_transactions=[AbortedTransaction(batch.producer_id, batch.base_offset) for batch in aborted],
         records=records,
     )
@@ -99,14 +107,39 @@ def _read(partition: Partition | None, wanted: FetchPartition) -> PartitionData:
 class RepairSource:
     """The replica of `partition` at `address`. `last` is its last answer."""
 
-    def __init__(self, runtime: Runtime, partition: Partition, address: Address) -> None:
+    def __init__(self, runtime: Runtime, partition: Partition, node_id: int, address: Address) -> None:
         self._runtime = runtime
+        self._node_id = node_id
         self._partition = partition
         self._address = address
         self.last = PartitionData()
         self.reachable = True
         self.offered: list[Batch] = []
         """The first usable batch of each response for a damaged range. They show that the replica has those records."""
+
+    @property
+    def knows_outcomes(self) -> bool:
+        """Whether `Copy.aborted` was reliable in the last response."""
+        return self.last.last_stable_offset != _UNKNOWN
+
+    def confirming(self, guess: range) -> Repairing[int]:
+        """Return the offset below which this replica has the records of a guess. Raises `NoCopy` if it may have others.
+
+        The records of a gap were committed. So only an election that was not clean can have replaced them.
+        """
+        partition, log = self._partition, self._partition.log
+        epoch = log.epochs.epoch_at(guess.stop)
+        yield from self.fetching(MAX_OFFSET, 1, epoch)
+        shared, committed_end = self.last.diverging_epoch, self.last.high_watermark
+        if guess.stop < log.end_offset and shared.epoch == epoch and shared.end_offset > guess.stop:
+            return guess.stop
+        if shared.epoch != NO_EPOCH and guess.stop < min(log.high_watermark, committed_end):
+            raise NoCopy("has other records at these offsets")
+        if {self._node_id, partition.node_id}.issubset(partition.isr):
+            return guess.stop
+        if partition.doubts.elections or partition.doubts.unclean.leader_epoch >= 0:
+            raise NoCopy("is not in sync, and the leader epochs of this log cannot confirm its records")
+        return min(committed_end, guess.stop)
 
     def fetching(self, offset: int, max_bytes: int = MOST_BYTES, epoch: int = -1) -> Repairing[list[Copy]]:
         """Return the next batches from `offset` on, or none at the end of that log. Raises `NoCopy`."""

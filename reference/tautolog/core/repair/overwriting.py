@@ -6,6 +6,7 @@ and the disk replaces a bad sector when it is written.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 
@@ -24,15 +25,21 @@ _LARGEST_SEGMENT = 2**31 - 1
 def overwriting(log: Log, damage: Damage, source: RepairSource) -> Repairing[bool]:
     """Write as much of the range as `source` has. Return False if it has other batches there. Raises `NoCopy` and `StorageError`."""
     place, end, storage = damage.start, damage.end, log.local.storage
+    confirmed_to = place.offset
     while place.offset < end.offset:
         at_end = end.position >= damage.segment.size and damage.segment.complete  # the file may have lost its end
         copies = yield from source.fetching(place.offset, _LARGEST_SEGMENT if at_end else end.position - place.position)
-        source.offered += islice((copy.batch for copy in copies if _may_belong(log, source, copy.batch)), 1)
+        _note_offer(log, source, copies)
         if source.last.log_start_offset > max(place.offset, log.start_offset):
             raise NoCopy("has deleted these offsets")
         if not copies:
             raise NoCopy("does not have these offsets")
-        copies = [copy for copy in copies if copy.batch.next_offset <= end.offset]
+        copies = _below(copies, end.offset)
+        for guess in list(log.epochs.guesses):
+            if confirmed_to < guess.stop and any(copy.batch.last_offset in guess for copy in copies):
+                confirmed_to = yield from source.confirming(guess)
+                if confirmed_to < guess.stop and not (copies := _below(copies, confirmed_to)):
+                    raise NoCopy("is not in sync")
         if not log.integrity.may_have_gaps(place.offset) and copies and not _has_own_epoch(log, copies[0].batch):
             if _may_belong(log, source, copies[0].batch):
                 raise NoCopy("has these offsets, but the leader epochs of this log cannot confirm its records")
@@ -53,8 +60,22 @@ def overwriting(log: Log, damage: Damage, source: RepairSource) -> Repairing[boo
     return place.position >= end.position
 
 
+def sampling_end(log: Log, damage: Damage, source: RepairSource) -> Repairing[None]:
+    """Learn whether `source` has the last record of a range. It may be damaged only where the range begins."""
+    with suppress(NoCopy):
+        _note_offer(log, source, (yield from source.fetching(max(damage.end.offset - 1, 0), 1)))
+
+
+def _note_offer(log: Log, source: RepairSource, copies: list[Copy]) -> None:
+    source.offered += islice((copy.batch for copy in copies if _may_belong(log, source, copy.batch)), 1)
+
+
+def _below(copies: list[Copy], end_offset: int) -> list[Copy]:
+    return [copy for copy in copies if copy.batch.next_offset <= end_offset]
+
+
 def _has_own_epoch(log: Log, batch: Batch) -> bool:
-    return batch.last_offset < log.start_offset or batch.leader_epoch == log.epochs.epoch_at(batch.last_offset)
+    return batch.last_offset < log.start_offset or log.epochs.allows(batch.leader_epoch, batch.last_offset)
 
 
 def _may_belong(log: Log, source: RepairSource, batch: Batch) -> bool:

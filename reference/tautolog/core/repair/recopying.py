@@ -67,7 +67,9 @@ class Recopy:
             yield partial(self._runtime.after, _CATCH_UP[1])
         else:
             raise NoCopy("is not in sync")
-        if source.last.diverging_epoch.epoch != epoch or source.last.diverging_epoch.end_offset < end_offset:
+        if guess := self._log.epochs.guess_at(end_offset - 1):
+            yield from source.confirming(guess)
+        elif source.last.diverging_epoch.epoch != epoch or source.last.diverging_epoch.end_offset < end_offset:
             raise NoCopy("has other records at these offsets")
 
     def _finding_last(self) -> Steps[Segment]:
@@ -101,6 +103,8 @@ class Recopy:
                         raise NoCopy("has deleted these or earlier offsets")
                     if not copies or source.last.high_watermark < end:
                         raise NoCopy("is not in sync")
+                    if self._has_gaps and not source.knows_outcomes:
+                        raise NoCopy("has a damaged log, too")
                 batch = copies[0].batch
                 if not self._has_gaps and not _is_whole(batch, max(offset, log.start_offset)):
                     raise NoCopy("lacks records at these offsets")
@@ -121,7 +125,10 @@ class Recopy:
         def take(segment: Segment, copy: Copy) -> int:
             batch = copy.batch
             # This log has forgotten such a transaction, so consumers would take its records for committed ones.
-            if copy.aborted and not batch.is_control and not log.producers.was_aborted(batch):
+            is_forgotten = not (
+                batch.is_control or log.producers.was_aborted(batch) or log.producers.is_uncertain(batch)
+            )
+            if copy.aborted and is_forgotten:
                 return RECORD
             epochs.setdefault(batch.leader_epoch, batch.base_offset)
             return new[segment].add(copy.data)

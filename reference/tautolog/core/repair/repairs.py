@@ -30,7 +30,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.tiered_epochs import continues_remote
 from tautolog.core.repair import copies
 from tautolog.core.repair.copies import NoCopy, Repairing, RepairSource
-from tautolog.core.repair.overwriting import overwriting
+from tautolog.core.repair.overwriting import overwriting, sampling_end
 from tautolog.core.repair.recopying import Recopy
 from tautolog.core.repair.replacing import Replacement
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Token
@@ -120,6 +120,11 @@ class Repairs:
             if case.log.retention.waits_for_gap:
                 text += "; retention.ms keeps expired records after this range, because its age is unknown"
             yield OwnProblem("damaged-segment", text, _advice(case), ((partition.topic, partition.index),))
+        for case in self._cases.values():
+            if self._is_open(case) and case.log.local.is_provisional and not case.log.integrity.unrepaired:
+                text = f"reads {case.log.folder} again, to learn its transactions and leader epochs; {case.obstacle}"
+                advice = "Wait, and delete no files. Consumers with read_committed may have to wait, too."
+                yield OwnProblem("damaged-segment", text, advice, ((case.partition.topic, case.partition.index),))
 
     # when an attempt runs
 
@@ -189,7 +194,7 @@ class Repairs:
         case.log.compaction.resume()
         if self._is_open(case):
             self._report(case)
-            if integrity.unrepaired or integrity.suspicions:
+            if integrity.unrepaired or integrity.suspicions or case.log.local.is_provisional:
                 self._remind(case)
                 self._runtime.after(case.pause_ms, partial(self._queue, case), TimerName.REPAIR, case)
                 case.pause_ms = min(2 * case.pause_ms, PAUSE_MS[1])
@@ -200,6 +205,18 @@ class Repairs:
     # one attempt
 
     def _attempt(self, case: _Case) -> Repairing[None]:
+        yield from self._surveying(case)
+        if case.log.integrity.unrepaired:
+            yield from self._closing_gaps(case)
+        if case.log.derived.is_outdated:
+            self._report(case)
+            if not case.log.integrity.unrepaired:
+                case.obstacle = "its records are intact"
+            yield from case.log.derived.deriving()
+            case.partition.producers_replaced()
+            yield from case.log.checkpoints.beginning()  # or the start after a crash would repeat this work
+
+    def _surveying(self, case: _Case) -> Repairing[None]:
         log, integrity = case.log, case.log.integrity
         if integrity.inherited and log.segments:  # else a survey could find a repair that only the page cache has
             integrity.inherited = False
@@ -212,8 +229,9 @@ class Repairs:
                 yield from surveying(integrity, offset, 1)
             integrity.suspicions.pop(offset, None)
         self._report(case)
-        if not integrity.unrepaired:
-            return
+
+    def _closing_gaps(self, case: _Case) -> Repairing[None]:
+        log, integrity = case.log, case.log.integrity
         log.compaction.suspend()
         if log.checkpoints.recovery_point < integrity.unrepaired[-1].end.offset:
             yield from log.checkpoints.beginning()  # after a crash, the start would cut the log at the damage
@@ -232,6 +250,14 @@ class Repairs:
         result = "another replica has records that the repair cannot use" if case.holders else "there is no good copy"
         case.obstacle = f"{result}: {', '.join(obstacles) or 'the partition has no other replica'}"
         while integrity.unrepaired and (segments := self._segments_to_discard(case)):
+            given_up = [damage for damage in integrity.unrepaired if damage.segment in segments]
+            if holders := [node_id for node_id, source in sources.items() if _has_records(source, given_up)]:
+                # If this replica led, its consumers would skip those records.
+                case.obstacle += (
+                    f"; {DISCARD} waits, because broker {holders[0]} has some of these records, and proceeds if you "
+                    "stop that broker"
+                )
+                return
             for segment in segments:
                 yield from self._discarding(case, segment)
 
@@ -285,7 +311,7 @@ class Repairs:
         address = None if broker is None else broker.endpoint(CONTROLLERS)
         if broker is None or address is None:
             raise NoCopy("is not registered")
-        return RepairSource(self._runtime, partition, address)
+        return RepairSource(self._runtime, partition, node_id, address)
 
     def _repairing(self, case: _Case, source: RepairSource) -> Repairing[None]:
         """Repair what one replica can. Raises `NoCopy` if some damage is left."""
@@ -300,6 +326,8 @@ class Repairs:
             yield from self._confirming(case, damage, log.repair.overwritten_bytes - written)
             if obstacle and not source.reachable:
                 raise NoCopy(obstacle)
+            if obstacle:
+                yield from sampling_end(log, damage, source)
 
         while different and integrity.unrepaired:
             yield from Recopy(self._runtime, log, source, self._replacement(case)).run()

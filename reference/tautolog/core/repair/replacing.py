@@ -13,6 +13,7 @@ from tautolog.common.steps import FILE, Steps
 from tautolog.core.log.compaction.rounds import WAIT, Stopped
 from tautolog.core.log.corruption.integrity import BatchPlace
 from tautolog.core.log.corruption.survey import check_cost
+from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers.aborted import Aborted
 from tautolog.core.log.segments.segment import CLEANED, Segment
@@ -44,6 +45,7 @@ class NewSegment:
         inside = (ended for ended in aborted if old.base_offset <= ended.last_offset < self._end_offset)
         self._aborted = deque(sorted(inside, key=lambda ended: ended.last_offset))
         self._out = bytearray()
+        self._epoch = NO_EPOCH  # of the last batch
 
     def add(self, data: Buffer) -> int:
         """Add the next batch, and return the cost."""
@@ -74,7 +76,7 @@ class NewSegment:
         batch = parse(data)
         cost = correct_max_timestamp(data, batch)
         self.segment.note(batch, self.segment.size)
-        self._next_offset = batch.next_offset
+        self._next_offset, self._epoch = batch.next_offset, batch.leader_epoch
         self._out += data
         if len(self._out) >= _PIECE:
             self._flush()
@@ -83,6 +85,10 @@ class NewSegment:
     def _flush(self) -> None:
         self._log.local.storage.append(self._old.path(CLEANED), bytes(self._out))
         self._out.clear()
+
+    def _epoch_at(self, offset: int) -> int:
+        """The log may have only a guess, which can be older than the batches that were copied."""
+        return max(self._log.epochs.epoch_at(offset), self._epoch)
 
     def _marker(self, ended: Aborted) -> Buffer:
         """Return the marker in the old segment, or a new one if that is damaged."""
@@ -98,7 +104,7 @@ class NewSegment:
             producer_id=ended.producer_id,
             producer_epoch=0 if known is None else known.epoch,
         )
-        assign(data, parse(data), offset, log.epochs.epoch_at(offset))
+        assign(data, parse(data), offset, self._epoch_at(offset))
         return data
 
     def _empty_batch(self, offset: int, timestamp: int) -> bytearray:
@@ -106,7 +112,7 @@ class NewSegment:
         seal(
             out,
             base_offset=offset,
-            leader_epoch=self._log.epochs.epoch_at(offset),
+            leader_epoch=self._epoch_at(offset),
             attributes=0,
             last_offset_delta=0,
             base_timestamp=timestamp,

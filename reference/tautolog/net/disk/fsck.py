@@ -262,7 +262,7 @@ def _with_right_epochs(log: Log, found: Iterator[tuple[int, Batch]]) -> Iterator
     for current, following in pairwise(chain(found, [None])):
         assert current is not None
         batch = current[1]
-        listed = log.epochs.epoch_at(batch.last_offset) if batch.last_offset >= log.start_offset else NO_EPOCH
+        listed = log.epochs.known_epoch_at(batch.last_offset) if batch.last_offset >= log.start_offset else NO_EPOCH
         if listed == NO_EPOCH or batch.leader_epoch in {listed, before, following and following[1].leader_epoch}:
             before = batch.leader_epoch
             yield current

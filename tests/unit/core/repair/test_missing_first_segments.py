@@ -40,10 +40,7 @@ def test_replica_without_a_checkpoint_keeps_its_start(files, start):
     restart_without_first_segment(world, victim, **files)
     world.run(3000)
     assert [world.log(one).start_offset for one in world.processes] == [start] * 3
-    if "leader-epoch-checkpoint" in files["damaged"]:  # nothing says any more which batches belong there
-        assert len(world.problems(victim)) == 1
-    else:
-        assert (world.stored(victim), world.problems(victim)) == (intact, [])
+    assert (world.stored(victim), world.problems(victim)) == (intact, [])
 
 
 def test_only_replica_names_its_missing_first_segment():
@@ -61,34 +58,23 @@ def advice_of(world, node_id):
     return problem.advice
 
 
-def assert_that_the_advice_keeps_the_records(world, victim, intact):
-    """The advice names no discard, and its steps bring all records back."""
-    advice, folder, disk = advice_of(world, victim), world.log(victim).folder, world.processes[victim].disk
-    assert "log.damage.discard" not in advice
-    assert f"move {folder} out of its data directory" in advice
-    assert "no good copy" not in world.problems(victim)[0]
-    assert "other records" not in world.problems(victim)[0]
-    world.restart(victim, meanwhile=lambda: [disk.remove(f"{folder}/{name}") for name in disk.list(folder)])
-    assert world.run(20_000, lambda: world.stored(victim) == intact and not world.problems(victim))
-
-
 @pytest.mark.parametrize("role", ["first", "second"])
-def test_no_discard_is_advised_if_the_epochs_are_lost_and_the_others_are_intact(role):
+def test_log_without_its_epochs_is_repaired(role):
     world = DamagedCluster()
     world.fill()
     world.run(600)
     victim = getattr(world, role)
     intact = world.stored(victim)
     restart_without_first_segment(world, victim, removed=["log-checkpoint", "leader-epoch-checkpoint"])
-    world.run(3000)
-    assert_that_the_advice_keeps_the_records(world, victim, intact)
+    assert world.run(3000, lambda: world.stored(victim) == intact and not world.problems(victim))
 
 
-def test_no_discard_is_advised_if_the_epochs_are_wrong():
+def with_wrong_epochs():
+    """The second broker has a corrupt batch, and cannot use the copies of the others."""
     world = DamagedCluster()
     world.fill()
     world.run(600)
-    victim = world.second
+    victim, intact = world.second, world.stored(world.second)
     world.flip(victim, 2)
     epochs = world.log(victim).epochs
     epochs.clear()
@@ -96,7 +82,17 @@ def test_no_discard_is_advised_if_the_epochs_are_wrong():
     epochs.assign(8, 24)
     world.act(victim, lambda _: world.log(victim).integrity.suspect(2))
     world.run(3000)
-    assert "log.damage.discard" not in advice_of(world, victim)
+    return world, victim, intact
+
+
+def test_advice_keeps_the_records_if_the_epochs_are_wrong():
+    world, victim, intact = with_wrong_epochs()
+    advice, folder, disk = advice_of(world, victim), world.log(victim).folder, world.processes[victim].disk
+    assert "log.damage.discard" not in advice
+    assert f"move {folder} out of its data directory" in advice
+    assert "no good copy" not in world.problems(victim)[0]
+    world.restart(victim, meanwhile=lambda: [disk.remove(f"{folder}/{name}") for name in disk.list(folder)])
+    assert world.run(20_000, lambda: world.stored(victim) == intact and not world.problems(victim))
 
 
 def test_no_discard_is_advised_before_the_other_replicas_have_responded():

@@ -144,7 +144,7 @@ class Checkpoints:
                 max_timestamp=max_timestamp,
                 max_offset=max_offset,
                 snapshot=local.snapshots.newest,
-                last_epoch=max(local.epochs.epoch_at(local.end_offset - 1), 0),
+                last_epoch=max(local.epochs.known_epoch_at(local.end_offset - 1), 0),
             )
         self._state, self._next, self._covered = CheckpointState.SYNCING, checkpoint, self.unscanned
 
@@ -217,13 +217,11 @@ class Checkpoints:
     def write_epochs(self) -> None:
         """Write the leader epochs, if they have changed.
 
-        A log without a checkpoint takes the first entry for its start. So there is no such file while the first segment
-        is missing and its epochs are unknown, or that segment would count as deleted when it returns.
+        There is no such file while some epochs are guessed, because a recovery would take them for facts.
         """
         local = self._local
         path = f"{local.folder}/{epochs.FILE}"
-        lacks_first_segment = len(local.segments) > 1 and not local.segments[0].size
-        if lacks_first_segment and local.epochs.epoch_at(local.start_offset) == epochs.NO_EPOCH:
+        if local.epochs.guesses:
             local.storage.remove(path)
             local.epochs.changed = True
         elif local.epochs.changed:
@@ -232,17 +230,21 @@ class Checkpoints:
 
     # moving the recovery point out of segments that are removed
 
-    def producers_at(self, offset: int, *, past_damage: bool = True) -> ProducerStates:
+    def producers_at(self, offset: int) -> ProducerStates:
         """Return the producer states as they were when the log ended at `offset`."""
         local = self._local
-        if not local.producers.producers and not local.producers.aborted:
+        if local.producers.is_empty:
             return ProducerStates()
-        return local.producers if offset == local.end_offset else self.replay_to(offset, past_damage=past_damage)
+        return local.producers if offset == local.end_offset else self.replay_to(offset)
 
-    def replay_to(self, offset: int, *, past_damage: bool = True) -> ProducerStates:
+    def replay_to(self, offset: int) -> ProducerStates:
         """Build the producer states at `offset` as a recovery would: from a snapshot and the batches after it."""
-        files = self._local.storage, self._local.folder, self._local.segments
-        return steps.finish(replay_producers(*files, offset, self.written, past_damage=past_damage))
+        local = self._local
+        files = local.storage, local.folder, local.segments
+        compacted_to = local.config.compacted_to(local.cleaned_to)
+        states = steps.finish(replay_producers(*files, offset, self.written, compacted_to))
+        states.forget_gaps_before(local.start_offset)
+        return states
 
     def rebased(self, base_offset: int, producers: Callable[[], ProducerStates]) -> Checkpoint:
         """Return a checkpoint that needs no segment below `base_offset`, and write a snapshot of the `producers` there (KIP-360).
@@ -251,7 +253,7 @@ class Checkpoints:
         disk or a corrupt segment must not prevent a deletion, so an error is only reported.
         """
         local, snapshot = self._local, -1
-        if local.producers.producers or local.producers.aborted:
+        if not local.producers.is_empty:
             try:
                 local.snapshots.write(base_offset, producers())
                 snapshot = base_offset

@@ -109,7 +109,7 @@ class Compactor:
     def _steps(self, now: Instant, all_in_sync: Callable[[], bool], purge_to: int | None, due: Due) -> Round:
         """One round. It changes only segments below the recovery point, so each record that supersedes another one is durable."""
         local, checkpoints, expiry_ms = self._local, self._checkpoints, min(now.wall_ms, due.wall_ms)
-        if self.is_suspended or self._integrity.unrepaired:
+        if self.is_suspended or self._integrity.unrepaired or local.is_provisional:
             return
         yield from self._swaps.finishing()
         if not local.config.compacts or self.uncleanable:

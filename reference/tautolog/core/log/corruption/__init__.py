@@ -18,6 +18,7 @@ Read the modules in this order:
 5. `recent`: which records need no check.
 6. `repair`: the changes that a repair makes to a log.
 7. `verified`, `time_index`: the checks before a replay trusts a batch, and before retention trusts a time index.
+8. `surviving`, `derived`: a replay that meets a gap, and what happens to its result when the gap closes.
 
 `core/log/recovery/corrupt/` handles the corruption that a start finds.
 """

@@ -23,7 +23,7 @@ from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.corruption.survey import BATCH_START
 from tautolog.core.log.segments.scan import PIECE, scan
-from tautolog.core.log.segments.segment import LOG, SWAP, LostBoundary, Segment, offsets_of
+from tautolog.core.log.segments.segment import LOG, SWAP, offsets_of
 from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.ports import Storage
 from tautolog.core.runtime.slices import Work
@@ -185,17 +185,3 @@ def intact(storage: Storage, path: str, position: int) -> Iterator[tuple[int, Ba
             start = BATCH_START.search(storage.read(path, position + 1, PIECE + HEADER_SIZE))
             position += PIECE if start is None else 1 + start.start()
             yield position, None, b""
-
-
-def past_damage(
-    storage: Storage, segment: Segment, offset: int, found: Iterator[tuple[Batch, Buffer]]
-) -> Iterator[tuple[Batch, Buffer]]:
-    """Yield `found`, the batches from `offset` on. After a corrupt header, search for intact batches, so that the log can still open."""
-    try:
-        for batch, chunk in found:
-            offset = max(offset, batch.next_offset)
-            yield batch, chunk
-    except LostBoundary:
-        for _, later, chunk in intact(storage, segment.log_path, 0):
-            if later is not None and later.last_offset >= offset:
-                yield later, chunk

@@ -115,6 +115,11 @@ class Integrity:
             self.suspicions[offset] = None
             self.watch.suspected(self.log.folder)
 
+    def suspect_gaps(self) -> None:
+        """Ask for a survey of each gap of the provisional state (`derived.py`). The gap may have closed by now."""
+        for gap in (*self.log.epochs.guesses, *self.log.producers.gaps):
+            self.suspect(max(gap.start, self.log.start_offset), always=True)
+
     def note(self, segment: Segment, start: int, end: int, found: list[Damage]) -> None:
         """Replace the known ranges between the positions `start` and `end` of a segment by those that a survey has `found` there."""
         whole = end >= segment.size  # missing batches at the end have no bytes
@@ -165,7 +170,7 @@ class Integrity:
 
     def may_have_gaps(self, offset: int) -> bool:
         """Whether compaction may have removed records from this offset on."""
-        return self.log.config.compacts or offset < self.log.cleaned_to
+        return offset < self.log.config.compacted_to(self.log.cleaned_to)
 
     def end_of(self, segment: Segment) -> int:
         """The offset after a segment."""
@@ -342,7 +347,8 @@ class Integrity:
         """Compare the epoch with the epoch cache. Its file has no checksum either, so a batch that agrees with a neighbour is right."""
         batch = found[1]
         expected = self.log.epochs.epoch_at(batch.last_offset)
-        if expected not in {NO_EPOCH, batch.leader_epoch} and batch.last_offset >= self.log.start_offset:
+        is_listed = expected != NO_EPOCH and batch.last_offset >= self.log.start_offset
+        if is_listed and not self.log.epochs.allows(batch.leader_epoch, batch.last_offset):
             following = self._following(segment, found)
             if following is None or following[1] != batch.leader_epoch:
                 raise RecordsError(

@@ -12,6 +12,7 @@ import attrs
 
 from tautolog.core.log.checkpoints.writer import Checkpoints
 from tautolog.core.log.compaction.compactor import Compactor
+from tautolog.core.log.corruption.derived import DerivedState
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import Segment
 from tautolog.protocol.messages._base import Buffer
@@ -24,6 +25,7 @@ class LogRepair:
     _local: LocalLog
     _checkpoints: Checkpoints
     _compaction: Compactor
+    _derived: DerivedState
     overwritten_bytes: int = 0
 
     @property
@@ -49,8 +51,7 @@ class LogRepair:
 
     def expect_copies(self, offset: int, epochs: Mapping[int, int]) -> None:
         """Prepare for batches of another replica from `offset` on. `epochs` has the first offset of each of their leader epochs."""
-        local, start_epoch = self._local, self._local.start_epoch
-        local.epochs.include(epochs, local.start_offset)
-        local.epochs.start_after(start_epoch, local.start_offset)
+        self._derived.forget_progress()
+        self._local.include_epochs(epochs)
         self._checkpoints.write_epochs()
         self._compaction.clean_again_from(offset)

@@ -11,11 +11,11 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch, check
 
 
-def verified(segment: Segment, offset: int) -> Iterator[tuple[Batch, Buffer]]:
+def verified(segment: Segment, offset: int) -> Iterator[tuple[Batch, Buffer] | None]:
     """`Segment.walk` for a caller that builds state from the batches, so their checksums must be right.
 
-    A batch with a wrong one is read again. If the disk returns the same bytes, it is corrupt for good, and is skipped.
-    Otherwise this raises `StorageError`.
+    A batch with a wrong one is read again. If the disk returns the same bytes, it is corrupt for good, and None
+    takes its place. Otherwise this raises `StorageError`.
     """
     for position, batch, chunk in segment.walk(offset, through=partial(_with_true_offsets, segment)):
         if check(chunk, batch.position, batch):
@@ -28,6 +28,7 @@ def verified(segment: Segment, offset: int) -> Iterator[tuple[Batch, Buffer]]:
             yield header, again
         elif again == chunk[batch.position : batch.position + batch.size]:
             segment.report("error", f"{problem}: the batch is skipped; check the disk")
+            yield None
         else:
             raise StorageError(problem)
 

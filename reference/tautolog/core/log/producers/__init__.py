@@ -9,4 +9,5 @@ So a follower has the same states as its leader, and recognises a retry when it 
 1. `states`: sequence numbers, producer epochs, open transactions and the last stable offset.
 2. `aborted`: the index of aborted transactions, for consumers with `read_committed`.
 3. `snapshots`: files with the states at an offset, which shorten a replay and outlive deleted segments.
+4. `uncertain`: what the states do not know if batches were missing. Skip it at first.
 """

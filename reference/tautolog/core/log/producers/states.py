@@ -5,13 +5,15 @@ headers. The aborted transactions of the log are here, too, because consumers wi
 
 A snapshot file has Kafka's format (`ProducerSnapshot` version 1), which contains only the last batch. The four batches
 before it and the aborted transactions follow after the part that Kafka reads. So a retry of these batches is
-recognised after a restart, too, where Kafka responds with OUT_OF_ORDER_SEQUENCE_NUMBER.
+recognised after a restart, too, where Kafka responds with OUT_OF_ORDER_SEQUENCE_NUMBER. Provisional states end
+with a list of what they do not know (`corruption/derived.py`). Release 0.10 skips that list.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections import OrderedDict, deque
+from collections.abc import Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import starmap, takewhile
 from struct import Struct, error
@@ -22,6 +24,7 @@ import attrs
 from tautolog.common.steps import ENTRY, SPAN, Steps, finish
 from tautolog.core.errors import require
 from tautolog.core.log.producers.aborted import LAST_OFFSET, Aborted, AbortedIndex
+from tautolog.core.log.producers.uncertain import ANY_PRODUCER, Uncertain
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.errors import ErrorCode
@@ -40,7 +43,8 @@ NO_OFFSET: Final = -1
 _HEADER: Final = Struct(">hIi")
 _ENTRY: Final = Struct(">qhiqiqiq")
 _OLDER: Final = Struct(">qiiqqq")
-_ABORTED: Final = Struct(">qqq")
+_RANGE: Final = Struct(">qqq")
+"""A producer id and two offsets: an `Aborted` or an `Uncertain`."""
 _COUNT: Final = Struct(">i")
 _CRC_COVERS: Final = 6
 _VERSION: Final = 1
@@ -95,20 +99,42 @@ def _is_idle(producer: Producer, wall_ms: int, expiration_ms: int) -> bool:
     return producer.current_txn_first_offset < 0 and wall_ms - producer.last_timestamp >= expiration_ms
 
 
+def _is_outdated(batches: list[ProducerBatch], gap_end: int) -> bool:
+    """Whether a producer with these last batches may have written into a gap. The end 0 means that there is no gap."""
+    return gap_end > 0 and (not batches or batches[-1].last_offset < gap_end)
+
+
 class ProducerStates:
     """All producers of one log. `changed` means that the newest snapshot is out of date."""
 
-    __slots__ = ("_ended", "_index", "_open", "aborted", "changed", "producers")
+    __slots__ = ("_ended", "_index", "_open", "aborted", "changed", "producers", "uncertain")
 
     def __init__(self) -> None:
         self.producers: dict[int, Producer] = {}
         self.aborted: list[Aborted] = []
         """The aborted transactions, in the order of their markers."""
+        self.uncertain: list[Uncertain] = []
+        """Empty, unless these states were derived across a gap, and are provisional."""
         self.changed = False
         self._index = AbortedIndex()
         self._open: OrderedDict[int, int] = OrderedDict()  # producer id -> first offset of its open transaction
         self._ended: deque[tuple[int, int]] = deque()
         """Marker and first offset of transactions that ended lately. Both ascend, so the first entry decides the stable offset."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether a snapshot would say nothing."""
+        return not (self.producers or self.aborted or self.uncertain)
+
+    @property
+    def gaps(self) -> list[range]:
+        """The offsets of the batches that these states lack, in order."""
+        return [range(*offsets) for producer_id, *offsets in self.uncertain if producer_id == ANY_PRODUCER]
+
+    def knows_sequence(self, producer_id: int) -> bool:
+        """Whether `check` can tell which sequence number of this producer comes next."""
+        known = self.producers.get(producer_id)
+        return known is not None and not (self.uncertain and _is_outdated(known.batches, self.gaps[-1].stop))
 
     def check(self, batch: Batch) -> ErrorCode | ProducerBatch:
         """Check a batch of a client. Return NONE, an error, or the batch in the log that it repeats."""
@@ -122,14 +148,18 @@ class ProducerStates:
                 if entry.first_sequence == first and entry.last_sequence == last:
                     return entry
             if first != known.last_sequence + 1 & MAX_SEQUENCE and known.epoch != -1:
-                return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+                return self._out_of_order(batch)
         elif batch.producer_epoch < known.epoch:  # its producer was replaced, or has given this batch up
             return ErrorCode.INVALID_PRODUCER_EPOCH
         elif first != 0 and known.epoch != -1:  # each epoch counts from 0, so an earlier batch is missing
-            return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+            return self._out_of_order(batch)
         if known.current_txn_first_offset >= 0 and not batch.is_transactional:
             return ErrorCode.INVALID_TXN_STATE
         return ErrorCode.NONE
+
+    def _out_of_order(self, batch: Batch) -> ErrorCode:
+        """The batch before this one may be in a gap."""
+        return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER if self.knows_sequence(batch.producer_id) else ErrorCode.NONE
 
     def in_transaction(self, producer_id: int, epoch: int) -> bool:
         """Whether this producer has an open transaction in this epoch."""
@@ -199,6 +229,23 @@ class ProducerStates:
                 self.aborted.append(Aborted(batch.producer_id, first_offset, batch.base_offset))
                 self._index.add(self.aborted[-1])
 
+    def skip(self, gap: range) -> None:
+        """Continue a replay after missing batches.
+
+        The open transactions may have ended there. They count as ended with an unknown outcome, because they would
+        otherwise hold the last stable offset, and share the outcome of their producer's next transaction.
+        """
+        for producer_id, first_offset in self._open.items():
+            self.uncertain.append(Uncertain(producer_id, first_offset, gap.start))
+            known = self.producers[producer_id]
+            known.current_txn_first_offset, known.encoded = NO_OFFSET, None
+        self._open.clear()
+        first_offset = gap.start
+        if self.uncertain and self.uncertain[-1][::2] == (ANY_PRODUCER, gap.start):  # it continues the last gap
+            first_offset = self.uncertain.pop().first_offset
+        self.uncertain.append(Uncertain(ANY_PRODUCER, first_offset, gap.stop))
+        self.changed = True
+
     def _at_epoch(self, batch: Batch) -> Producer:
         self.changed = True
         known = self.producers.get(batch.producer_id)
@@ -259,6 +306,10 @@ class ProducerStates:
         """Whether a batch or a marker belongs to an aborted transaction."""
         return batch.is_transactional and self._index.covers(batch.producer_id, batch.base_offset)
 
+    def is_uncertain(self, batch: Batch) -> bool:
+        """Whether a gap hides if the records of this batch are committed. Then `was_aborted` means nothing."""
+        return batch.is_transactional and not batch.is_control and any(entry.covers(batch) for entry in self.uncertain)
+
     def is_last(self, batch: Batch) -> bool:
         """Whether only this batch has the last sequence number of its producer, or its epoch."""
         known = self.producers.get(batch.producer_id)
@@ -273,12 +324,17 @@ class ProducerStates:
 
         A replica that applies those batches to the copy gets the same states as this log. Appends between two steps
         do no harm, because they are among those batches. A producer whose last five batches are all later is left out,
-        so a replica that truncates all five no longer knows its sequence number.
+        so a replica that truncates all five no longer knows its sequence number. So is a producer that may have
+        written into a gap below `offset`.
         """
         copy = ProducerStates()
+        gap_end = max((gap.stop for gap in self.gaps if gap.start < offset), default=0)
         for known in list(self.producers.values()):
             batches = [batch for batch in known.batches if batch.last_offset < offset]
-            if batches or not known.batches:  # without a batch, the epoch of a marker still fences older producers
+            is_needed = (
+                batches or not known.batches
+            )  # without a batch, the epoch of a marker still fences older producers
+            if is_needed and not _is_outdated(batches, gap_end):
                 timestamp = known.last_timestamp if batches == known.batches else batches[-1].timestamp
                 first_offset = known.current_txn_first_offset if known.current_txn_first_offset < offset else NO_OFFSET
                 copy.producers[known.producer_id] = Producer(
@@ -288,19 +344,40 @@ class ProducerStates:
         copy._find_open()
         return copy
 
+    def taking_aborted(self, other: ProducerStates, *, below: int) -> Work:
+        """Replace the aborted transactions by those of `other` that have ended below an offset."""
+        self.aborted, self._index = [], AbortedIndex()
+        for ended in other.aborted[: bisect_left(other.aborted, below, key=LAST_OFFSET)]:
+            self.aborted.append(ended)
+            self._index.add(ended)
+            yield SPAN
+
     def forget_aborted(self, markers: AbstractSet[int]) -> None:
         """Forget the aborted transactions that end at these offsets, because the log has no records of them."""
         self.aborted = [ended for ended in self.aborted if ended.last_offset not in markers]
         self._index = AbortedIndex(self.aborted)
 
     def forget_before(self, start_offset: int) -> None:
-        """Forget the aborted transactions below the start of the log."""
+        """Forget the aborted transactions and the gaps below the start of the log."""
+        self.forget_gaps_before(start_offset)
         count = bisect_left(self.aborted, start_offset, key=LAST_OFFSET)
         self._index.forget_before(self.aborted[:count], start_offset)
         del self.aborted[:count]
 
+    def forget_gaps_before(self, start_offset: int) -> None:
+        """Forget the deleted gaps. The producers that may have written into them go too, as if they had expired."""
+        if not self.uncertain:
+            return
+        if gap_end := max((gap.stop for gap in self.gaps if gap.stop <= start_offset), default=0):
+            for known in list(self.producers.values()):
+                if known.producer_id not in self._open and _is_outdated(known.batches, gap_end):
+                    del self.producers[known.producer_id]
+            self.uncertain = [entry for entry in self.uncertain if entry.end_offset > gap_end]
+            self.changed = True
+
     def clear(self) -> None:
         self.changed = self.changed or bool(self.producers)
+        self.uncertain.clear()
         self.producers.clear()
         self.aborted.clear()
         self._index = AbortedIndex()
@@ -320,7 +397,7 @@ class ProducerStates:
         out = bytearray(_HEADER.pack(_VERSION, 0, len(parts)))
         out += b"".join([part[0] for part in parts])
         out += _COUNT.pack(len(older) // _OLDER.size) + older
-        return _sealed(out, list(starmap(_ABORTED.pack, self.aborted)))
+        return _sealed(out, self.aborted, self.uncertain)
 
     def load(self, content: Buffer) -> bool:
         """Do all of `loading` now."""
@@ -341,13 +418,12 @@ class ProducerStates:
                 yield SPAN
             if position < len(content):
                 position = yield from self._load_older(content, position)
-            if position < len(content):
-                (count,) = _COUNT.unpack_from(content, position)
-                starts = range(position + _COUNT.size, len(content), _ABORTED.size)
-                for start in starts[:count]:
-                    self.aborted.append(Aborted(*_ABORTED.unpack_from(content, start)))
-                    self._index.add(self.aborted[-1])
-                    yield SPAN
+            aborted, position = _ranges(content, position)
+            for fields in aborted:
+                self.aborted.append(Aborted(*fields))
+                self._index.add(self.aborted[-1])
+                yield SPAN
+            self.uncertain += starmap(Uncertain, _ranges(content, position)[0])
         except (error, KeyError):
             self.clear()
             return False
@@ -414,16 +490,28 @@ def without_aborted(content: Buffer, markers: AbstractSet[int]) -> bytes | None:
         _, _, count = _HEADER.unpack_from(content)
         end = _HEADER.size + count * _ENTRY.size
         end += _COUNT.size + _COUNT.unpack_from(content, end)[0] * _OLDER.size
-        aborted = _ABORTED.iter_unpack(content[end + _COUNT.size :])
+        aborted, position = _ranges(content, end)
+        uncertain, _ = _ranges(content, position)
     except error:
         return None
-    kept = [_ABORTED.pack(*ended) for ended in aborted if ended[2] not in markers]
-    return _sealed(bytearray(content[:end]), kept) if end < len(content) else None
+    kept = [ended for ended in aborted if ended[2] not in markers]
+    return _sealed(bytearray(content[:end]), kept, list(uncertain)) if end < len(content) else None
 
 
-def _sealed(out: bytearray, aborted: list[bytes]) -> bytes:
-    """Complete a snapshot with its aborted transactions and its checksum."""
-    if aborted:
-        out += _COUNT.pack(len(aborted)) + b"".join(aborted)
+def _ranges(content: Buffer, position: int) -> tuple[Iterator[tuple[int, ...]], int]:
+    """Return the list at this position of a snapshot, and the position after it. A snapshot may end before the list."""
+    if position >= len(content):
+        return iter(()), position
+    first = position + _COUNT.size
+    end = first + _COUNT.unpack_from(content, position)[0] * _RANGE.size
+    return _RANGE.iter_unpack(memoryview(content)[first:end]), end
+
+
+def _sealed(out: bytearray, aborted: Sequence[tuple[int, ...]], uncertain: Sequence[tuple[int, ...]]) -> bytes:
+    """Complete a snapshot with its last two lists and its checksum."""
+    if aborted or uncertain:
+        out += _COUNT.pack(len(aborted)) + b"".join(starmap(_RANGE.pack, aborted))
+    if uncertain:
+        out += _COUNT.pack(len(uncertain)) + b"".join(starmap(_RANGE.pack, uncertain))
     out[2:6] = crc32c(memoryview(out)[_CRC_COVERS:]).to_bytes(4, "big")
     return bytes(out)

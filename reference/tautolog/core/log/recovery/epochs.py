@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from tautolog.common.steps import RECORD, Steps, bytes_cost
-from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.surviving import surviving
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import NO_EPOCH, EpochCache
 from tautolog.core.log.recovery.folder import LogFolder
 from tautolog.core.log.segments.segment import (
     Segment,
 )
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import Batch
 
 
 def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, end_offset: int) -> Steps[EpochCache]:
@@ -29,21 +33,48 @@ def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, e
                 return epochs
 
     # A valid file lacks the first epochs if a power cut has undone a deletion, but has kept the file that the deletion wrote.
-    epochs, until = EpochCache(), min(end_offset, stored[0][1]) if stored else end_offset
-    for segment in segments:
-        if max(segment.base_offset, start_offset) >= until:
-            break
-        batches = (found[1:] for found in segment.walk(start_offset))
-        for batch, _ in aside.past_damage(folder.storage, segment, start_offset, batches):
-            if batch.base_offset >= until:
-                break
-            if batch.leader_epoch > epochs.latest:
-                epochs.assign(batch.leader_epoch, batch.base_offset)
-            yield RECORD + bytes_cost(batch.size)
+    until = min(end_offset, stored[0][1]) if stored else end_offset
+    epochs = yield from _from_batches(folder, segments, range(start_offset, until))
     for epoch, first_offset in stored:
         if first_offset < end_offset:
             epochs.assign(epoch, first_offset)
     return epochs
+
+
+def _from_batches(folder: LogFolder, segments: list[Segment], offsets: range) -> Steps[EpochCache]:
+    """A gap becomes a guess, unless the records on both sides have the same epoch."""
+    epochs, checkpoint = EpochCache(), folder.checkpoint
+    start_epoch = checkpoint.start_epoch if checkpoint.start_offset == offsets.start else NO_EPOCH
+    gap_offset: int | None = None
+
+    def note(epoch: int, offset: int) -> None:
+        nonlocal gap_offset
+        if gap_offset is not None and epoch == max(epochs.latest, start_epoch, 0):
+            offset = gap_offset
+        elif gap_offset is not None and gap_offset < offset:
+            epochs.guesses.append(range(gap_offset, offset))
+        gap_offset = None
+        if epoch > epochs.latest:
+            epochs.assign(epoch, offset)
+
+    compacted_to = folder.config.compacted_to(checkpoint.cleaned_to)
+    for item in surviving(segments, offsets, _headers, compacted_to=compacted_to):
+        if isinstance(item, range):
+            gap_offset = item.start if gap_offset is None else gap_offset
+            yield RECORD
+        else:
+            note(item[0].leader_epoch, item[0].base_offset)
+            yield RECORD + bytes_cost(item[0].size)
+    if gap_offset is not None and checkpoint.last_epoch and checkpoint.recovery_point == offsets.stop:
+        note(checkpoint.last_epoch, offsets.stop - 1)
+    elif gap_offset is not None:
+        note(NO_EPOCH, offsets.stop)
+    return epochs
+
+
+def _headers(segment: Segment, offset: int) -> Iterator[tuple[Batch, Buffer]]:
+    """No checksum covers the epoch, so none is computed."""
+    return ((batch, chunk) for _, batch, chunk in segment.walk(offset))
 
 
 def restore_start(folder: LogFolder, epochs: EpochCache, start_offset: int) -> None:

@@ -23,6 +23,7 @@ from tautolog.core.log.corruption import aside
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.segments.segment import (
     LOG,
+    SNAPSHOT,
     Report,
     file_name,
     offsets_of,
@@ -93,6 +94,12 @@ class LogFolder:
         self.storage.replace(f"{self.path}/{CHECKPOINT_FILE}", checkpoint.encode())
         self.checkpoint = checkpoint
         self.needs_sync |= needs_sync
+
+    def write_snapshot(self, offset: int, content: bytes) -> None:
+        """Write a producer snapshot, and sync it, so that a checkpoint can name it."""
+        self.storage.replace(self.file(offset, SNAPSHOT), content)
+        self.storage.sync_all()
+        self.refresh()
 
     def sync_once(self) -> None:
         """Make the checkpoint that recovery has read durable."""

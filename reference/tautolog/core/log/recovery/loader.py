@@ -100,7 +100,7 @@ def load_log(
     if verdicts.lost_checkpointed_records(facts, end_offset):
         watch.manifest.note_loss(path, facts.recovery_point)
     if not segments or end_offset < start_offset:
-        start_offset = end_offset = remove_all(folder, facts, segments)
+        start_offset = end_offset = yield from remove_all(folder, facts, segments)
     require(not segments or segments[0].base_offset <= start_offset, "the segments reach back to the log's start", path)
     require(not segments or not segments[-1].complete, "the last segment accepts appends", path)
 

@@ -6,16 +6,15 @@ the states again. So if the log ends before that snapshot, or is truncated later
 
 from __future__ import annotations
 
-from bisect import bisect_right
-
 from tautolog.common.steps import RECORD, Steps, bytes_cost
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
-from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.surviving import surviving
 from tautolog.core.log.corruption.verified import verified
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder
 from tautolog.core.log.segments.segment import (
+    LOG,
     SNAPSHOT,
     Segment,
     file_name,
@@ -29,11 +28,14 @@ def read_producers(folder: LogFolder, facts: LogFacts) -> Steps[ProducerStates |
     """Return the states in the snapshot that the checkpoint names, or None if that file is unusable."""
     offset, producers = folder.checkpoint.snapshot, ProducerStates()
     if offset < 0:
-        return producers
+        if facts.has_checkpoint:
+            return producers
+        return (yield from deleted_producers(folder, min(folder.offsets(LOG), default=0)))
     name = f"{offset:020d}{SNAPSHOT}"
     if name not in folder.names and offset == folder.checkpoint.segment <= facts.start_offset:
         # A deletion writes the snapshot and the checkpoint before one sync, so a power cut can keep the checkpoint alone.
         folder.report("info", f"{folder.path}: the producer state below offset {offset} is lost")
+        producers = yield from deleted_producers(folder, offset)
         producers.changed = True
     elif name not in folder.names or not (yield from producers.loading(folder.read(name))):
         folder.report(
@@ -43,17 +45,36 @@ def read_producers(folder: LogFolder, facts: LogFacts) -> Steps[ProducerStates |
     return producers
 
 
+def deleted_producers(folder: LogFolder, offset: int) -> Steps[ProducerStates]:
+    """Return what a later snapshot knows of the batches below `offset`, which the log no longer has."""
+    later, states = ProducerStates(), ProducerStates()
+    for snapshot in folder.offsets(SNAPSHOT) if offset else ():
+        is_usable = snapshot >= offset and not folder.checkpoint.voids(snapshot)
+        if is_usable and (yield from later.loading(folder.read(f"{snapshot:020d}{SNAPSHOT}"))):
+            states = yield from later.copying_below(offset)
+            states.changed = bool(states.producers)
+            break
+    return states
+
+
 def producers_at_end(
     folder: LogFolder, facts: LogFacts, segments: list[Segment], states: ProducerStates | None, end_offset: int
 ) -> Steps[ProducerStates]:
     """Return the `states` of the scan if they match the log, or else replay them. Delete the snapshots beyond the end of the log."""
-    follows_gap = facts.producers_end < (segments[0].base_offset if segments else end_offset)
+    first_offset = segments[0].base_offset if segments else end_offset
+    follows_gap = facts.producers_end < first_offset
     if states is None or end_offset < facts.producers_end or (follows_gap and states.producers):
-        states = yield from replay_producers(folder.storage, folder.path, segments, end_offset, folder.checkpoint)
-    for offset in folder.offsets(SNAPSHOT):
-        if offset > end_offset:
-            folder.remove(offset, SNAPSHOT)
-            folder.needs_sync = True
+        deleted = yield from deleted_producers(folder, first_offset)
+        files = folder.storage, folder.path, segments
+        compacted_to = folder.config.compacted_to(folder.checkpoint.cleaned_to)
+        states = yield from replay_producers(*files, end_offset, folder.checkpoint, compacted_to, deleted)
+    states.forget_gaps_before(facts.start_offset)
+    later = [offset for offset in folder.offsets(SNAPSHOT) if offset > end_offset]
+    if later and first_offset and states.producers and not facts.has_checkpoint:
+        folder.write_snapshot(end_offset, states.encode())  # no other file may know the deleted producers
+    for offset in later:
+        folder.remove(offset, SNAPSHOT)
+        folder.needs_sync = True
     return states
 
 
@@ -62,45 +83,38 @@ def replay_producers(
     folder: str,
     segments: list[Segment],
     end_offset: int,
-    checkpoint: Checkpoint | None = None,
-    *,
-    past_damage: bool = True,
+    checkpoint: Checkpoint,
+    compacted_to: int = 0,
+    deleted: ProducerStates | None = None,
 ) -> Steps[ProducerStates]:
     """Build the states of all producers at `end_offset`, from the newest usable snapshot and the batches after it.
 
     No producer has changed between the snapshot of a `checkpoint` and its recovery point, so those batches are not read.
 
     A snapshot is unusable if batches after it are deleted: a transaction would stay open for ever if its marker was among them.
-    A corrupt header can hide a marker, too. Without `past_damage`, such a header raises `LostBoundary`.
+    Without a usable one, the replay begins with the `deleted` producers. A gap makes the result provisional.
     """
-    bases = [segment.base_offset for segment in segments]
-    first = bases[0] if bases else end_offset
-    checkpoint = checkpoint or Checkpoint()
-    states = ProducerStates()
-    snapshot = -1
+    first = segments[0].base_offset if segments else end_offset
+    states, snapshot = deleted or ProducerStates(), -1
     for offset in reversed(offsets_of(storage.list(folder), SNAPSHOT)):
-        path = file_name(folder, offset, SNAPSHOT)
+        path, stored = file_name(folder, offset, SNAPSHOT), ProducerStates()
         current_to = max(offset, checkpoint.recovery_point) if offset == checkpoint.snapshot else offset
         usable = offset <= end_offset and current_to >= first and not checkpoint.voids(offset)
-        if usable and (yield from states.loading(storage.read(path, 0, storage.size(path)))):
-            snapshot = offset
+        if usable and (yield from stored.loading(storage.read(path, 0, storage.size(path)))):
+            states, snapshot = stored, offset
             break
     from_offset = max(snapshot, 0)
     if checkpoint.snapshot == snapshot and checkpoint.recovery_point <= end_offset:
         from_offset = max(from_offset, checkpoint.recovery_point)
-    for segment in segments[max(bisect_right(bases, from_offset) - 1, 0) :]:
-        if max(from_offset, segment.base_offset) >= end_offset:
-            break
-        found = verified(segment, from_offset)
-        for batch, chunk in aside.past_damage(storage, segment, from_offset, found) if past_damage else found:
-            if batch.last_offset >= end_offset:
-                break
-            # A snapshot at the start of the log may be inside a batch, and lacks it.
-            if batch.last_offset >= from_offset:
-                correct_max_timestamp(chunk, batch)
-                states.observe(batch, chunk)
+    # A snapshot at the start of the log may be inside a batch, and lacks it.
+    for item in surviving(segments, range(from_offset, end_offset), verified, compacted_to=compacted_to):
+        if isinstance(item, range):
+            states.skip(item)
+            yield RECORD
+        else:
+            batch, chunk = item
+            correct_max_timestamp(chunk, batch)
+            states.observe(batch, chunk)
             yield RECORD + bytes_cost(batch.size)
-            if batch.next_offset == end_offset:  # a truncation may be about to remove a corrupt batch
-                break
     states.changed = True
     return states

@@ -19,6 +19,7 @@ from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.corrupt import salvage
 from tautolog.core.log.recovery.facts import InvalidTail, LogFacts
 from tautolog.core.log.recovery.folder import INVALID, LogFolder, advice
+from tautolog.core.log.recovery.producers import deleted_producers
 from tautolog.core.log.recovery.verdicts import BatchVerdict
 from tautolog.core.log.segments.segment import (
     LOG,
@@ -65,7 +66,7 @@ def discard_segments(folder: LogFolder, facts: LogFacts, bases: list[int]) -> Wo
     folder.needs_sync = True
 
 
-def remove_all(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -> int:
+def remove_all(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -> Steps[int]:
     """Remove `segments`, which have no record from the start offset on. Return the next offset of the empty log."""
     offset = verdicts.start_of_empty_log(facts)
     if facts.recovery_point > facts.start_offset:
@@ -82,6 +83,9 @@ def remove_all(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -> i
         snapshot = checkpoint.snapshot if facts.producers_end == offset else -1
         if facts.producers_end < offset and offset in folder.offsets(SNAPSHOT):
             snapshot = offset
+        elif snapshot < 0 and (deleted := (yield from deleted_producers(folder, offset))).producers:
+            snapshot = offset  # the later snapshots are about to be removed
+            folder.write_snapshot(offset, deleted.encode())
         # The list keeps the name of the segment with the start offset, because its file may return.
         folder.write_checkpoint(checkpoint.scanning_from(offset, snapshot=snapshot)._replace(cleaned_to=0))
     while segments:

@@ -60,9 +60,9 @@ class Retention:
             self._compaction.stop()
             if checkpoint.segment < base:  # the recovery point must not be in a deleted segment
                 checkpoints.cancel()
-                checkpoint = checkpoints.rebased(base, partial(checkpoints.producers_at, base, past_damage=False))
+                checkpoint = checkpoints.rebased(base, partial(checkpoints.producers_at, base))
                 remove_snapshots = partial(local.snapshots.remove_below, base)
-        start_epoch = local.epochs.epoch_at(offset - 1)
+        start_epoch = local.epochs.known_epoch_at(offset - 1)
         leader_start = offset if by_leader else checkpoints.written.leader_start
         checkpoints.write(checkpoint, start_offset=offset, start_epoch=start_epoch, leader_start=leader_start)
         local.start_offset = offset

@@ -11,7 +11,7 @@ a recovery can derive them from the batches again. The first append creates the 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from tautolog.core.errors import IllegalChange, InvariantBroken, require
@@ -155,6 +155,17 @@ class LocalLog:
         if found != NO_EPOCH and end_offset <= self.start_offset:
             return epoch, self.start_offset
         return found, end_offset
+
+    def include_epochs(self, starts: Mapping[int, int]) -> None:
+        """Add the epochs of batches that have returned to the middle of the log (`EpochCache.include`)."""
+        start_epoch = self.start_epoch
+        self.epochs.include(starts, self.start_offset)
+        self.epochs.start_after(start_epoch, self.start_offset)
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether the epochs or the producer states were derived across a gap (`corruption/derived.py`)."""
+        return bool(self.epochs.guesses or self.producers.uncertain)
 
     @property
     def start_epoch(self) -> int:

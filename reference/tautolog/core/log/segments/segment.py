@@ -355,7 +355,7 @@ class Segment:
         except RecordsError as error:  # the batches before the damage stay readable
             damage = f"{self.log_path} is damaged at position {new.size}: {error}"
             if self._loaded:  # the old entries still find the batches after the damage
-                raise StorageError(damage) from None
+                raise LostBoundary(damage) from None
         self.report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, rebuilt")
         self._files_in_doubt, self._has_files = True, False
         for suffix in (INDEX, TIMEINDEX):
@@ -366,7 +366,7 @@ class Segment:
         self._loaded = self.times_checked = True
         self.lacks_entries = damage is not None
         if damage is not None:
-            raise StorageError(damage)
+            raise LostBoundary(damage)
         if self.complete:
             self.finish()
             self.rebuilds += 1

@@ -139,3 +139,4 @@ class TailTruncation:
         if end > planned_end:
             local.producers = self._checkpoints.replay_to(end)
         local.producers.keep_uncommitted_ends(before, end)
+        self._integrity.suspect_gaps()

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from tautolog.core.log.corruption.integrity import DamagedData
+from tautolog.core.log.log import Log
 from tautolog.core.log.producers.aborted import Aborted
 from tautolog.core.partition.fetch.sessions import CachedPartition
 from tautolog.core.partition.fetch.waiting import Watched
@@ -32,7 +33,7 @@ from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
-from tautolog.protocol.records.batch import HEADER_SIZE, has_records, parse, without_empty_batches
+from tautolog.protocol.records.batch import HEADER_SIZE, batches, has_records, parse, without_empty_batches
 from tautolog.protocol.shared_parts import SharedPartitionData
 
 MOST_LOADING: Final = 32
@@ -43,6 +44,10 @@ MOST_EMPTY_READS: Final = 1000
 
 class _CannotServeError(Exception):
     """A follower has skipped empty batches, and has reached an offset that it may not serve (`_may_serve`)."""
+
+
+class _UncertainError(Exception):
+    """A gap in the log hides whether the next batch was committed."""
 
 
 def worth_reading(positions: dict[Partition, CachedPartition]) -> list[CachedPartition]:
@@ -130,7 +135,7 @@ def read_partition(
         except NotCached as missing:
             if from_disk(loading) < MOST_LOADING:
                 loading.append(log.reader.disk_reads.begin(missing, connection))
-        except (DamagedData, Unreadable):  # both are reported once, and clients try again
+        except (DamagedData, Unreadable, _UncertainError):  # each is reported once, and clients try again
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         except StorageError as failure:
             partition.report(
@@ -216,6 +221,8 @@ def _next_records(
             records = log.reader.read_cached(
                 max(offset, log.local.start_offset), max_bytes, end, at_least_one=at_least_one
             )
+            if committed and log.local.producers.uncertain:
+                records = _with_known_outcome(log, records)
             offset, ended = log.local.reader.read_end, []
             if committed and records and log.local.producers.aborted:
                 ended = log.local.producers.aborted_between(parse(records).base_offset, log.reader.read_end)
@@ -234,6 +241,17 @@ def _next_records(
         # The next read may have to wait, and the cache may lose these batches meanwhile.
         partition.read_cache.empty_range = (partition.leader_epoch, log.version), start, offset
     return b"", ()
+
+
+def _with_known_outcome(log: Log, records: Buffer) -> Buffer:
+    """Return the batches before the first one that may be aborted. Raises `_UncertainError` if there are none."""
+    uncertain = next(filter(log.local.producers.is_uncertain, batches(records)), None)
+    if uncertain is None:
+        return records
+    if not uncertain.position:
+        raise _UncertainError
+    log.local.reader.read_end = uncertain.base_offset
+    return memoryview(records)[: uncertain.position]
 
 
 def from_disk(loading: list[Watched]) -> int:

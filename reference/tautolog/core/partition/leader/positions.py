@@ -45,7 +45,15 @@ def check_follower(partition: Partition, node_id: int, position: FetchPartition)
             # The watermark tells the follower whether other records are committed in place of its own.
             response.high_watermark = partition.high_watermark
         return response
+    if log.local.epochs.guesses and node_id not in partition.isr and _may_have_diverged(partition, position):
+        return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
     return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.local.end_offset else None
+
+
+def _may_have_diverged(partition: Partition, position: FetchPartition) -> bool:
+    """Whether only a guess says that this log has the follower's last record."""
+    guess = partition.log.epochs.guess_with_end_of(position.last_fetched_epoch)
+    return guess is not None and guess.start < position.fetch_offset <= guess.stop
 
 
 def _is_tiered(partition: Partition) -> bool:

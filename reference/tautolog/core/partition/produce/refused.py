@@ -57,7 +57,7 @@ class RefusedBatches:
         if found is None or found[0] not in self.first:
             return True
         key, sequence = found
-        if sequence > self.first[key][0] and key[0] not in partition.log.local.producers.producers:
+        if sequence > self.first[key][0] and not partition.log.local.producers.knows_sequence(key[0]):
             return False
         del self.first[key]
         return True

@@ -23,7 +23,6 @@ from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import (
     INDEX,
     LOG,
-    SNAPSHOT,
     TIMEINDEX,
     Segment,
 )
@@ -86,11 +85,9 @@ def compare_sizes(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -
             if 0 < segment.listed_size < segment.size and folder.config.compacts:
                 folder.checkpoint = checkpoint._replace(cleaned_to=min(folder.checkpoint.cleaned_to, base))
             is_reported = max(base, facts.start_offset) in folder.suspicions
-            if segment.size < segment.listed_size and following.base_offset > facts.start_offset and not is_reported:
-                folder.report(
-                    "warning",
-                    f"{segment.log_path} has {segment.size} bytes, but had {segment.listed_size}; {advice(facts)}",
-                )
+            if segment.has_gap and following.base_offset > facts.start_offset and not is_reported:
+                size = f"has {segment.size} bytes, but had {segment.listed_size}" if segment.listed_size else "is empty"
+                folder.report("warning", f"{segment.log_path} {size}; {advice(facts)}")
                 folder.suspicions.append(following.base_offset - 1)
 
 
@@ -132,8 +129,8 @@ def move_recovery_point_back(
     checkpoint = folder.checkpoint = folder.checkpoint.scanning_from(base, snapshot=folder.checkpoint.snapshot)
     producers = yield from producers_at_end(folder, facts, segments, None, end_offset)
     if checkpoint.snapshot > end_offset:
-        folder.storage.replace(folder.file(end_offset, SNAPSHOT), producers.encode())
-        folder.refresh()
-    folder.storage.sync_all()
+        folder.write_snapshot(end_offset, producers.encode())
+    else:
+        folder.storage.sync_all()
     folder.write_checkpoint(checkpoint._replace(snapshot=min(checkpoint.snapshot, end_offset)))
     return producers

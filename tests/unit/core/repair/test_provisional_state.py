@@ -1,0 +1,192 @@
+"""Producer states and leader epochs that were derived across a gap decide nothing, and are derived again."""
+
+import pytest
+
+from support.clusters.modelled_cluster import ModelledCluster
+from support.storage.logs import compact_some
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.log.epochs import FILE as EPOCHS
+from tautolog.core.partition.leader.positions import check_follower
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.fetch import FetchPartition
+from tautolog.protocol.records.control import ControlType
+from tautolog.sim import requests
+
+pytestmark = pytest.mark.slow
+ABORT, COMMIT = ControlType.ABORT, ControlType.COMMIT
+GAP, AFTER_GAP = 4, 9
+
+
+def with_three_segments(brokers=3, **settings):
+    """The first broker leads. The second segment has the offsets 4 to 8, and in a cluster two more leader epochs."""
+    world = ModelledCluster(brokers=brokers, **settings)
+    world.append(b"a", 3)
+    world.transaction(ABORT, 2)
+    world.append(b"b", 1, transactional=True)
+    world.roll(*world.processes)
+    world.elect(world.second or world.first)
+    world.end(1, ABORT)
+    world.transaction(ABORT, 2)
+    world.elect(world.first)
+    world.append(b"c", 3)
+    world.append(b"d", 2, transactional=True)
+    world.roll(*world.processes)
+    world.elect(world.third or world.first)
+    world.end(2, COMMIT)
+    world.transaction(ABORT, 1)
+    world.transaction(COMMIT, 1)
+    world.elect(world.first)
+    return world
+
+
+def remove(world, node_id, *suffixes, bases=(GAP,)):
+    """Restart a broker without some segments, and without the files with these suffixes. Return the segments."""
+    disk, folder = world.processes[node_id].disk, world.log(node_id).folder
+    paths = [f"{folder}/{base:020}.log" for base in bases]
+    removed = {path: bytes(disk.read(path, 0, disk.size(path))) for path in paths}
+
+    def meanwhile():
+        for path in [*paths, *(f"{folder}/{name}" for name in disk.list(folder) if name.endswith(suffixes))]:
+            disk.remove(path)
+
+    world.run(1000)
+    world.restart(node_id, meanwhile=meanwhile)
+    world.run(100)
+    world.elect(node_id)
+    return removed
+
+
+def with_gap(brokers=3, **settings):
+    world = with_three_segments(brokers, **settings)
+    world.holds_repairs = True
+    return world, remove(world, world.first, ".snapshot", EPOCHS)
+
+
+def assert_healed(world):
+    world.holds_repairs = False
+    assert world.run(30_000, lambda: world.is_healthy), world.problems(world.first)
+    world.elect(world.first)
+    world.check_leader()
+
+
+@pytest.mark.parametrize("suffixes", [(".snapshot",), (EPOCHS,), (".snapshot", EPOCHS, "log-checkpoint", "index")])
+@pytest.mark.parametrize("bases", [(), (GAP,), (0, GAP)])
+def test_repaired_replica_equals_an_intact_one_also_after_a_restart(suffixes, bases):
+    world = with_three_segments()
+    remove(world, world.first, *suffixes, bases=bases)
+    assert_healed(world)
+    world.restart(world.first)
+    assert_healed(world)
+    assert world.stored(world.first) == world.stored(world.second)
+
+
+@pytest.mark.parametrize("end", ["stop", "kill", "power_off"])
+def test_returned_file_ends_a_guess_that_a_checkpoint_has_stored(end):
+    world, removed = with_gap(brokers=1)
+    world.transaction(COMMIT)
+    world.act(1, lambda _: world.log(1).checkpoints.begin())
+    world.run(1000)
+    process = world.processes[1]
+    getattr(process, end)()
+    for path, content in removed.items():
+        process.disk.append(path, content)
+    process.start()
+    assert world.run(20_000, lambda: process.ready)
+    assert_healed(world)
+
+
+def test_only_a_committed_read_of_an_uncertain_batch_fails():
+    world, _ = with_gap()
+    assert world.consume(0, committed=True) == ([0], 3)
+    assert world.consume(0, committed=False) == ([0, 1, 3], GAP)
+    newest = world.transaction(COMMIT, 2)
+    assert world.consume(AFTER_GAP, committed=True) == ([12, newest], None)
+    world.append(b"e", 3)  # its last batch is in the gap
+    assert_healed(world)
+
+
+def test_intact_snapshot_leaves_nothing_uncertain():
+    world = with_three_segments()
+    world.holds_repairs = True
+    remove(world, world.first)
+    assert world.consume(0, committed=True) == ([0], GAP)
+    assert not world.log(world.first).local.is_provisional
+
+
+def test_health_waits_until_the_state_is_derived_again():
+    world, _ = with_gap()
+    world.holds_repairs = False
+    assert world.run(30_000, lambda: world.is_healthy)
+    assert not world.log(world.first).local.is_provisional
+
+
+def test_deleted_gap_leaves_no_producer_with_an_old_sequence_number():
+    world, _ = with_gap(brokers=1)
+    world.has_lost_snapshots = True
+    world.delete_before(AFTER_GAP)
+    world.restart(1, cleanly=False)
+    world.append(b"e", 3)
+    assert_healed(world)
+
+
+def test_discard_ends_the_provisional_state():
+    world, _ = with_gap(brokers=1)
+    world.ask(1, requests.alter_configs("", {"log.damage.discard": "t-0:4-8"}, Resource.BROKER), 1)
+    assert world.run(30_000, lambda: world.is_healthy)
+    assert not world.log(1).local.is_provisional
+
+
+def test_one_closed_gap_is_read_while_another_one_stays():
+    world = with_three_segments(brokers=1)
+    removed = remove(world, 1, ".snapshot", bases=(0, GAP))
+    path, disk = max(removed), world.processes[1].disk
+    world.restart(1, meanwhile=lambda: disk.append(path, removed[path]))
+    world.run(2000)
+    assert world.consume(GAP, committed=True) == ([7, 8, 12], None)
+
+
+def test_two_provisional_replicas_repair_each_other():
+    world = with_three_segments(brokers=2, min_insync_replicas=1)
+    world.holds_repairs = True
+    remove(world, world.second, ".snapshot", EPOCHS, bases=(0,))
+    remove(world, world.first, ".snapshot", EPOCHS)
+    assert_healed(world)
+    world.elect(world.second)
+    world.check_leader()
+
+
+def test_copy_of_a_compacted_log_keeps_the_batches_of_the_gap():
+    settings = {"log_cleanup_policy": "compact", "log_cleaner_enable": "false", "log_cleaner_min_cleanable_ratio": 0}
+    world, _ = with_gap(**settings)
+    before = world.stored(world.first)
+    for _ in range(40):
+        for node_id in world.processes:
+            world.act(node_id, lambda broker, node_id=node_id: compact_some(world.log(node_id), broker.now))
+        world.run(5)
+    assert world.stored(world.first) == before
+    assert world.log(world.second).local.cleaned_to > GAP
+    assert_healed(world)
+
+
+@pytest.mark.parametrize(("is_in_sync", "error"), [(True, ErrorCode.NONE), (False, ErrorCode.KAFKA_STORAGE_ERROR)])
+def test_guessed_epochs_make_no_follower_truncate_committed_records(is_in_sync, error):
+    world, _ = with_gap()
+    partition, epoch = world.partition, world.written[AFTER_GAP - 1].epoch
+    if not is_in_sync:
+        partition.isr = [world.first, world.third]
+    response = check_follower(partition, world.second, FetchPartition(0, -1, AFTER_GAP, epoch))
+    assert (response.error_code if response else ErrorCode.NONE) == error
+    ahead = check_follower(partition, world.second, FetchPartition(0, -1, AFTER_GAP + 2, epoch))
+    assert (ahead.diverging_epoch.epoch, ahead.diverging_epoch.end_offset) == (epoch, AFTER_GAP)
+
+
+def test_discard_waits_while_another_replica_has_some_of_the_records():
+    world = with_three_segments(log_damage_discard="t-0:4-8")
+    for node_id in (world.second, world.third):
+        world.flip(node_id, GAP)
+        world.restart(node_id)
+    remove(world, world.first)
+    world.run(20_000)
+    assert "has some of these records, and proceeds if you stop that broker" in world.problems(world.first)[0]
+    world.holds_repairs = True
+    assert world.run(30_000, lambda: not world.problems(world.first))
