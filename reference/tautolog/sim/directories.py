@@ -7,7 +7,11 @@ them. The machine is not restarted, so a broker cannot take a new boot for a war
 from __future__ import annotations
 
 from fnmatch import fnmatchcase
+from itertools import groupby
 
+from tautolog.core.log import epochs
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.segments.segment import LOG, SNAPSHOT
 from tautolog.net.disk.directory import LOCK, PID
 from tautolog.sim.disk import ROOT, Directory
 from tautolog.sim.inodes import File, FolderInode
@@ -37,12 +41,49 @@ def folders(machine: Machine, pattern: str = "*") -> list[str]:
     return sorted(path for path, node in found.items() if isinstance(node, FolderInode) and fnmatchcase(path, pattern))
 
 
+def move_old_files(machine: Machine, choice: int) -> None:
+    """Free space as an operator might. Each log keeps its last segment, and the bits of `choice` select the others.
+
+    The producer snapshots and the leader epochs of these logs are removed, and do not return.
+    """
+    for process in machine.processes:
+        process.kill()
+    directory, paths = machine.disk.directory(), files(machine, "*@*/*")
+    entries = _entries(directory.files)
+    for folder, grouped in groupby(paths, lambda path: path.partition("/")[0]):
+        own = list(grouped)
+        old = [] if aside.is_entry(folder) else [path for path in own if path.endswith(LOG)][:-1]
+        moved = [path for number, path in enumerate(old) if choice >> number % 40 & 1]
+        machine.moved_segments |= {path: content for path in moved if (content := read(machine, path))}
+        derived = [path for path in own if path.endswith((SNAPSHOT, epochs.FILE))]
+        for path in [*moved, *derived] if moved else ():
+            _unlink(entries[path])
+    put(machine, directory, Cause.CHANGED_FILE)
+
+
+def return_old_files(machine: Machine) -> None:
+    """Put the moved segments back, where the broker has left an empty file in their place."""
+    for process in machine.processes:
+        process.kill()
+    directory = machine.disk.directory()
+    for path, file in _entries(directory.files).items():
+        if path in machine.moved_segments and isinstance(file, File) and not file.content and file.folder is not None:
+            file.folder.add(file.name, File(machine.moved_segments[path]))
+    machine.moved_segments = {}
+    put(machine, directory, Cause.CHANGED_FILE)
+
+
+def _unlink(node: File | FolderInode) -> None:
+    if node.folder is not None:
+        del node.folder.entries[node.name], node.folder.durable[node.name]
+
+
 def remove(machine: Machine, pattern: str) -> None:
     """Remove the files and the folders that match a shell pattern, such as `orders-0@*`."""
     directory = machine.disk.directory()
     for path, node in _entries(directory.files).items():
-        if fnmatchcase(path, pattern) and node.folder is not None:
-            del node.folder.entries[node.name], node.folder.durable[node.name]
+        if fnmatchcase(path, pattern):
+            _unlink(node)
     put(machine, directory, Cause.MISSING_FOLDER if folders(machine, pattern) else Cause.CHANGED_FILE)
 
 

@@ -393,6 +393,16 @@ def _lose(listed: Callable[[Machine], list[str]]) -> Act:
     return act
 
 
+def _move_segments(world: World, fault: Fault) -> None:
+    directories.move_old_files(_machine(world, fault), fault.amount)
+    _start(world, fault)
+
+
+def _return_segments(world: World, fault: Fault) -> None:
+    directories.return_old_files(_machine(world, fault))
+    _start(world, fault)
+
+
 def _rewrite(change: Callable[[bytes, int], bytes]) -> Act:
     def act(world: World, fault: Fault) -> None:
         machine = _machine(world, fault)
@@ -647,6 +657,12 @@ _KINDS: Final = (
     Kind("missing-folder", "directory", "the same for a folder", _lose(directories.folders), _start, (0, 1 << 40)),
     Kind("shortened-file", "directory", "the same for the end of a file", _rewrite(_shortened), _start, (0, 1 << 40)),
     Kind("damaged-file", "directory", "the same with one flipped bit in any file", _rewrite(_flipped), _start, (0, 1 << 40)),
+    Kind(
+        "moved-segments", "directory",
+        "restarted without the old segments that the bits of `amount` choose, and at the end with them; their logs "
+        "lose their producer snapshots and leader epochs",
+        _move_segments, _return_segments, (0, (1 << 40) - 1),
+    ),
     Kind(
         "clone", "directory",
         "a second machine runs with the same node id, and an empty directory; with an odd `amount`, with a copy of the directory",

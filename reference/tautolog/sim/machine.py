@@ -131,6 +131,8 @@ class Machine:
         """The machine's data directory, while a fault has left the disk unmounted."""
         self.under_mount: Directory | None = None
         """The files that a broker has written while the disk was not mounted."""
+        self.moved_segments: dict[str, bytes] = {}
+        """The segment files that a fault has moved out of the data directory, by their paths."""
         self.sync_ns = 200 * MICROSECOND
         """The duration of a sync. A slow disk needs more time, and a stalled disk waits until the fault ends."""
         self.has_power = True

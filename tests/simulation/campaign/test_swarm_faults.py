@@ -7,7 +7,7 @@ import attrs
 import pytest
 
 from tautolog.campaign.faults import Nemesis
-from tautolog.campaign.healing.faults import draw_mistakes
+from tautolog.campaign.healing.faults import draw_mistakes, draw_moved_segments
 from tautolog.campaign.swarm.faults import draw_damaged_metadata, draw_dns_faults, draw_faults
 from tautolog.campaign.swarm.features import Focus, draw_mix
 from tautolog.campaign.swarm.repairs import draw_damage
@@ -66,6 +66,7 @@ def test_seeds_draw_valid_plans_with_every_kind_of_fault():
                 Seeded(seed).stream("mistakes"), draw_mix(Seeded(seed), focus=Focus.HEALING), brokers, after_ms=100
             )
         )
+        faults += tuple(draw_moved_segments(Seeded(seed).stream("moved"), mix, brokers, after_ms=100))
         assert from_json(Plan(seed, faults).as_json()).faults == faults
         kinds |= {fault.kind for fault in faults}
     assert kinds == set(FAULTS)

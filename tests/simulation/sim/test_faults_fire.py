@@ -582,6 +582,23 @@ def test_fault_of_a_file_changes_only_its_choice(lab, kind):
     assert (changed[0] in after) is not kind.startswith("missing")
 
 
+@covers("moved-segments")
+def test_moved_segments_return_without_the_derived_files(lab):
+    producer, process = lab.producer(), lab.world.processes[BROKER]
+    for value in (b"older", b"newer", b"last"):
+        lab.sent(producer, value)
+        log = next(partition.log for partition in process.node.replicas.partitions.values() if partition.log.segments)
+        log.local.config = log.config._replace(segment_bytes=100)
+    lab.fault("stop", BROKER, for_ms=300)
+    lab.run(1000)
+    lab.fault("moved-segments", BROKER, for_ms=1000, amount=0b10)
+    assert not [path for path in contents(lab) if path.endswith(".snapshot") and "@" in path]
+    lab.run(500)
+    assert stored(lab) == [b"older"]
+    lab.run(1000)
+    assert (stored(lab), process.node.problems.now()) == ([b"older", b"newer"], [])
+
+
 @covers("clone")
 def test_clone_runs_with_the_same_node_id_until_the_end(lab):
     lab.sent(lab.producer(), b"older")

@@ -6,6 +6,7 @@ Only the replication throttles of the workload are removed (`swarm/obstacles.py`
 * It is readable, or set aside, or its partition waits for an operator, or its broker refuses to run.
 * The cluster is healthy only if each of them is readable, from each replica that may lead. There is one exception: a file that is lost or
   cut short during a power cut looks like a torn write, and so does corruption beyond the synced end of the last copy. The batches behind it are set aside with only a warning.
+* In a healthy cluster, each replica knows the outcomes that its own batches and markers show (`outcomes.py`).
 * An offset is not given out twice in silence, unless faults have taken each copy of the first batch and left no evidence of it, or no client can have heard of it.
 * After outages alone, each partition has a leader again. The cluster is healthy, too, unless a power cut has taken the records that are set
   aside from another replica, or a broker cannot know that its tail was uncommitted (`swarm/interruptions.py`).
@@ -24,6 +25,7 @@ from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.healing.faults import OUTAGES
 from tautolog.campaign.healing.leaders import Leaders
 from tautolog.campaign.healing.ledger import Kept
+from tautolog.campaign.healing.outcomes import wrong_outcomes
 from tautolog.campaign.healing.workload import Healing
 from tautolog.campaign.swarm.health import errors
 from tautolog.campaign.swarm.interruptions import Interruptions
@@ -141,6 +143,8 @@ class HealingEnding:
                 text = f"{one} is neither readable nor set aside, and its partition does not wait"
                 yield CheckFailed(1, text, Guarantee.NO_SILENT_LOSS)
         yield from self._silent_reuse(problems)
+        for node_id, process in enumerate(() if problems else self._brokers, 1):
+            yield from (CheckFailed(node_id, text, Guarantee.READS) for text in wrong_outcomes(process))
         if self._had_only_outages():
             may_doubt = self._has_only_excused_entries()
             if left := [kind for kind in problems if not may_doubt or kind != "records-set-aside"]:

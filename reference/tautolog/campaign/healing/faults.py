@@ -7,7 +7,8 @@ The faults of directories kill the process and do not restart its machine, becau
 
 A run has up to eight mistakes: an older copy, the files of an older copy among the current ones, an empty directory, missing and damaged
 files, a clone, and a clock that is wrong by hours or months, while the retention is one hour. One run in twelve has only outages. In about
-one more of seven, several brokers end at once, and one of them never returns.
+one more of seven, several brokers end at once, and one of them never returns. Most runs with
+transactions have no other mistake than moved segments, so that the cluster ends healthy and its outcomes are compared.
 """
 
 from __future__ import annotations
@@ -29,6 +30,19 @@ _HOUR_MS: Final = 3_600_000
 def draw_mistakes(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> list[Fault]:
     """Create the plan for the time with faults, which begins at `after_ms`."""
     return _MistakeDrawing(stream, mix, brokers, after_ms).faults()
+
+
+def draw_moved_segments(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> list[Fault]:
+    """Create a plan in which an operator moves old segments away from one broker, and returns them later.
+
+    The broker first stops cleanly, because only a log with a recent checkpoint keeps the segments after a gap.
+    """
+    victim, at_ms = stream.pick(brokers), after_ms + stream.between(mix.seconds * 400, mix.seconds * 800)
+    for_ms, amount = stream.between(300, 4 * mix.timeout_ms), stream.between(*FAULTS["moved-segments"].amounts)
+    faults = [Fault(at_ms, "stop", (victim,), 300), Fault(at_ms + 250, "moved-segments", (victim,), for_ms, amount)]
+    if stream.below(3):  # a clean stop stores what the broker has derived meanwhile, and a kill may not
+        faults.append(Fault(at_ms + for_ms, "stop", (victim,), 300))
+    return faults
 
 
 def draw_lost_machine(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> list[Fault]:

@@ -11,7 +11,7 @@ from typing import Final
 
 from tautolog.campaign.applications import FILLER, Application, SendingApplication, SendingHabits, SharedState
 from tautolog.campaign.healing.brakes import Clones, Foundings, Successors
-from tautolog.campaign.healing.faults import draw_lost_machine, draw_mistakes
+from tautolog.campaign.healing.faults import draw_lost_machine, draw_mistakes, draw_moved_segments
 from tautolog.campaign.healing.leaders import Leaders
 from tautolog.campaign.healing.ledger import Ledger
 from tautolog.campaign.swarm.aiming import draw_aimed_faults
@@ -147,6 +147,8 @@ class Healing(Swarm):
         brokers, stream = [one.name for one in self.brokers], self.world.choices.stream
         loses_machine = len(brokers) >= 3 and stream("faults/lost-machine").happens(150_000)
         draw = draw_lost_machine if loses_machine else draw_mistakes
+        if Feature.TRANSACTIONS in self.mix.features and stream("faults/moved-segments").happens(700_000):
+            draw = draw_moved_segments
         faults = draw(stream("faults"), self.mix, brokers, after_ms=after_ms)
         faults += draw_aimed_faults(stream("faults/aimed"), self.mix, after_ms=after_ms)
         return sorted(faults, key=lambda fault: fault.at_ms)

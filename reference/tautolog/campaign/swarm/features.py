@@ -202,7 +202,7 @@ _ODDS: Final = {
         (*[3] * 12, 1, 2, 4, 5),
         {
             Feature.DAMAGE: 30, Feature.LATE_SYNCS: 35, Feature.BOOTSTRAP_SERVERS: 40, Feature.SMALL_LIMITS: 15,
-            Feature.REASSIGNMENT: 12, Feature.TRANSACTIONS: 8, Feature.CLASSIC_GROUP: 8, Feature.READER: 5,
+            Feature.REASSIGNMENT: 12, Feature.TRANSACTIONS: 22, Feature.CLASSIC_GROUP: 8, Feature.READER: 5,
         },
         rarer=1_000_000,
     ),

@@ -62,6 +62,8 @@ class Sequences(Rule):
     def look(self, node: Node) -> None:
         """A replica forgets a producer only when it has expired."""
         for replica in node.replicas.values():
+            if replica.has_losses and replica.log.local.is_provisional:
+                continue  # it has not read the batches that have returned, and its health says so
             known = replica.log.local.producers.producers
             for producer_id, last in _last_batches(replica, self.observer.nodes.values()).items():
                 if producer_id not in known and self._is_known(replica, last):
