@@ -66,7 +66,7 @@ def trace_of(history: PartitionHistory) -> SubjectTrace:
 
 
 @attrs.define
-class _ModelReplica:
+class _ReplicaInModel:
     """One replica in the model. Epochs are those of the code."""
 
     number: int
@@ -92,7 +92,7 @@ class _Writer:
         self._checked = checked
         self._lines: list[Line] = []
         self._controller = ControllerSteps(part, self._lines, Hooks(self._lose, self._ask_again))
-        self._replicas = {node_id: _ModelReplica(number) for node_id, number in self._controller.numbers.items()}
+        self._replicas = {node_id: _ReplicaInModel(number) for node_id, number in self._controller.numbers.items()}
         self._leading: dict[int, ReplicaView] = {}
         """The last state of the leader of each epoch so far."""
         self._committed = self._deleted = 0
@@ -209,7 +209,7 @@ class _Writer:
 
     # a leader
 
-    def _as_leader(self, replica: _ModelReplica, view: ReplicaView) -> None:
+    def _as_leader(self, replica: _ReplicaInModel, view: ReplicaView) -> None:
         epoch = self._epoch(view, view.epoch)
         self._controller.take_while(lambda decision: decision.partition_epoch < view.partition_epoch)
         if view.partition_epoch not in self._controller.records:
@@ -239,7 +239,7 @@ class _Writer:
         if is_new and request and view.proposal and (request.node_id in view.proposal) == request.joins:
             self._ask(replica, view, request)
 
-    def _lead(self, replica: _ModelReplica, view: ReplicaView, epoch: int, record: int) -> None:
+    def _lead(self, replica: _ReplicaInModel, view: ReplicaView, epoch: int, record: int) -> None:
         self._restarted(view)
         log = [written for written in self._part.log_of(view) if written != view.epoch]
         log = _filled(log, replica.log)
@@ -251,7 +251,7 @@ class _Writer:
         replica.epoch, replica.process, replica.learned = view.epoch, view.process, record
         replica.log, replica.is_truncating = log, False
 
-    def _learn(self, replica: _ModelReplica, view: ReplicaView, record: int) -> None:
+    def _learn(self, replica: _ReplicaInModel, view: ReplicaView, record: int) -> None:
         if replica.learned < record:
             values = {"replica": replica.number, "epoch": self._epoch(view, view.epoch)}
             self._write(view, "learn_partition_record", **values, old=replica.learned, new=record)
@@ -271,7 +271,7 @@ class _Writer:
             self._follow(follower, view, view)
             self._fetch(follower, view)
 
-    def _commit(self, replica: _ModelReplica, view: ReplicaView, end: int) -> None:
+    def _commit(self, replica: _ReplicaInModel, view: ReplicaView, end: int) -> None:
         values = {"replica": replica.number, "epoch": self._epoch(view, view.epoch)}
         for offset in range(replica.committed, min(end, len(replica.log))):
             written = self._epoch(view, replica.log[offset])
@@ -279,7 +279,7 @@ class _Writer:
             replica.committed = offset + 1
         self._committed = max(self._committed, replica.committed)
 
-    def _ask(self, replica: _ModelReplica, view: ReplicaView, request: Request) -> None:
+    def _ask(self, replica: _ReplicaInModel, view: ReplicaView, request: Request) -> None:
         values = {"replica": replica.number, "epoch": self._epoch(view, view.epoch), "base": replica.learned}
         other = self._replicas[request.node_id].number
         if request.joins:
@@ -296,7 +296,9 @@ class _Writer:
 
     # a follower
 
-    def _as_follower(self, replica: _ModelReplica, view: ReplicaView, before: ReplicaView, *, has_shrunk: bool) -> None:
+    def _as_follower(
+        self, replica: _ReplicaInModel, view: ReplicaView, before: ReplicaView, *, has_shrunk: bool
+    ) -> None:
         source = self._replicas[view.leader]
         observed = self._part.log_of(view)
         log = _filled(observed, source.log)
@@ -314,13 +316,13 @@ class _Writer:
             if has_heard:
                 self._hear_watermark(replica, view)
 
-    def _kept(self, replica: _ModelReplica, view: ReplicaView, before: ReplicaView) -> int:
+    def _kept(self, replica: _ReplicaInModel, view: ReplicaView, before: ReplicaView) -> int:
         """Return how many of its records a follower has kept. Nobody can tell that for deleted ones."""
         source = self._replicas[view.leader]
         kept = min(_common(replica.log, _filled(self._part.log_of(seen), source.log)) for seen in (before, view))
         return max(kept, min(_common(replica.log, source.log), self._deleted))
 
-    def _follow(self, replica: _ModelReplica, view: ReplicaView, before: ReplicaView) -> None:
+    def _follow(self, replica: _ReplicaInModel, view: ReplicaView, before: ReplicaView) -> None:
         """The follower has reached its leader, and had the log of `before` when it sent its first accepted position."""
         epoch = self._epoch(view, view.epoch)
         source, kept = self._replicas[view.leader], self._kept(replica, view, before)
@@ -336,7 +338,7 @@ class _Writer:
         replica.committed = min(replica.committed, kept)
         replica.epoch, replica.is_truncating = view.epoch, False
 
-    def _fetch(self, replica: _ModelReplica, view: ReplicaView) -> None:
+    def _fetch(self, replica: _ReplicaInModel, view: ReplicaView) -> None:
         source = self._replicas[view.leader]
         log = _filled(self._part.log_of(view), source.log)
         for offset in range(len(replica.log), len(log)):
@@ -345,7 +347,7 @@ class _Writer:
             replica.log.append(log[offset])
             replica.committed = min(source.committed, offset + 1)
 
-    def _hear_watermark(self, replica: _ModelReplica, view: ReplicaView) -> None:
+    def _hear_watermark(self, replica: _ReplicaInModel, view: ReplicaView) -> None:
         source = self._replicas[view.leader]
         heard = min(self._part.count_below(view.high_watermark), len(replica.log))
         if heard > self._committed and not (self._part.is_capped and view.epoch == self._part.decisions[-1].epoch):
