@@ -4,8 +4,8 @@ A trace says what happened, and never corrects it. If the model lacks a step, th
 causes below, which a config, a request or a fault of the run must confirm. A disabled protection is no such cause. Any
 other unknown step is a violation. Where it can, a trace then begins a new *part*, in which the model starts again.
 
-* `quorum`: the quorum reaches epoch 64, a disk is replaced, a fault damages the metadata log, or somebody has asked for
-  other voters. There is no new part.
+* `quorum`: the quorum reaches epoch 64, a disk is replaced, a fault damages the metadata log, somebody has asked for
+  other voters, or a power cut takes an epoch from a candidate after others have learned it. There is no new part.
 * `replication-elr`: the causes are listed in `replication.parts.End`. Most are elections of a replica that is not
   eligible. A new part also begins with other replicas, with another minimum ISR, and after 40 changes of the partition.
 * `transactions`: a request has version 1 of the protocol, an operator writes a marker, a client commits although none

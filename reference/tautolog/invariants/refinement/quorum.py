@@ -15,11 +15,13 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import takewhile
 from typing import Any, Final
 
 import attrs
 
 from tautolog.core.broker import Broker
+from tautolog.core.quorum import state
 from tautolog.core.quorum.election import Election
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
@@ -91,6 +93,7 @@ class QuorumTrace:
             known.incarnation = quorum
             self._forget_election(quorum, known)
             self._forget_records(quorum, known)
+        self._observe_own_records(quorum, known, time_ns)
 
         def note(action: str, epoch: int = quorum.epoch, **details: Any) -> None:
             self._changes.append(Change(time_ns, quorum.node_id, epoch, action, **details))
@@ -98,7 +101,7 @@ class QuorumTrace:
         role = quorum.role
         before, known.election = known.election, quorum.election
         if quorum.epoch > before.epoch:
-            if isinstance(role, Follower):
+            if isinstance(role, Follower) and quorum.election.voted_id != quorum.node_id:
                 note("learn_epoch")
             else:
                 if known.gave_up < before.epoch:
@@ -159,6 +162,46 @@ class QuorumTrace:
         return next((epochs[offset] for epochs in logs), epoch)
 
     # restarts
+
+    def has_lost_known_epoch(self, quorum: Quorum) -> bool:
+        """Whether this voter has started without a candidacy whose epoch others have learned, but without voting.
+
+        A response may name an epoch before it is durable. That promises nothing, but the model has no such step.
+        """
+        if quorum.node_id not in self._voters or self._voters[quorum.node_id].incarnation is quorum:
+            return False
+        later = [change for change in self._changes if change.epoch > quorum.epoch]
+        if any(change.action == "grant_vote" and change.candidate == quorum.node_id for change in later):
+            return False
+        own = {
+            change.epoch for change in later if (change.voter, change.action) == (quorum.node_id, "become_candidate")
+        }
+        return any(change.action == "learn_epoch" and change.epoch in own for change in later)
+
+    def _observe_own_records(self, quorum: Quorum, known: Voter, time_ns: int) -> None:
+        """Note what a leader has appended, before any change of its role. The same step may have ended its leadership.
+
+        A single voter may also have led whole epochs in starts that have failed, and that nobody has observed.
+        """
+
+        def note(action: str, epoch: int, **details: Any) -> None:
+            self._changes.append(Change(time_ns, quorum.node_id, epoch, action, **details))
+
+        is_alone = len(self._voters) == 1 and isinstance(quorum.role, Leader)
+        while True:
+            epoch, start = known.election.epoch, len(known.log)
+            written = list(takewhile(epoch.__eq__, self._epochs(quorum, start)))
+            if written and is_alone and known.led < epoch:
+                known.led = epoch
+                note("become_leader", epoch)
+            if written and known.led == epoch:
+                note("append", epoch, offset=start, epochs=tuple(written))
+                known.log += written
+            if not is_alone or epoch + 1 >= quorum.epoch:
+                return
+            note("grant_pre_vote", epoch)
+            note("become_candidate", epoch + 1, offset=len(known.log))
+            known.election = ElectionState(epoch + 1, NOBODY, quorum.node_id)
 
     def _forget_election(self, quorum: Quorum, known: Voter) -> None:
         """Remove the epochs and votes of this voter that are not on its disk."""
@@ -250,9 +293,9 @@ class WatchedQuorum:
             quorum = broker.quorum
             role = quorum.role
             position = role.durable_end if type(role) is Leader else getattr(role, "leader_id", None)
-            state = quorum.election, role, position, quorum.log.end_offset, quorum.high_watermark, quorum.voters
-            if state != last:
-                last = state
+            now = quorum.election, role, position, quorum.log.end_offset, quorum.high_watermark, quorum.voters
+            if now != last:
+                last = now
                 self._changed(quorum, disk, time_ns)
 
         for step in probes.STEPS:
@@ -278,6 +321,8 @@ class WatchedQuorum:
             self._ended = f"the quorum has reached epoch {MOST_EPOCHS}"
         elif disk.losses.ever(Cause.OF_SYNCED_DATA | Cause.WRONG_READ | Cause.SPOILING, METADATA_FOLDER):
             self._ended = f"the metadata log of broker {quorum.node_id} is damaged"
+        elif self._trace.has_lost_known_epoch(quorum) and disk.losses.changed(Cause.POWER_CUT, state.PATH):
+            self._ended = f"a power cut has taken an epoch from broker {quorum.node_id} that others have learned"
         elif has_other_voters and self._has_voter_request:
             self._ended = "the voters change"
         elif has_other_voters:
