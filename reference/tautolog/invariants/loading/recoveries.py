@@ -73,7 +73,7 @@ _RULES: Final = Rules(
             "retention",  # a recovery removes the deleted files, and a new process warns again
             "compaction",  # a start forgets `purged_to`, which only keeps tombstones for longer
             *("checkpoints", *probes.recovery_work_fields),  # where the next recovery begins; see `logs`
-            *("integrity", "repair"),  # corruption is found again; see `repairs`
+            *("integrity", "derived", "repair"),  # corruption is found again; see `repairs`
             "recent",  # a new process checks all that it reads
             "manifest_entry",  # the manifest is outside of the folder
         ),
