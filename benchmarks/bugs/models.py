@@ -1,8 +1,8 @@
 """Counts the saved plans of known bugs that the formal models reject by themselves: `python -m benchmarks.bugs models`.
 
-Each plan runs with all models, also those that are off by default. If an inner check ends that run before a model has
-rejected a step, the plan runs again without the inner checks. It counts if a model rejects a step of one of these runs,
-and no model rejects a step of the same run with the protection on.
+Each plan runs with all models that fit its workload, also those that are off by default. If an inner check ends that
+run before a model has rejected a step, the plan runs again without the inner checks. It counts if a model rejects a
+step of one of these runs, and no model rejects a step of the same run with the protection on.
 """
 
 from __future__ import annotations
@@ -13,11 +13,14 @@ from typing import Final, NamedTuple
 import attrs
 
 from tautolog.campaign.plans import known_bug, run_plan
+from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result
 from tautolog.campaign.swarm.features import Focus
 from tautolog.campaign.tries import reproduce
 from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.models import OF_BROKERS
 from tautolog.invariants.refinement.cluster import DEFAULT_MODELS, MODELS
+from tautolog.sim.blame import SimulatorError
 from tautolog.sim.plan import Plan
 from tautolog_modelcheck.conform.trace_file import parse_trace
 from tautolog_modelcheck.conform.validate import Validator
@@ -34,6 +37,8 @@ class Measurement(NamedTuple):
     rejections: dict[str, str]
     false_alarms: dict[str, str]
     has_inner_checks: bool
+    crash: str = ""
+    """The exception of a translator, which leaves the plan without a result."""
 
     @property
     def is_rejected(self) -> bool:
@@ -48,7 +53,9 @@ def plans() -> dict[str, Plan]:
 
 
 def _run(plan: Plan) -> Result:
-    return run_plan(attrs.evolve(plan, settings={**plan.settings, "check_models": list(MODELS)}), traced=True)
+    follows_clients = PROFILES[plan.workload["profile"]].traceable and not plan.workload.get("blackouts")
+    models = list(MODELS if follows_clients else OF_BROKERS)
+    return run_plan(attrs.evolve(plan, settings={**plan.settings, "check_models": models}), traced=True)
 
 
 def _rejections(result: Result) -> dict[str, str]:
@@ -70,6 +77,13 @@ def _can_go_on(plan: Plan, result: Result) -> bool:
 
 def measure(fix: str, saved: Plan) -> Measurement:
     """Run a plan with and without its bug. If the saved run misses the bug, the first try that shows it counts."""
+    try:
+        return _measure(fix, saved)
+    except SimulatorError as bug:
+        return Measurement(fix, {}, {}, has_inner_checks=True, crash=str(bug))
+
+
+def _measure(fix: str, saved: Plan) -> Measurement:
     reproduction = reproduce(saved, run=_run)
     plan = reproduction.plan
     rejections = _rejections(reproduction.result)
@@ -82,7 +96,9 @@ def measure(fix: str, saved: Plan) -> Measurement:
 
 def _show(measurement: Measurement) -> None:
     status = "rejected" if measurement.is_rejected else "missed"
-    if measurement.is_rejected and not measurement.has_inner_checks:
+    if measurement.crash:
+        status = f"CRASH: {measurement.crash}"
+    elif measurement.is_rejected and not measurement.has_inner_checks:
         status += ", without the inner checks"
     lines = [f"{measurement.fix}  {status}"]
     lines += [f"    {reason}" for reason in measurement.rejections.values()]
@@ -100,7 +116,8 @@ def report(measurements: Iterable[Measurement], *, is_complete: bool) -> bool:
     false_alarms = sum(bool(measurement.false_alarms) for measurement in shown)
     print(f"the models reject {len(rejected)} of {len(shown)} plans, and {false_alarms} with the protection on")
     _show_models(rejected)
-    return not false_alarms and (len(rejected) >= MIN_REJECTED or not is_complete)
+    is_sound = not false_alarms and not any(measurement.crash for measurement in shown)
+    return is_sound and (len(rejected) >= MIN_REJECTED or not is_complete)
 
 
 def _show_models(rejected: Sequence[Measurement]) -> None:

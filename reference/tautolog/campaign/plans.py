@@ -36,7 +36,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.protections import Protection
 from tautolog.drawing.watching import Watch
 from tautolog.invariants.choice import Checks
-from tautolog.invariants.models import chosen_models
+from tautolog.invariants.models import OF_CLIENTS, chosen_models
 from tautolog.invariants.refinement.cluster import MODELS
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices, Constant, Seeded
@@ -120,6 +120,8 @@ def run_plan(
         check_models = chosen_models(plan.settings.get("check_models", False))
     except ValueError as error:
         raise PlanError(f"has a wrong setting 'check_models': {plan.settings['check_models']}; {error}") from None
+    if PROFILES[work["profile"]].swarm and (unfit := {*models, *check_models} & set(OF_CLIENTS)):
+        raise PlanError(f"names the model {min(unfit)}, which can follow only the clients of a fixed workload")
     members = plan.settings.get("members", {})
     if not isinstance(members, dict) or not all(map(_is_member, members.values())):
         raise PlanError(f"has a wrong setting 'members': {members}")

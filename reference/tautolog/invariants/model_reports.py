@@ -17,12 +17,14 @@ class Rejection:
     subject: str
     reason: str
     """The action, and the false part of its guard."""
-    node_id: int
+    broker: str
+    """The broker that has taken the step. It is empty if a client has taken it."""
     time_ns: int
 
     def __str__(self) -> str:
         subject = f" for {self.subject}" if self.subject else ""
-        step = f"a step of broker-{self.node_id}{subject} at {self.time_ns / 1e9:.3f} s"
+        broker = f" of {self.broker}" if self.broker else ""
+        step = f"a step{broker}{subject} at {self.time_ns / 1e9:.3f} s"
         return f"model {self.model}: {self.reason}; this is {step}"
 
 

@@ -28,7 +28,7 @@ from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load
 
 OF_CLIENTS: Final = ("groups", "idempotence")
-"""The models whose traces also need `observe_client`."""
+"""The models whose traces also need `observe_client`. They know only the clients of fixed workloads."""
 OF_BROKERS: Final = tuple(model for model in MODELS if model not in OF_CLIENTS)
 
 
@@ -68,7 +68,9 @@ class ModelCheck(Check):
     def _report(self, trace: SubjectTrace) -> ModelReport:
         rejection = next(filter(None, (self._rejection(trace, part) for part in trace.parts)), None)
         if rejection is None and (unknown := trace.unknown) is not None:
-            rejection = Rejection(trace.model, trace.subject, unknown.text, unknown.node_id, unknown.time_ns)
+            rejection = Rejection(
+                trace.model, trace.subject, unknown.text, f"broker-{unknown.node_id}", unknown.time_ns
+            )
         return ModelReport(trace.checked, trace.unchecked, trace.ended, rejection)
 
     def _rejection(self, trace: SubjectTrace, part: list[Line]) -> Rejection | None:
@@ -83,7 +85,8 @@ class ModelCheck(Check):
             )
         line = part[conformance.line - 1]
         reason = "; ".join(filter(None, [conformance.reason, conformance.detail]))
-        rejection = Rejection(trace.model, trace.subject, reason, int(line["node"].rpartition("-")[2]), line["time"])
+        broker = line["node"] if line.get("node", "").startswith("broker-") else ""
+        rejection = Rejection(trace.model, trace.subject, reason, broker, line["time"])
         self._rejected_parts[rejection] = lines
         return rejection
 
@@ -110,8 +113,9 @@ def _blaming_the_translators() -> Iterator[None]:
 
 def failure_of(rejection: Rejection) -> NodeFailed:
     """A rejection in the form in which the other checks stop a broker."""
-    error = CheckFailed(rejection.node_id, str(rejection), OF_MODELS[rejection.model])
-    return NodeFailed(f"broker-{rejection.node_id}", error)
+    broker = rejection.broker or "broker-1"  # a history has each failure under a broker
+    error = CheckFailed(int(broker.removeprefix("broker-")), str(rejection), OF_MODELS[rejection.model])
+    return NodeFailed(broker, error)
 
 
 def chosen_models(choice: object, offered: Collection[str] = MODELS) -> tuple[str, ...]:

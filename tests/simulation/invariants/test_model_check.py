@@ -7,6 +7,7 @@ import attrs
 import pytest
 from click.testing import CliRunner
 
+from tautolog.campaign.executor import smaller
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import make_run
@@ -116,6 +117,19 @@ def test_rejection_is_the_finding_of_a_run_that_has_no_other_one():
     assert run_plan(result.plan).digest == result.digest
 
 
+def test_rejection_shrinks():
+    plan = with_settings(known_bug("QUORUM_PRE_VOTE"), models=[], check_models=["quorum"], checks="clients")
+    needless = Fault(100, "pause", ("broker-2",), 10)
+    shrunk = smaller(run_plan(attrs.evolve(plan, faults=[needless, *plan.faults])))
+    assert "pause" not in shrunk.faults
+    assert "model quorum: " in shrunk.verdict.reason
+
+
+def test_trace_of_a_client_is_rejected_without_a_broker():
+    result = run_plan(with_settings(known_bug("KIP_106_CLEAN_ELECTION"), models=["idempotence"], checks="clients"))
+    assert re.search(r"model idempotence: .*; this is a step at \d", result.verdict.reason)
+
+
 def test_other_finding_comes_first_and_keeps_its_text_and_its_digest(replayed):
     plan = known_bug("KIP_106_CLEAN_ELECTION")
     plain = run_plan(plan)
@@ -141,6 +155,11 @@ def test_replay_writes_traces_that_conform_and_keeps_its_digest(replayed, tmp_pa
     files = sorted((tmp_path / "traces").iterdir())
     assert {"0-quorum.jsonl", "0-replication-elr.jsonl", "0-idempotence.jsonl"} <= {file.name for file in files}
     assert {CliRunner().invoke(conform, [str(file)], standalone_mode=False).return_value for file in files} == {0}
+
+
+def test_swarm_cannot_have_a_model_of_the_clients():
+    with pytest.raises(PlanError, match="names the model groups, which can follow only the clients of a fixed"):
+        run_plan(with_settings(known_bug("KAFKA_15351_REMOTE_START"), models=["groups"]))
 
 
 @pytest.mark.parametrize("value", ["quorum", ["delay"], 1, [["quorum"]]])

@@ -173,7 +173,7 @@ class Findings:
             self._check_history()
             assert self.of_checkers.cause is not None
             self.cause = attrs.evolve(self.of_checkers.cause, text=str(rejection))
-            self.sighting = Sighting(rejection.time_ns / MILLISECOND, f"broker-{rejection.node_id}")
+            self.sighting = Sighting(rejection.time_ns / MILLISECOND, rejection.broker)
 
     def about(self, violation: Violation) -> Findings:
         """The same run with another `cause`."""
