@@ -1,4 +1,4 @@
-"""`make test-image`: builds the image with Docker, starts `deploy/compose.yaml`, and kills each node in turn under load.
+"""`make test-image`: builds the image with Docker, starts `compose.yaml`, and kills each node in turn under load.
 
 The other two nodes must take records meanwhile, and the history of the clients must hold. The Compose project has its
 own name, so that no volume of a user's cluster is removed.
