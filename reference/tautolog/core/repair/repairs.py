@@ -32,7 +32,7 @@ from tautolog.core.repair import copies
 from tautolog.core.repair.copies import NoCopy, Repairing, RepairSource
 from tautolog.core.repair.overwriting import overwriting, sampling_end
 from tautolog.core.repair.recopying import Recopy
-from tautolog.core.repair.replacing import Replacement
+from tautolog.core.repair.replacing import Replacement, interrupted_transactions
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Token
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem
@@ -208,6 +208,9 @@ class Repairs:
         yield from self._surveying(case)
         if case.log.integrity.unrepaired:
             yield from self._closing_gaps(case)
+        yield from self._deriving(case)
+
+    def _deriving(self, case: _Case) -> Repairing[None]:
         if case.log.derived.is_outdated:
             self._report(case)
             if not case.log.integrity.unrepaired:
@@ -258,6 +261,7 @@ class Repairs:
                     "stop that broker"
                 )
                 return
+            yield from self._deriving(case)  # the discard must know which transactions the damage interrupts
             for segment in segments:
                 yield from self._discarding(case, segment)
 
@@ -412,11 +416,14 @@ def _advice(case: _Case) -> str:
             f"Only if they do, move {case.log.folder} out of its data directory. Then start it again, and keep "
             "the moved directory until the cluster is healthy."
         )
-    names, _ = next(_discard_choices(case))
+    names, segments = next(_discard_choices(case))
+    also = ""
+    if aborted := interrupted_transactions(case.log, segments[0]):
+        also = f", and abort {count(len(aborted), 'transaction')} whose outcome may be among them,"
     others = "Start or upgrade the other replicas, so that the broker can repair the log from them. "
     return (
         f"Check the disk. {others if len(case.partition.replicas) > 1 else ''}If no intact copy can be brought "
-        f"back, discard these records with: tautolog cluster config {DISCARD}+={','.join(names)}"
+        f"back, discard these records{also} with: tautolog cluster config {DISCARD}+={','.join(names)}"
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -16,6 +16,7 @@ from tautolog.core.log.corruption.survey import check_cost
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers.aborted import Aborted
+from tautolog.core.log.producers.uncertain import ANY_PRODUCER
 from tautolog.core.log.segments.segment import CLEANED, Segment
 from tautolog.core.repair.copies import Repairing
 from tautolog.core.runtime.ports import StorageError
@@ -33,17 +34,17 @@ class NewSegment:
     """The `.log.cleaned` file that replaces the segment `old` of `log`.
 
     It keeps the marker of each transaction that the log knows as aborted. Without it, a consumer would never see the end of this
-    transaction, and skip the producer's later records.
+    transaction, and skip the producer's later records. It also gets a marker for each transaction in `given_up`.
     """
 
-    def __init__(self, log: Log, old: Segment) -> None:
+    def __init__(self, log: Log, old: Segment, given_up: Sequence[Aborted] = ()) -> None:
         self.segment = log.local.new_segment(old.base_offset, old.modified_ms)
         self._log = log
         self._old = old
         self._next_offset, self._end_offset = old.base_offset, log.integrity.end_of(old)
         aborted = log.producers.aborted_between(old.base_offset, self._end_offset)
         inside = (ended for ended in aborted if old.base_offset <= ended.last_offset < self._end_offset)
-        self._aborted = deque(sorted(inside, key=lambda ended: ended.last_offset))
+        self._aborted = deque(sorted([*inside, *given_up], key=lambda ended: ended.last_offset))
         self._out = bytearray()
         self._epoch = NO_EPOCH  # of the last batch
 
@@ -125,6 +126,21 @@ class NewSegment:
         return out
 
 
+def interrupted_transactions(log: Log, segment: Segment) -> list[Aborted]:
+    """Return the transactions that a discard of this segment aborts, each with a damaged offset for its marker.
+
+    Nothing says how they have ended. Without a marker, each would share the outcome of its producer's next transaction,
+    so consumers could get aborted records. A range with too few offsets has held no more markers than that.
+    """
+    given_up: list[Aborted] = []
+    for damage in (damage for damage in log.integrity.unrepaired if damage.segment is segment):
+        offsets = range(damage.start.offset, damage.end.offset)
+        entries = (entry for entry in log.producers.uncertain if entry.producer_id != ANY_PRODUCER)
+        before = (entry for entry in entries if entry.end_offset in offsets)
+        given_up += (Aborted(*entry[:2], offset) for entry, offset in zip(before, offsets, strict=False))
+    return given_up
+
+
 class Replacement:
     """Replaces segments of `log`. It calls `swapped` right after each of its own changes of the segments."""
 
@@ -145,13 +161,16 @@ class Replacement:
                 raise StorageError("the log has no checkpoint behind the damage yet")
 
     def replacing(
-        self, old: list[Segment], writing: Callable[[dict[Segment, NewSegment]], Repairing[None]]
+        self,
+        old: list[Segment],
+        writing: Callable[[dict[Segment, NewSegment]], Repairing[None]],
+        given_up: Sequence[Aborted] = (),
     ) -> Repairing[None]:
         """Replace adjacent segments by the batches that `writing` adds for each of them."""
         log, storage, new = self._log, self._runtime.storage, dict[Segment, NewSegment]()
         try:
             for segment in old:
-                new[segment] = NewSegment(log, segment)
+                new[segment] = NewSegment(log, segment, given_up)
                 storage.remove(segment.path(CLEANED))
                 yield FILE
             yield from writing(new)
@@ -169,7 +188,14 @@ class Replacement:
 
     def discarding(self, segment: Segment) -> Repairing[None]:
         """Replace a segment by one with only its intact batches."""
-        return self.replacing([segment], partial(self._copying_intact, segment))
+        given_up = interrupted_transactions(self._log, segment)
+        yield from self.replacing([segment], partial(self._copying_intact, segment), given_up)
+        for aborted in given_up:
+            self._runtime.report(
+                "warning",
+                f"{self._log.folder}: the transaction of producer {aborted.producer_id} from offset "
+                f"{aborted.first_offset} on counts as aborted, because its marker may be among the discarded records",
+            )
 
     def _copying_intact(self, segment: Segment, new: dict[Segment, NewSegment]) -> Steps[None]:
         integrity, place = self._log.integrity, BatchPlace(0, segment.base_offset)

@@ -129,11 +129,43 @@ def test_deleted_gap_leaves_no_producer_with_an_old_sequence_number():
     assert_healed(world)
 
 
-def test_discard_ends_the_provisional_state():
-    world, _ = with_gap(brokers=1)
-    world.ask(1, requests.alter_configs("", {"log.damage.discard": "t-0:4-8"}, Resource.BROKER), 1)
+def discard(world, offsets):
+    world.ask(1, requests.alter_configs("", {"log.damage.discard": f"t-0:{offsets}"}, Resource.BROKER), 1)
     assert world.run(30_000, lambda: world.is_healthy)
     assert not world.log(1).local.is_provisional
+
+
+def test_discarded_marker_does_not_leave_its_records_to_the_next_transaction():
+    world = ModelledCluster(brokers=1)
+    world.append(b"a", 1, transactional=True)
+    world.roll(1)
+    world.end(1, ABORT)
+    world.roll(1)
+    committed = world.transaction(COMMIT, 1)
+    remove(world, 1, ".snapshot", bases=(1,))
+    assert "and abort 1 transaction" in world.processes[1].broker.problems.now()[0].advice
+    discard(world, "1-1")
+    assert world.consume(0, committed=True) == ([committed], None)
+    remove(world, 1, ".snapshot", bases=())
+    assert world.consume(0, committed=True) == ([committed], None)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_file_that_returns_after_its_discard_is_read_again(is_killed):
+    world = ModelledCluster(brokers=1)
+    for producer_id in (1, 2):
+        world.transaction(ABORT, producer_id)
+        world.restart(1)  # a new leader epoch
+        world.transaction(COMMIT, producer_id)
+        world.roll(1)
+    world.append()
+    ((path, content),) = remove(world, 1, ".snapshot", EPOCHS).items()
+    discard(world, "4-7")
+    disk = world.processes[1].disk
+    world.restart(1, meanwhile=lambda: [disk.remove(path), disk.append(path, content)])
+    if is_killed:
+        world.restart(1, cleanly=False)
+    assert_healed(world)
 
 
 def test_one_closed_gap_is_read_while_another_one_stays():

@@ -9,7 +9,8 @@ One rule covers this:
 Provisional state knows its gaps (`ProducerStates.uncertain`, `EpochCache.guesses`), and a crash cannot make it final: a
 snapshot stores the gaps with the states, and guessed epochs get no file. A gap closes in one of two ways:
 
-* A repair, a returned file or a discard makes its offsets readable. Then `deriving` reads them.
+* A repair, a returned file or a discard makes its offsets readable. Then `deriving` reads them. A file that returns
+  after its discard makes the state provisional again (`recovery/corrupt/lost_segments.py`).
 * A deletion removes it. Nothing can be read then, so the state drops what the gap may have outdated.
 
 Until then the log appends and replicates, but it decides nothing by a guess:

@@ -246,6 +246,13 @@ class ProducerStates:
         self.uncertain.append(Uncertain(ANY_PRODUCER, first_offset, gap.stop))
         self.changed = True
 
+    def doubt(self, offsets: range) -> None:
+        """Count the first offsets of the log as a gap, because it has batches there that these states may lack."""
+        if offsets:
+            later = [entry for entry in self.uncertain if entry.end_offset > offsets.stop]
+            self.uncertain = [Uncertain(ANY_PRODUCER, offsets.start, offsets.stop), *later]
+            self.changed = True
+
     def _at_epoch(self, batch: Batch) -> Producer:
         self.changed = True
         known = self.producers.get(batch.producer_id)

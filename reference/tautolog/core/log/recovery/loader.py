@@ -185,6 +185,7 @@ def _load_segments(folder: LogFolder, facts: LogFacts, missing: list[int]) -> St
         segments.append(segment)
         yield 2 * RECORD
     lost_segments.compare_sizes(folder, facts, segments)
+    yield from lost_segments.doubt_derived_state(folder, facts, segments)
     return facts, segments
 
 

@@ -14,6 +14,7 @@ from itertools import pairwise
 from math import inf
 
 from tautolog.common.steps import Steps
+from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder, advice, batch_cost, containing
@@ -23,6 +24,7 @@ from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import (
     INDEX,
     LOG,
+    SNAPSHOT,
     TIMEINDEX,
     Segment,
 )
@@ -89,6 +91,30 @@ def compare_sizes(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -
                 size = f"has {segment.size} bytes, but had {segment.listed_size}" if segment.listed_size else "is empty"
                 folder.report("warning", f"{segment.log_path} {size}; {advice(facts)}")
                 folder.suspicions.append(following.base_offset - 1)
+
+
+def doubt_derived_state(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -> Work:
+    """Make the derived state provisional if a segment has grown, as when a file returns after its discard.
+
+    The state may have been derived without those batches. This is durable before a checkpoint lists the new size.
+    """
+    grown_to = [
+        following.base_offset for segment, following in pairwise(segments) if 0 < segment.listed_size < segment.size
+    ]
+    if not grown_to or not facts.restorable:
+        return
+    checkpoint = folder.checkpoint
+    if EPOCHS_FILE in folder.names:
+        folder.storage.remove(f"{folder.path}/{EPOCHS_FILE}")
+    for offset in folder.offsets(SNAPSHOT):
+        states = ProducerStates()
+        if (yield from states.loading(folder.read(f"{offset:020d}{SNAPSHOT}"))):
+            states.doubt(range(facts.start_offset, min(grown_to[-1], offset)))
+            folder.storage.replace(folder.file(offset, SNAPSHOT), states.encode())
+    folder.storage.sync_all()
+    folder.refresh()
+    if checkpoint.snapshot < 0:  # a snapshot that does not exist makes this start replay the producers
+        folder.write_checkpoint(checkpoint._replace(snapshot=checkpoint.recovery_point))
 
 
 def skip_corrupt_batches(folder: LogFolder, facts: LogFacts, segment: Segment) -> Steps[bool]:
