@@ -135,7 +135,9 @@ class Replication(Rule):
             self._commit(replica, offset if replica.leads else 0)
             return  # the checkpoint may be from before the election
         if replica.leads:
-            if not recovered:
+            # An elected leader may adopt the start of another log. Earlier leaders have committed the records below it.
+            has_adopted_start = offset <= min(replica.start, committed.end)
+            if not recovered and not has_adopted_start:
                 self._is_replicated(replica)
             self._commit(replica, offset)
         elif offset > max(committed.end, committed.known_from, committed.starts.since(0)):
