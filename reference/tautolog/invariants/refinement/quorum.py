@@ -272,6 +272,7 @@ class WatchedQuorum:
         self._disks: dict[int, int] = {}
         """The number of the first disk of each node."""
         self._has_voter_request = False
+        self._before_step: dict[int, Callable[[], None]] = {}
         self._ended = ""
         self._unknown: UnknownStep | None = None
         self._checked = self._unchecked = 0
@@ -298,6 +299,8 @@ class WatchedQuorum:
                 last = now
                 self._changed(quorum, disk, time_ns)
 
+        self._before_step.get(broker.node_id, before_step)()  # the last process may have ended right after that fault
+        self._before_step[broker.node_id] = before_step
         for step in probes.STEPS:
             step.before(broker, before_step)
         return observe

@@ -70,3 +70,16 @@ def test_voters_change_only_on_request(monkeypatch):
     world.run(1000)
     (trace,) = traces.traces()
     assert (trace.ended, "nobody has asked for that" in trace.unknown.text) == ("", True)
+
+
+def test_fault_that_removes_a_voter_ends_the_trace_also_if_the_leader_dies_at_once(monkeypatch):
+    traces = traced_brokers(monkeypatch, ClusterWorld, "make_broker", "quorum")
+    world = ClusterWorld(3).start()
+    process = next(process for process in world.processes.values() if process.broker.quorum.leader)
+    quorum = process.broker.quorum
+    voter = quorum.voters.get(quorum.others()[0])
+    remove_voter(quorum, None, voter.voter_id, voter.voter_directory_id)
+    process.kill()
+    process.start()
+    (trace,) = traces.traces()
+    assert (trace.ended, trace.unknown) == ("the voters change", None)

@@ -132,6 +132,16 @@ def test_loss_without_a_fault_is_a_violation():
     assert story.rejection() == "the replica has started without offset 1, without a fault"
 
 
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_follower_that_syncs_always_has_not_acknowledged_what_it_loses(is_committed):
+    story = Story()
+    story.append(1, 1)
+    story.fetch(2, 3)
+    story.change(1, high_watermark=3 if is_committed else 2)
+    story.change(2, process=1, end=2, faults=Cause.POWER_CUT, syncs_always=True)
+    assert story.rejection().partition("(")[0] == ("advance_high_watermark" if is_committed else "")
+
+
 def test_damage_ends_a_part():
     story = Story()
     story.change(2, end=1, faults=Cause.CORRUPTION)

@@ -12,7 +12,8 @@ and within an epoch in the order of time. That keeps the order of each replica, 
 A decision of the controller enters the trace when a replica first depends on it.
 
 **Observations.** The trace has the logs as they were: where a follower has truncated, and which records a crash has
-taken. Only records that retention has deleted are taken to be those of the leader.
+taken. Records that retention has deleted are taken to be those of the leader. With `--fsync always`, the trace leaves
+out those that a power cut has taken before anybody could rely on them.
 
 **Other words for the same step.** A replica that leaves the ISR without a request of its leader is fenced in the model,
 and unfenced at once if its broker is alive. A replica that has lost nothing in an unclean shutdown stays eligible in

@@ -34,6 +34,8 @@ class ReplicaView(NamedTuple):
     proposal: tuple[int, ...] | None = None
     faults: Cause = Cause(0)
     """The kinds of faults that have changed the files of this replica."""
+    syncs_always: bool = False
+    """Whether the broker syncs its records before it acknowledges them."""
 
     @property
     def is_damaged(self) -> bool:

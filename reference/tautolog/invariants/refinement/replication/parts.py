@@ -10,11 +10,13 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 from enum import StrEnum
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from tautolog.core.metadata.records import NO_LEADER
 from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, ReplicaView
 from tautolog.invariants.refinement.subjects import UnknownStep
+from tautolog.sim.losses import Cause
 
 MAX_CHANGES: Final = 40
 """After so many changes of its leader or its ISR, a partition gets a new part. That keeps the model's states small."""
@@ -68,7 +70,7 @@ def changes_of(history: PartitionHistory) -> list[ReplicaChange]:
     """Return the changes of all replicas, in the order of the trace."""
     changes: list[ReplicaChange] = []
     latest: dict[int, ReplicaChange] = {}
-    for view in history.views:
+    for view in _without_unheard_records(history.views):
         last = latest.get(view.node_id)
         if last is not None and _has_unseen_write(last.view, view, changes):
             written = last.view._replace(end=view.end, epochs=view.epochs)
@@ -80,6 +82,39 @@ def changes_of(history: PartitionHistory) -> list[ReplicaChange]:
             latest[view.node_id] = ReplicaChange(max(view.epoch, last.epoch), len(changes), view, last.view)
         changes.append(latest[view.node_id])
     return sorted(changes, key=lambda change: change[:2])
+
+
+def _without_unheard_records(observed: Sequence[ReplicaView]) -> list[ReplicaView]:
+    """Leave out the records that a power cut has taken before anybody could rely on them, with `--fsync always`.
+
+    A follower must not have acknowledged them. If it has, the model rejects the commit. A leader's stay in the trace if
+    another replica has kept them, or if their commit has needed one.
+    """
+    views = list(observed)
+    lanes: dict[int, list[int]] = {}
+    losses: list[tuple[bool, int, list[int]]] = []
+    for place, view in enumerate(views):
+        lane = lanes.setdefault(view.node_id, [])
+        is_restart = bool(lane) and views[lane[-1]].process != view.process
+        is_after_cut = is_restart and view.syncs_always and view.faults == Cause.POWER_CUT
+        if is_after_cut and (longer := _last_longer(views, lane, view.end)):
+            losses.append((any(views[earlier].leader == view.node_id for earlier in longer), view.end, longer))
+        lane.append(place)
+    for has_led, end, places in sorted(losses):
+        last = views[places[0]]
+        is_copied = any(view.node_id != last.node_id and view.has(end, last.epoch_at(end)) for view in views)
+        if not (has_led and (is_copied or (last.high_watermark > end and last.min_isr > 1))):
+            for place in places:
+                view = views[place]
+                views[place] = view._replace(
+                    start=min(view.start, end), end=end, high_watermark=min(view.high_watermark, end)
+                )
+    return views
+
+
+def _last_longer(views: Sequence[ReplicaView], places: Sequence[int], end: int) -> list[int]:
+    """Return the places of the last states of a replica whose log goes beyond `end`, the latest first."""
+    return list(takewhile(lambda place: views[place].end > end, reversed(places)))
 
 
 def _has_unseen_write(last: ReplicaView, view: ReplicaView, changes: Sequence[ReplicaChange]) -> bool:
