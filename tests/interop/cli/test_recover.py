@@ -2,6 +2,8 @@
 
 import json
 import shutil
+from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -9,7 +11,9 @@ from click.testing import CliRunner
 from support.command import command
 from support.forking import Served
 from tautolog.cli.main import tautolog
-from tautolog.local.process import until
+from tautolog.local.process import ChildProcess, until
+from tautolog.local.python import TAUTOLOG
+from tautolog.net.disk.directory import CONFIG
 
 
 def files(root):
@@ -81,9 +85,16 @@ def test_restore_on_each_host_makes_one_cluster_with_a_named_node_and_is_loud_wi
         assert "on no other node" in command("recover", host, *restore)[1].splitlines()[-1]
         shutil.rmtree(root)
         host.rename(root)
-    with Served(tmp_path, brokers=3) as cluster:
-        assert until(lambda: {problem["kind"] for problem in problems(cluster)} == {"other-quorum"}, 60)
-        code, text = command("cluster", "health", "--bootstrap", cluster.bootstrap)
+    cluster = Served(tmp_path, brokers=3)
+    with ExitStack() as stack:
+        stack.callback(cluster.stop)
+        cluster.restart(1)  # alone, because a node that has seen the split does not become ready
+        for root in roots[1:]:
+            node = ChildProcess(root.name, [*TAUTOLOG, "serve", "--config", str(root / CONFIG)], cluster.log)
+            stack.callback(node.end)
+        first = SimpleNamespace(bootstrap=f"127.0.0.1:{cluster.address_of(1)[1]}")
+        assert until(lambda: {problem["kind"] for problem in problems(first)} == {"other-quorum"}, 60)
+        code, text = command("cluster", "health", "--bootstrap", first.bootstrap)
         assert (code, "Stop all nodes and keep all disks" in text, "new disk" in text) == (1, True, False)
         assert "the cluster is split" in cluster.log_text()
 
