@@ -18,7 +18,7 @@ def test_example_of_the_machine_holds(seed):
     chance = Random(seed)
 
     class Machine(KafkaMachine):
-        target = SimulatedKafka(chance.choice([1, 3, 3, 3, 5]), check_invariants=True)
+        target = SimulatedKafka(chance.choice([1, 3, 3, 3, 5]), check_invariants=True, check_models=True)
         group_protocol = chance.choice(["classic", "consumer"])
         example_kinds = (chance.choice(["busy", "busy", "narrow", "quiet", "misbehaving"]),)
 

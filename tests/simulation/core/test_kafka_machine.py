@@ -20,7 +20,7 @@ from tautolog.testing.stateful.subsystems import RECREATE, SUBSYSTEMS
 
 def run_machine(brokers, protocol, examples, steps):
     class Machine(KafkaMachine):
-        target = SimulatedKafka(brokers, check_invariants=True)
+        target = SimulatedKafka(brokers, check_invariants=True, check_models=True)
         group_protocol = protocol
 
     options = settings(max_examples=examples, stateful_step_count=steps, suppress_health_check=list(HealthCheck))
@@ -45,7 +45,7 @@ def test_simulated_brokers_keep_the_guarantees_of_the_model(brokers, protocol):
 @pytest.mark.parametrize("kind", size(["narrow", "misbehaving"], ["narrow", "quiet", "misbehaving"]))
 def test_drawn_examples_of_the_other_kinds_hold(kind):
     class Machine(KafkaMachine):
-        target = SimulatedKafka(size(1, 3), check_invariants=True)
+        target = SimulatedKafka(size(1, 3), check_invariants=True, check_models=True)
         example_kinds = (kind,)
 
     for seed in seeds(1, 8):
