@@ -24,7 +24,7 @@ What each trace follows, and what it does not show:
   at which a part begins, or what happens later to the records of an earlier part.
 * `transactions`: each transactional id, with the first batch and the marker of each transaction in each partition.
 * `groups-848`: each group of KIP-848, with all its partitions and eight committed offsets of each. It does not show a
-  partition that the assignor has left out.
+  partition that the assignor has left out, or a commit that lowers the offset of its own member.
 * `idempotence`: the producer and the partition with the most repeated batches.
 * `groups`: the classic group and the partition whose commits come from the most members and generations. It does not show a rebalance
   that never ends.

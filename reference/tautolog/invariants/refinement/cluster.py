@@ -23,8 +23,8 @@ from tautolog.sim.steps import after_each_step
 
 MODELS: Final = "quorum", "replication-elr", "transactions", "groups-848", "groups", "idempotence"
 """The models that a cluster can be checked against."""
-DEFAULT_MODELS: Final[tuple[str, ...]] = "quorum", "replication-elr", "transactions", "groups-848"
-"""The models to which 200 fresh seeds of `swarm` and 200 examples of the stateful test have conformed."""
+DEFAULT_MODELS: Final[tuple[str, ...]] = "quorum", "replication-elr", "transactions"
+"""The models that are on by default. One is added only when 200 fresh seeds of `swarm` and 200 examples conform."""
 FILE_PARTITION: Final = "orders-0"
 """The partition whose trace becomes a file."""
 

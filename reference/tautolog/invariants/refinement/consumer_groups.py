@@ -399,7 +399,14 @@ class _ConsumerGroupWriter:
             end, epoch = self._sent.get((commit, partition), unsent)
             if end > 0:
                 self._committed[partition] = end
+                self._overtake(commit.member, partition, end)
                 yield _action("commit_offset", **self._request(commit, partition, end), of=epoch)
+
+    def _overtake(self, member: str, partition: TopicIdPartition, end: int) -> None:
+        """The model drops the requests that a commit overtakes. A real one may arrive later, and is left out."""
+        for commit in self._waiting:
+            if commit.member == member and self._sent.get((commit, partition), (end,))[0] < end:
+                self._sent[commit, partition] = 0, 0
 
     # the members
 

@@ -28,7 +28,7 @@ from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.state import NOBODY, ElectionState
 from tautolog.core.runtime.node import METADATA_FOLDER
-from tautolog.invariants.refinement.subjects import SubjectTrace, UnknownStep
+from tautolog.invariants.refinement.subjects import AFTER_UNKNOWN_STEP, SubjectTrace, UnknownStep
 from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest
 from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.sim import probes
@@ -339,7 +339,7 @@ class WatchedQuorum:
         """Return the trace so far, if a voter has started."""
         if not self._voters:
             return []
-        unchecked = {self._ended: self._unchecked} if self._ended else {}
+        unchecked = {self._ended or AFTER_UNKNOWN_STEP: self._unchecked} if self._unchecked else {}
         parts = [self._trace.document(self._voters)]
         return [SubjectTrace(QuorumTrace.model, "", parts, self._checked, unchecked, self._ended, self._unknown)]
 

@@ -9,6 +9,7 @@ import attrs
 
 from tautolog.invariants.refinement.lines import Line, in_parts, shortened
 
+AFTER_UNKNOWN_STEP: Final = "the model does not have an earlier step"
 _EXACT_BOUNDS: Final = "Replica", "MinIsr"
 """A larger value of any other bound only adds elements that no event uses."""
 

@@ -146,3 +146,13 @@ def test_static_member_that_leaves_while_it_revokes_begins_a_new_part(monkeypatc
     settle(group.members[1])
     (trace,) = group.traces.traces()
     assert (rejection(trace), len(trace.parts), trace.ended) == ("", 2, LEFT_WHILE_REVOKING)
+
+
+def test_commit_of_an_earlier_epoch_may_arrive_after_a_later_one(monkeypatch):
+    group = Group(monkeypatch, ())
+    first, second, _ = group.members
+    old = first.epoch
+    settle(first, second)
+    assert first.commit(3, *first.indexes(), topic="orders") == 0
+    assert first.commit(2, *first.indexes(), topic="orders", epoch=old) == 0
+    assert group.validated().reason == ""

@@ -8,6 +8,7 @@ from tautolog.campaign import plans
 from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, Registration, ReplicaView
 from tautolog.invariants.refinement.replication.parts import End
 from tautolog.invariants.refinement.replication.replicas import trace_of
+from tautolog.invariants.refinement.subjects import AFTER_UNKNOWN_STEP
 from tautolog.sim.losses import Cause
 
 
@@ -130,6 +131,7 @@ def test_loss_without_a_fault_is_a_violation():
     story = without_isr()
     story.decide(elr={1}, registered=story.restart(2, 1, Cause(0)))
     assert story.rejection() == "the replica has started without offset 1, without a fault"
+    assert story.trace().unchecked == {AFTER_UNKNOWN_STEP: 1}
 
 
 @pytest.mark.parametrize("is_committed", [False, True])
@@ -157,6 +159,7 @@ def test_unclean_election_needs_a_config_or_a_request(by_logs):
     story = without_isr()
     story.decide(leader=3, isr={3}, elr=set(), active={3}, by_logs=by_logs, unclean=True)
     assert (story.rejection(), story.trace().ended) == ("", End.UNCLEAN_ELECTION)
+    assert story.trace().unchecked == {End.UNCLEAN_ELECTION: 1}
 
 
 def test_eligible_replica_that_the_model_lacks_is_a_violation():

@@ -22,7 +22,7 @@ from tautolog.invariants.refinement.replication.parts import (
     can_begin,
     changes_of,
 )
-from tautolog.invariants.refinement.subjects import SubjectTrace, UnknownStep
+from tautolog.invariants.refinement.subjects import AFTER_UNKNOWN_STEP, SubjectTrace, UnknownStep
 from tautolog.sim.losses import Cause
 
 MODEL: Final = "replication-elr"
@@ -34,6 +34,7 @@ def trace_of(history: PartitionHistory) -> SubjectTrace:
     parts: list[list[Line]] = []
     checked: set[int] = set()
     causes: list[tuple[int, str]] = [(0, Cut.PENDING)]
+    stops: Counter[str] = Counter()
     ended, unknown = "", None
     first = 0
     while first < len(decisions) and unknown is None:
@@ -50,9 +51,11 @@ def trace_of(history: PartitionHistory) -> SubjectTrace:
         except Stop as stop:
             if isinstance(stop.cause, UnknownStep):
                 unknown = stop.cause
+                causes.append((0, AFTER_UNKNOWN_STEP))
             else:
                 ended = ended or str(stop.cause)
                 causes.append((stop.time_ns, stop.cause))
+                stops[str(stop.cause)] += 1
             first += 1
             while first < len(decisions) and decisions[first].time_ns < stop.time_ns:
                 first += 1
@@ -62,6 +65,7 @@ def trace_of(history: PartitionHistory) -> SubjectTrace:
         for change in changes
         if change.number not in checked
     )
+    unchecked |= stops  # the step that ends a part may be a decision, and no change of a replica
     return SubjectTrace(MODEL, f"{history.topic}-{history.index}", parts, len(checked), unchecked, ended, unknown)
 
 
