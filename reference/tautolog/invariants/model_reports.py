@@ -44,6 +44,8 @@ class ModelReport:
     def __str__(self) -> str:
         text = f"{self.checked:,} {'step' if self.checked == 1 else 'steps'} checked"
         reasons = [f"{number:,} not, because {reason}" for reason, number in Counter(self.unchecked).most_common()]
+        if self.ended and self.ended not in self.unchecked:  # the next part has begun at once
+            reasons.append(f"a trace has ended early, because {self.ended}")
         return "; ".join([text, *reasons])
 
 

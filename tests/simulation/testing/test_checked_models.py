@@ -27,8 +27,12 @@ def in_a_folder(tmp_path, monkeypatch):
 
 
 def kill_both_leaders(**options):
+    return kill_both_leaders_of(Cluster(SimulatedKafka(**options)))
+
+
+def kill_both_leaders_of(cluster):
     """The steps of the first example in the README."""
-    with Cluster(SimulatedKafka(**options)) as cluster:
+    with cluster:
         cluster.create_topic("orders", replicas=2, config={"min.insync.replicas": 1})
         cluster.start_producer("shop")
         for turn in range(2):
@@ -83,6 +87,15 @@ def test_run_that_holds_says_what_each_model_has_checked():
     reports = kill_both_leaders(check_models=True).model_reports
     assert list(reports) == list(DEFAULT_MODELS)
     assert reports["replication-elr"].checked > 0
+
+
+def test_report_names_an_unclean_election_that_the_config_allows():
+    cluster = Cluster(SimulatedKafka(config={"unclean.leader.election.enable": True}, check_models=True))
+    with pytest.raises(AssertionError, match="lost-record"):
+        kill_both_leaders_of(cluster)
+    report = cluster.model_reports["replication-elr"]
+    assert report.rejection is None
+    assert re.search(r"steps checked; .*because .*unclean", str(report))
 
 
 def test_exception_of_a_translator_is_no_broken_guarantee(monkeypatch):

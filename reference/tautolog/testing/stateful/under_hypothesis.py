@@ -72,6 +72,8 @@ def record_statistics(counts: Mapping[str, int], known_flaw: str | None, models:
         amounts = dict(counts)
         for model, report in models.items():
             amounts[f"steps that the model {model} has checked"] = report.checked
+            if report.ended:
+                hypothesis.event(f"a trace of the model {model} has ended early, because {report.ended}")
             for reason, count in report.unchecked.items():
                 amounts[f"steps that the model {model} has not checked, because {reason}"] = count
         for name, count in amounts.items():
