@@ -262,6 +262,8 @@ class _Parts:
             self._stored.add(identity)
         elif identity in self._of_operators and not _is_decided(event, self._states):
             self._cause = self._cause or OPERATOR
+        elif _is_decided(event, [state for state in self._states if state.is_version_1]):
+            self._cause = self._cause or VERSION_1  # in that version, a partition also appends a repeated marker
         if self._last.get(event.topic_partition, event).written.history is not event.written.history:
             self._cause = self._cause or LOST  # another topic has got this name
         self._last[event.topic_partition] = event

@@ -43,11 +43,13 @@ class Transactions:
         self.producer.act(self.producer.node.begin)
         assert self.lab.sent(self.producer, b"value").outcome == "ok"
 
-    def late(self, key, body):
+    def late(self, key, body, highest=12):
         """Send a request that looks like an old one, and wait for its answer."""
         address = Destination(sim_lab.BROKER, 9092, "late")
         answers = []
-        self.producer.act(lambda _: self.producer.node.call(address, key, lambda _: body, answers.append, highest=12))
+        self.producer.act(
+            lambda _: self.producer.node.call(address, key, lambda _: body, answers.append, highest=highest)
+        )
         assert self.lab.until(lambda: answers)
 
     def validated(self):
@@ -146,3 +148,14 @@ def test_transaction_that_completes_without_its_marker_is_rejected(monkeypatch):
     assert run.lab.until(run.producer.node.take_ended)
     run.lab.run(100)
     assert rejection(only_trace(run)) == "the coordinator has completed a transaction that has no marker in orders-0"
+
+
+@pytest.mark.slow
+def test_repeated_marker_of_version_1_is_a_listed_cause(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    identity = run.producer.node.producer_id, run.producer.node.epoch
+    run.late(END_TXN, EndTxnRequest("id", *identity, committed=True), highest=4)
+    run.lab.run(100)
+    marker = WritableTxnMarker(*identity, True, [WritableTxnMarkerTopic("orders", [0])], 0, 0)
+    run.late(WRITE_MARKERS, WriteTxnMarkersRequest([marker]))
+    assert (rejection(only_trace(run)), only_trace(run).ended) == ("", transactions.VERSION_1)
