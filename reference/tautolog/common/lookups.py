@@ -12,6 +12,7 @@ at a time, in its own thread.
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Hashable
@@ -48,6 +49,11 @@ class _Running(NamedTuple):
     """From this time of the loop on, no caller with a known address waits for the lookup."""
 
 
+class _Result(NamedTuple):
+    entries: list[Any]
+    received_at: float
+
+
 class Lookups:
     """The lookups of one event loop. `look_up` has the arguments of `socket.getaddrinfo`, and must share no threads.
 
@@ -58,29 +64,27 @@ class Lookups:
         self._look_up = look_up
         self._slow_seconds = slow_seconds
         self._running: dict[Hashable, _Running] = {}
-        self._last: dict[Hashable, list[Any]] = {}
+        self._last: dict[Hashable, _Result] = {}
 
     async def getaddrinfo(self, host: Any, port: Any, **options: int) -> list[Any]:
         """As the method of an event loop. If the caller is cancelled, the lookup continues for the next one."""
         key = host, port, *options.items()
         now = asyncio.get_running_loop().time()
-        if key not in self._running:
-            begun = asyncio.ensure_future(self._look_up(host, port, **options))
-            self._running[key] = _Running(begun, now + self._slow_seconds)
-            if not begun.done():
-                begun.add_done_callback(partial(self._learn, key))
-        lookup, slow_at = self._running[key]
-        if lookup.done():
-            self._learn(key, lookup)
-        elif now < slow_at:
+        lookup, slow_at = self._begin(host, port, options)
+        if not lookup.done() and now < slow_at:
             await asyncio.wait([lookup], timeout=slow_at - now)
         if key in self._last:
-            return list(self._last[key])
-        if not lookup.done():
-            await asyncio.wait([lookup])
-        if isinstance(error := lookup.exception(), (OSError, UnicodeError)):
-            raise copy(error)  # the future's own error would keep the frames of all its callers in a reference cycle
-        return list(lookup.result())
+            return list(self._last[key].entries)
+        return await _result_of(lookup)
+
+    async def ask_resolver(self, host: Any, port: Any, **options: int) -> list[Any]:
+        """As `getaddrinfo`, but the last addresses do not serve."""
+        return await _result_of(self._begin(host, port, options).lookup)
+
+    def received_at(self, host: Any, port: Any, **options: int) -> float:
+        """The time of the loop at which the resolver gave the last addresses of a name."""
+        last = self._last.get((host, port, *options.items()))
+        return -math.inf if last is None else last.received_at
 
     async def create_connection(
         self, connect: Callable[..., Awaitable[Any]], factory: Any, host: Any = None, port: Any = None, **options: Any
@@ -106,6 +110,19 @@ class Lookups:
         for running in self._running.values():
             running.lookup.cancel()
 
+    def _begin(self, host: Any, port: Any, options: dict[str, int]) -> _Running:
+        """Return the running lookup of a name, or a new one."""
+        key = host, port, *options.items()
+        if key not in self._running:
+            begun = asyncio.ensure_future(self._look_up(host, port, **options))
+            self._running[key] = _Running(begun, asyncio.get_running_loop().time() + self._slow_seconds)
+            if not begun.done():
+                begun.add_done_callback(partial(self._learn, key))
+        running = self._running[key]
+        if running.lookup.done():
+            self._learn(key, running.lookup)
+        return running
+
     def _learn(self, key: Hashable, lookup: asyncio.Future[list[Any]]) -> None:
         if key not in self._running or self._running[key].lookup is not lookup:
             return  # a caller has seen the result before this callback
@@ -114,6 +131,15 @@ class Lookups:
             return
         error = lookup.exception()
         if error is None:
-            self._last[key] = lookup.result()
+            self._last[key] = _Result(lookup.result(), asyncio.get_running_loop().time())
         elif isinstance(error, socket.gaierror) and error.errno in _NO_ADDRESS:
             self._last.pop(key, None)
+
+
+async def _result_of(lookup: asyncio.Future[list[Any]]) -> list[Any]:
+    """Wait for a lookup without cancelling it, because other callers share it."""
+    if not lookup.done():
+        await asyncio.wait([lookup])
+    if isinstance(error := lookup.exception(), (OSError, UnicodeError)):
+        raise copy(error)  # the future's own error would keep the frames of all its callers in a reference cycle
+    return list(lookup.result())

@@ -555,6 +555,32 @@ def test_lookup_that_outlasts_its_call_gives_the_new_address_to_later_calls(run,
     run(scenario())
 
 
+@pytest.mark.parametrize("failure", ["hangs", sockets.EAI_AGAIN])
+@pytest.mark.parametrize("has_moved", [True, False])
+def test_connection_to_an_old_address_ends_if_the_name_has_moved(run, resolver, monkeypatch, failure, has_moved):
+    """Docker gives the address of a stopped container to the next one, which may be another node."""
+    for name, seconds in {"LOOKUP_S": 0.01, "FRESH_S": 0, "RECHECK_S": 0.01}.items():
+        monkeypatch.setattr(f"tautolog.net.server.calls.{name}", seconds)
+
+    async def scenario():
+        async with SmallServer() as server:
+            caller = Caller(("node", server.addresses["PLAINTEXT"][1]))
+            resolver.names["node"] = "127.0.0.1"
+            await caller.calls.addresses("node")
+            resolver.names["node"] = failure
+            tasks = asyncio.all_tasks()
+            assert isinstance(await caller.outcome(caller.heartbeat(1)), Answer)
+            caller.calls.ended = ended = Mock(wraps=caller.calls.ended)
+            resolver.names["node"] = "127.0.0.2" if has_moved else "127.0.0.1"
+            resolver.released.set()
+            await until(lambda: asyncio.all_tasks() <= tasks)
+            assert ended.called is has_moved
+            caller.calls.close()
+
+    with no_exception_in_a_cycle():
+        run(scenario())
+
+
 def test_call_after_a_timeout_tries_the_next_address_first(run, monkeypatch):
     def getaddrinfo(*_, **__):
         return [(sockets.AF_INET, sockets.SOCK_STREAM, 0, "", (address, 0)) for address in ("127.0.0.2", "127.0.0.1")]

@@ -49,6 +49,10 @@ PROGRESS_S: Final = 0.2
 """The interval at which the node learns that an answer still arrives."""
 LOOKUP_S: Final = 0.2
 """A connection waits this long for a new address if it has an older one. An election can afford it."""
+FRESH_S: Final = 1.0
+"""An address of this age needs no check. Otherwise a slow resolver that rotates addresses would end each connection."""
+RECHECK_S: Final = 1.0
+"""The pause after a failed lookup, while a connection uses an older address."""
 MAX_SILENT_ADDRESSES: Final = 16
 """The limit for each host, because a node in a container gets a new address at each start."""
 CONNECT_S: Final = 3.0
@@ -114,15 +118,26 @@ class Calls:
 
         Each node stays connected to the others (`tautolog.core.peers`), so it knows them before a failover needs them.
         """
-        try:
-            ip_address(host)
-        except ValueError:
-            pass
-        else:
+        if _is_address(host):
             return [host]
         entries = await self._lookups.getaddrinfo(host, None, type=socket.SOCK_STREAM)
         ranks = {address: rank for rank, address in enumerate(self._silent.get(host, ()))}
         return sorted((entry[4][0] for entry in entries), key=lambda address: ranks.get(address, -1))
+
+    def is_fresh(self, host: str) -> bool:
+        """Whether the result of `addresses` is a recent one of the resolver, or has needed none."""
+        received_s = self._lookups.received_at(host, None, type=socket.SOCK_STREAM)
+        return _is_address(host) or self.loop.time() <= received_s + FRESH_S
+
+    async def has_address(self, host: str, address: str) -> bool:
+        """Wait until the resolver has addresses for the host, and return whether this one is among them."""
+        while True:
+            try:
+                entries = await self._lookups.ask_resolver(host, None, type=socket.SOCK_STREAM)
+            except OSError:
+                await asyncio.sleep(RECHECK_S)
+            else:
+                return any(entry[4][0] == address for entry in entries)
 
     def note_silence(self, host: str, address: str) -> None:
         """An address has not responded in time. A vote times out before `CONNECT_S`, so it would never try the next."""
@@ -178,7 +193,7 @@ class _Channel(asyncio.BufferedProtocol):
         self._sent: deque[_Pending] = deque()
         self._requests = self._written = 0
         self._known_s = self._received_s = self._told_s = 0.0
-        self._closed = self._accepted = False
+        self._closed = self._accepted = self._checks_address = False
         self._security = None if calls.secured is None else calls.secured.client()
         self._connecting = calls.loop.create_task(self._connect())
 
@@ -228,9 +243,9 @@ class _Channel(asyncio.BufferedProtocol):
         if not self._closed:
             self._closed = True
             self._calls.ended(self._destination)
-            if self._transport is None:
+            if self._transport is None or self._checks_address:
                 self._connecting.cancel()
-            else:
+            if self._transport is not None:
                 self._transport.abort()
 
     def abandon(self) -> None:
@@ -248,7 +263,9 @@ class _Channel(asyncio.BufferedProtocol):
         if self._security is not None and self._security.tls is not None:
             tls = {"ssl": self._security.tls, "server_hostname": host}
         try:
-            for address in await self._calls.addresses(host):
+            addresses = await self._calls.addresses(host)
+            is_fresh = self._calls.is_fresh(host)
+            for address in addresses:
                 try:
                     async with asyncio.timeout(CONNECT_S):
                         await loop.create_connection(lambda: self, address, port, **tls)
@@ -263,10 +280,18 @@ class _Channel(asyncio.BufferedProtocol):
                         self._calls.note_silence(host, address)
                     kind, reason = _kind_of(refusal), str(refusal)
                 else:
+                    if not is_fresh and not self._closed:
+                        await self._check_address(host, address)
                     return
         except (OSError, ValueError) as unknown:
             kind, reason = _kind_of(unknown), str(unknown)
         self.end(Failure(kind, f"{host}:{port}: {reason}"))
+
+    async def _check_address(self, host: str, address: str) -> None:
+        """Another node may have got an old address. It responds to all calls, so nothing else would end them."""
+        self._checks_address = True
+        if not await self._calls.has_address(host, address):
+            self.end(Failure(FailureKind.RESET, f"{host} no longer has the address {address}"))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """The connection is open: request the versions of the other side."""
@@ -419,6 +444,14 @@ def _common(spoken: Versions, known: Versions | None) -> int | None:
         return None
     highest = min(spoken[1], known[1])
     return highest if highest >= max(spoken[0], known[0]) else None
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def _kind_of(error: Exception) -> FailureKind:
