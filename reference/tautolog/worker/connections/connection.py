@@ -52,6 +52,8 @@ LOGIN_TRIES = 4
 SASL_AUTHENTICATE = Api(api_keys.SASL_AUTHENTICATE, 0, 1)
 """Version 1 tells the lifetime."""
 
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
 
 class Address(NamedTuple):
     """Where a server listens."""
@@ -74,7 +76,7 @@ class BrokerConnection:
         self._address = address
         self._settings = settings
         self._tokens = tokens_of(settings)
-        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._streams: _Streams | None = None
         self._session = Session(settings["client_id"])
         self._lock = asyncio.Lock()
         self._used = 0.0
@@ -158,7 +160,7 @@ class BrokerConnection:
         protocol = self._settings["security_protocol"]
         tls = self._settings["ssl_context"] if protocol.endswith("SSL") else None
         with own_threads():
-            self._streams = await asyncio.open_connection(*self._address, ssl=tls, limit=BUFFER_BYTES)
+            self._streams = await _open_streams(self._address, tls)
         _keep_alive(self._streams[1].get_extra_info("socket"))
         answer = await self._exchange(*Session.first_request())
         if answer.error_code:
@@ -229,6 +231,25 @@ class BrokerConnection:
 def never_long_idle(settings: Mapping[str, Any]) -> dict[str, Any]:
     """The settings for heartbeats and commits, whose connections no setting keeps for longer than `IDLE_MS`."""
     return {**settings, "connections_max_idle_ms": min(settings.get("connections_max_idle_ms") or IDLE_MS, IDLE_MS)}
+
+
+async def _open_streams(address: Address, tls: ssl.SSLContext | None) -> _Streams:
+    """As `asyncio.open_connection`, but a cancellation aborts the connection.
+
+    At the end of a handshake, an event loop would begin the shutdown of TLS instead. That waits for the broker, so the
+    connection could outlast the loop.
+    """
+    opened: list[_Streams] = []
+
+    def new_protocol() -> asyncio.StreamReaderProtocol:
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(BUFFER_BYTES), lambda *streams: opened.append(streams))
+
+    try:
+        await asyncio.get_running_loop().create_connection(new_protocol, *address, ssl=tls)
+        return opened.pop()
+    finally:
+        while opened:
+            opened.pop()[1].transport.abort()
 
 
 def _keep_alive(connected: socket.socket | None) -> None:
