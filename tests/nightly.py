@@ -2,7 +2,8 @@
 
 In a turn, one process runs one test function at its full size, with fresh seeds. The searches get a third of the time.
 The other tests continue the queue of the last night. The run ends on time, and says what it ran. Each failure comes
-with the command that repeats it, and makes the exit code 1.
+with the command that repeats it, and makes the exit code 1. Without a failure, the code is 2 if the run was
+interrupted, could not save its queue, or had no turn that passed.
 """
 
 import argparse
@@ -24,6 +25,7 @@ import pytest
 
 from support import early_failures, nightly_tests, reports, sizes
 from support.nightly_turns import Queue, Turns
+from tautolog.local.watchdog import Watchdog
 
 TESTS = Path(__file__).parent
 OPTIONS = ("-m", "not apache_kafka", "--failures-at-once", "--tb=short", "--force-reruns=0", "-rs")
@@ -50,16 +52,23 @@ class Night:
         """The name of the test and the result of each turn."""
         self.repeats = []
         """The command of each failure."""
+        self.problems = set()
+        """What went wrong with the night itself."""
 
     def left_s(self):
         return 0 if self._interrupted else self._end - time.monotonic()
 
     def run(self, jobs):
+        """SIGTERM ends the night as Ctrl-C does, so the summary still has the failures."""
+        handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
         with ThreadPoolExecutor(jobs) as pool:
             try:
                 list(pool.map(self._work, range(jobs)))
             except KeyboardInterrupt:
                 self._interrupted = True
+                self.problems.add("the night was interrupted")
+            finally:
+                signal.signal(signal.SIGTERM, handler)
 
     def _work(self, _job):
         while self.left_s() > 0 and (test := self._next()):
@@ -77,6 +86,7 @@ class Night:
                 output += f"\nthe turn ended during the shrinking of this failure:\n{failure}\n"
                 output += reports.REPEAT + reports.command(name, seed)
         repeats = [line.removeprefix(reports.REPEAT) for line in output.splitlines() if line.startswith(reports.REPEAT)]
+        repeats = list(dict.fromkeys(repeats))  # a case can fail again in its teardown
         if repeats or code not in {None, pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED}:
             result, repeats = FAILED, repeats or [reports.command(name, seed)]
         elif code is None:
@@ -84,7 +94,10 @@ class Night:
         else:
             result = PASSED if " passed" in output else SKIPPED
         with self._lock:
-            self._order.end(test, time.monotonic() - began, was_stopped=code is None)
+            try:
+                self._order.end(test, time.monotonic() - began, was_stopped=code is None)
+            except OSError as error:  # a full disk must not hide the result of this turn
+                self.problems.add(f"the queue could not be saved: {error}")
             if test.search:
                 self._searched[test.search].update(passed=len(PASSED_CASE.findall(output)), failed=len(repeats))
             self.turns.append((name, result))
@@ -101,9 +114,13 @@ class Night:
         environment = os.environ | {sizes.VARIABLE: str(seed), early_failures.VARIABLE: early}
         with tempfile.TemporaryFile("w+", errors="replace") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": subprocess.STDOUT}
-            with subprocess.Popen(
-                command, cwd=self._root, env=environment, start_new_session=True, **streams
-            ) as process:
+            with (
+                Watchdog(signal.SIGKILL) as watchdog,  # otherwise the turn would outlast a night that is killed
+                subprocess.Popen(
+                    command, cwd=self._root, env=environment, start_new_session=True, **streams
+                ) as process,
+            ):
+                watchdog.register(process.pid)
                 while (code := process.poll()) is None and self.left_s() > 0:
                     time.sleep(0.1)
                 if code is None:
@@ -112,6 +129,7 @@ class Night:
                         process.wait(STOP_S / 2)
                 with suppress(ProcessLookupError):  # also the processes that a test has left behind
                     os.killpg(process.pid, signal.SIGKILL)
+            watchdog.cancel()
             output.seek(0)
             return code, output.read()
 
@@ -124,7 +142,7 @@ class Night:
             lines.append(f"{name}: {cases['passed']} passed, {cases['failed']} failed")
         if self._searched:
             lines.append(f"the searches had {self._order.search_share():.0%} of the time")
-        return "\n".join([*lines, *(reports.REPEAT + command for command in self.repeats)])
+        return "\n".join([*lines, *sorted(self.problems), *(reports.REPEAT + command for command in self.repeats)])
 
 
 def default_queue():
@@ -163,7 +181,7 @@ def main(arguments=None, folder=TESTS):
     say(night.summary())
     if night.repeats:
         return 1
-    return 0 if any(result == PASSED for _, result in night.turns) else 2
+    return 0 if not night.problems and any(result == PASSED for _, result in night.turns) else 2
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 The searches get a third of the time of all jobs. The other tests wait in one queue, which each night continues.
 """
 
+import os
 import random
 from collections import Counter
 
@@ -28,7 +29,7 @@ class Queue:
     def _save(self):
         """Each change is saved at once, because a night may be killed."""
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        draft = self._path.with_suffix(".draft")
+        draft = self._path.with_name(f"{self._path.name}.{os.getpid()}")  # nights of two clones share the queue
         draft.write_text("".join(f"{name}\n" for name in self.names), "utf-8")
         draft.replace(self._path)
 

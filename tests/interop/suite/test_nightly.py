@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 import nightly
 from support import nightly_tests, reports, sizes
 from support.nightly_turns import Queue
+from support.served import is_alive, wait_for
 
 TESTS = Path(__file__).parents[2]
 SOURCE = """
@@ -102,6 +104,54 @@ def test_night_counts_the_cases_of_a_search_and_the_next_one_continues_its_queue
         assert re.search(r"repeat it: TAUTOLOG_TEST_SEED=\d+ .*::test_search\[\d+\]'\n$", summary)
     assert queued == {"test_first", "test_second"}
     assert (project / "cache/tautolog/nightly-queue.txt").exists()
+
+
+FAILS_AND_HANGS = """
+import os, pathlib, time, pytest
+from support.sizes import seeds
+
+@pytest.fixture
+def broken():
+    yield
+    raise ValueError("planted")
+
+def test_fails(broken):
+    assert not seeds(1)
+
+def test_hangs():
+    pathlib.Path("draft").write_text(str(os.getpid()))
+    os.rename("draft", "pid")
+    time.sleep(100 * len(seeds(1)))
+"""
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=["terminated", "killed"])
+def test_night_that_is_ended_has_printed_its_failure_and_leaves_no_turn_behind(project, number):
+    (project / "tests/test_it.py").write_text(FAILS_AND_HANGS)
+    (project / "queue").write_text("tests/test_it.py::test_fails\ntests/test_it.py::test_hangs\n")
+    program = f"import nightly, pathlib, sys; sys.exit(nightly.main(folder=pathlib.Path({str(project)!r}, 'tests')))"
+    command = [sys.executable, "-c", program, "--minutes=2", "--jobs=1", f"--queue={project / 'queue'}"]
+    with subprocess.Popen(command, cwd=TESTS, stdout=subprocess.PIPE, text=True) as night:
+        assert wait_for((project / "pid").exists)
+        night.send_signal(number)
+        turns, _, summary = night.communicate()[0].partition("turns: 0 passed, 1 failed, 0 skipped, 1 stopped")
+    assert reports.REPEAT in turns
+    if number == signal.SIGTERM:
+        assert (night.returncode, summary.count(reports.REPEAT)) == (1, 1)
+        assert "the night was interrupted" in summary
+    assert wait_for(lambda: not is_alive(int((project / "pid").read_text())))
+    assert (project / "queue").read_text().startswith("tests/test_it.py::test_hangs\n")
+
+
+@pytest.mark.parametrize(("passes", "code"), [(False, 1), (True, 2)])
+def test_turn_counts_if_the_queue_can_no_longer_be_saved(project, monkeypatch, capsys, passes, code):
+    source = f"def test_it(): os.remove('queue'); os.mkdir('queue'); assert size({passes}, {passes})"
+    (project / "tests/test_it.py").write_text(f"import os\nfrom support.sizes import size\n{source}")
+    monkeypatch.setattr(nightly.Night, "left_s", lambda night: 0 if night.turns else 60)
+    assert nightly.main(["--minutes=1", "--jobs=1", "--queue=queue"], project / "tests") == code
+    summary = capsys.readouterr().out.partition("\nturns: ")[2]
+    assert "the queue could not be saved" in summary
+    assert (reports.REPEAT in summary) != passes
 
 
 @pytest.mark.slow
