@@ -506,7 +506,7 @@ def has_callbacks_for_two_tenants(task, seen):
             task.transaction.on_commit(partial(insert, name))
 
 
-@sweep()
+@sweep(each=["order"])
 @pytest.mark.parametrize("after", [None, "autocommit"])
 @pytest.mark.parametrize("order", ["usual other", "other usual", "usual other backend"])
 def test_callback_has_the_tenant_of_its_block_and_not_the_last_one_of_its_thread(handle, order, after):

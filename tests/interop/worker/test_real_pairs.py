@@ -16,7 +16,7 @@ from click.testing import CliRunner
 
 from support.pairs.cases import draw
 from support.pairs.scenario import play
-from support.sizes import every, sweep
+from support.sizes import every
 from support.wire.logins import ports_in
 from tautolog.cli.main import tautolog
 
@@ -112,7 +112,6 @@ def store_of(case, folder, request):
     return "memory:", None
 
 
-@sweep(each=["case.store"])
 @pytest.mark.slow
 @pytest.mark.parametrize("case", every(4, REAL), ids=str)
 def test_effects_are_right_after_a_kill(case, ports, tmp_path, request):

@@ -464,7 +464,6 @@ def test_failed_flush_undoes_the_records_before_it_but_not_its_report(taken, rol
 NAMES = ["a", "b", "taken", "c"]
 
 
-@sweep()
 @pytest.mark.parametrize(
     ("own_engine", "after_commit"), [(False, "nothing"), (False, "attribute"), (False, "refresh"), (True, "refresh")]
 )
@@ -520,7 +519,7 @@ def test_statement_or_block_after_a_commit_begins_a_transaction_with_records(sch
     assert (client.errors, values(client)) == ([], ["committed"])
 
 
-@sweep(each=["statement"])
+@sweep(each=["statement", "opened"])
 @pytest.mark.parametrize("opened", [Session, Engine.connect])
 @pytest.mark.parametrize("headers", [{}, {"tautolog.id": "1"}])
 @pytest.mark.parametrize(

@@ -400,7 +400,7 @@ def _middleware(name: str) -> Callable[[list[Message], Callable[[], Awaitable[No
     return around
 
 
-@sweep(each=["store"])
+@sweep(each=["guarantee", "store"])
 @pytest.mark.parametrize(("guarantee", "store", "fault"), _VARIANTS)
 @drawn(size(3, 30))
 def test_message_ends_as_its_plan_says(guarantee, store, fault, draws):

@@ -125,7 +125,6 @@ class Jobs:
 TWO_KEYS = [(partition, b"k", seconds) for partition in (0, 1) for seconds in (LONG, 0)]
 
 
-@sweep()
 @pytest.mark.parametrize("guarantee", size(["at-least-once", "lease", "transactional"], GUARANTEES))
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_plain_jobs_run_once_through_a_rebalance_and_hold_up_no_other_partition(world, guarantee):

@@ -73,7 +73,7 @@ def test_pair_that_cannot_work_is_refused_at_the_start(pair, text, tmp_path, mon
         asyncio.run(Shop(case, "", print, first_life=True, store=store).run())
 
 
-@sweep(each=["case.store"])
+@sweep(each=["case.guarantee", "case.store"])
 @pytest.mark.slow
 @pytest.mark.parametrize("case", every(2, SIMULATED), ids=str)
 @simulated(seeds=1, faults=(), limit_seconds=3600)
