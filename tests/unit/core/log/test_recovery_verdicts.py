@@ -158,7 +158,8 @@ def test_salvage(facts, offset, intact, offsets, acknowledged, lost_end):
     old_file_without_the_merged_one=("present", FileEnd(20, True), True, True),
     deleted_file=("listed", FileEnd(20, True), False, True),
     merged_into_the_previous_file=("listed", FileEnd(30, True), False, False),
-    deleted_after_a_corrupt_file=("listed", FileEnd(15, False), False, False),
+    deleted_after_a_corrupt_file=("listed", FileEnd(15, False), False, True),
+    perhaps_merged_into_a_corrupt_file=("listed announced", FileEnd(15, False), False, False),
     swap_has_not_begun=("listed announced present", FileEnd(20, True), False, False),
     swap_has_left_the_file=("announced present", FileEnd(30, True), True, False),
 )

@@ -222,3 +222,26 @@ def test_discard_waits_while_another_replica_has_some_of_the_records():
     assert "has some of these records, and proceeds if you stop that broker" in world.problems(world.first)[0]
     world.holds_repairs = True
     assert world.run(30_000, lambda: not world.problems(world.first))
+
+
+def test_missing_segment_after_a_shortened_one_can_return():
+    world = with_three_segments(brokers=1)
+    disk, first = world.processes[1].disk, world.log(1).segments[0].log_path
+    whole = {
+        segment.log_path: bytes(disk.read(segment.log_path, 0, segment.size)) for segment in world.log(1).segments[:2]
+    }
+
+    def lose():
+        disk.truncate(first, len(whole[first]) - 5)
+        disk.remove(max(whole))
+
+    def put_back():
+        for path, content in whole.items():
+            disk.remove(path)
+            disk.append(path, content)
+
+    for change in (lose, put_back):
+        world.restart(1, meanwhile=change)
+        world.run(2000)
+    assert_healed(world)
+    assert world.problems(1) == []

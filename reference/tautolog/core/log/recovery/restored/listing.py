@@ -71,8 +71,9 @@ def classify(base: int, previous: FileEnd | None, *, listed: bool, announced: bo
     if not listed and not announced:
         return True, previous is not None and previous.is_intact and previous.offset == base
     if not present:
-        # If the previous file has these offsets, the cleaner has merged the two. If its end is corrupt, one repair covers both.
-        return False, previous is not None and previous.is_intact and previous.offset <= base
+        # If the previous file has these offsets, the cleaner has merged the two. After an announced merge, a corrupt
+        # end may hide them, and one repair covers both.
+        return False, previous is not None and previous.offset <= base and (previous.is_intact or not announced)
     is_left_from_merge = announced and previous is not None and base < previous.offset
     return is_left_from_merge, False
 
