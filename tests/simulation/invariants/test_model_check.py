@@ -88,6 +88,11 @@ def test_early_end_makes_the_verdict_unknown_only_if_the_plan_names_the_model(mo
     assert usual.digest in output
 
 
+def test_named_model_that_has_nothing_to_check_makes_the_verdict_unknown():
+    result = run_plan(small_plan(models=["transactions"]))
+    assert (result.outcome, result.verdict.reason) == (Outcome.UNKNOWN, "the model transactions has checked no step")
+
+
 def test_swarm_has_the_models_and_a_saved_plan_gets_no_new_one(replayed):
     result = drawn().execute()
     assert result.outcome is Outcome.HOLDS

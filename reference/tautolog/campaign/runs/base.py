@@ -376,8 +376,11 @@ class BaseRun(ABC):
         if rejection := first_rejection(self._reports.values()):
             self._note_failure(failure_of(rejection))
             return self._check_history()
-        ended = {model: self._reports[model].ended for model in self._options.models}
-        reasons = [f"the trace of {model} ends early: {reason}" for model, reason in ended.items() if reason]
+        named = {model: self._reports[model] for model in self._options.models}
+        reasons = [
+            f"the trace of {model} ends early: {report.ended}" for model, report in named.items() if report.ended
+        ]
+        reasons += [f"the model {model} has checked no step" for model, report in named.items() if not report.checked]
         if reasons and verdict.outcome is Outcome.HOLDS:
             return attrs.evolve(verdict, outcome=Outcome.UNKNOWN, reason="; ".join(reasons))
         return verdict

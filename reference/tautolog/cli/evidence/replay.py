@@ -172,9 +172,10 @@ def _write_traces(result: Result, folder: Path) -> None:
     from tautolog.invariants.refinement.lines import why_shortened
 
     runs.write_traces(result, folder)
+    rejected = {model for model, report in result.models.items() if report.rejection is not None}
     if not result.traces:
         printing.problem(f"{folder} got no trace, because no model describes a step of this run")
-    elif reason := why_shortened(result.traces):
+    elif reason := why_shortened({model: file for model, file in result.traces.items() if model not in rejected}):
         printing.problem(reason)
 
 

@@ -19,6 +19,7 @@ import attrs
 
 from tautolog.campaign.run import Result
 from tautolog.drawing.watching import Watch
+from tautolog.invariants.models import OF_BROKERS, chosen_models
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.testing.stateful.cluster import STEPS, Cluster, Replay
 from tautolog.testing.stateful.real.transport import faults_of
@@ -90,6 +91,12 @@ def target_for(plan: Plan, real: ExternalKafka | None) -> SimulatedKafka | Exter
 
 
 def _target(plan: Plan) -> SimulatedKafka:
+    if "models" in plan.settings:
+        raise PlanError("has the setting 'models', but steps name their models in 'check_models'")
+    try:
+        chosen_models(plan.settings.get("check_models", False), OF_BROKERS)
+    except ValueError as error:
+        raise PlanError(f"has a wrong setting 'check_models': {plan.settings['check_models']}; {error}") from None
     if unknown := (plan.settings.keys() - _SETTINGS) | (plan.workload.keys() - _WORKLOAD):
         raise PlanError(f"has an unknown entry: {min(unknown)}")
     if plan.faults:
