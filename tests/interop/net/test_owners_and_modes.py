@@ -86,6 +86,22 @@ def test_recover_under_root_writes_for_the_owner_and_serve_warns(tmp_path, servi
         assert (f"run chown -R 1000:2000 {broker.data}" in broker.log_text()) is IS_ROOT
 
 
+@pytest.mark.skipif(not IS_ROOT, reason="only root has files that the service does not own")
+@pytest.mark.parametrize("target", ["of-root", "missing", "of-service"])
+def test_recover_under_root_writes_through_a_link_only_to_a_file_of_the_owner(tmp_path, service, target):
+    with Served(tmp_path) as broker:
+        pass
+    for name in ("of-root", "of-service"):
+        (tmp_path / name).write_text("kept")
+    for path in (tmp_path / "of-service", broker.data, *broker.data.rglob("*")):
+        shutil.chown(path, *service)
+    (broker.data / "pid").unlink(missing_ok=True)
+    (broker.data / "pid").symlink_to(tmp_path / target)
+    code, message = command("recover", broker.data, "--restored", "--accept-data-loss")
+    assert (code, "pid is a link" in message) == ((0, False) if target == "of-service" else (64, True))
+    assert ((tmp_path / "of-root").read_text(), (tmp_path / "missing").exists()) == ("kept", False)
+
+
 def test_only_new_files_and_folders_get_the_owner(tmp_path, service):
     for name in ("meta.properties", "of-root"):
         (tmp_path / name).touch()

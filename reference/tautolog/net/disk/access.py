@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shlex
 import stat
@@ -19,18 +20,19 @@ class _ForOwner(RealSystem):
     The process stays root, because that user may not reach the directory or the program, as in the volumes of Docker.
     """
 
-    def __init__(self, user: int, group: int) -> None:
+    def __init__(self, root: Path, user: int, group: int) -> None:
+        self._root = root.resolve()
         self._owner = user, group
 
     def open(self, path: str, flags: int, mode: int = 0o666) -> int:
         if not flags & os.O_CREAT:
-            return super().open(path, flags, mode)
+            return self._open_existing(path, flags)
         try:
             descriptor = super().open(path, flags | os.O_EXCL, mode)
         except FileExistsError:
             if flags & os.O_EXCL:
                 raise
-            return super().open(path, flags, mode)  # it keeps its owner, because it may be a link to any file
+            return self._open_existing(path, flags & ~os.O_CREAT)
         with contextlib.suppress(OSError):  # some file systems have one owner for all files
             os.fchown(descriptor, *self._owner)
         return descriptor
@@ -40,11 +42,23 @@ class _ForOwner(RealSystem):
         with contextlib.suppress(OSError):  # as above
             os.lchown(path, *self._owner)
 
+    def _open_existing(self, path: str, flags: int) -> int:
+        """The file keeps its owner. A link must not let root overwrite a file elsewhere that the user does not own."""
+        if not flags & (os.O_WRONLY | os.O_RDWR):
+            return super().open(path, flags)
+        if Path(path).is_symlink():
+            target = Path(os.path.realpath(path))
+            user = self._owner[0]
+            if not target.exists() or not (target.is_relative_to(self._root) or target.stat().st_uid == user):
+                raise PermissionError(errno.EACCES, f"{path} is a link, but not to a file of user {user}")
+            path = str(target)
+        return super().open(path, flags | os.O_NOFOLLOW)
+
 
 def as_owner(root: Path) -> System:
     """The system calls with which an offline command writes into a data directory, so that its broker can go on."""
     owner = _other_owner(root)
-    return REAL if owner is None else _ForOwner(*owner)
+    return REAL if owner is None else _ForOwner(root, *owner)
 
 
 def warning_about_root(root: Path) -> str | None:
