@@ -17,7 +17,7 @@ from tautolog.client import configs as client_config
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError
 from tautolog.common import values
-from tautolog.common.passwords import only_name
+from tautolog.common.passwords import has_value, only_name
 
 BOOTSTRAP: Final = "127.0.0.1:9092"
 
@@ -78,6 +78,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "properties",
         metavar="NAME=VALUE",
         multiple=True,
+        callback=_check_pairs,
         help="Set a client config by its Kafka name, such as security.protocol=SASL_SSL. Repeatable.",
     )
     return named(command_config_option(more(wrapped)))
@@ -112,6 +113,13 @@ def option_or_config(cluster: Cluster, option: str, config: str, *, from_file: b
         raise Usage(f"the client config {config}: {error.message.rstrip('.')}") from None
 
 
+def _check_pairs(_context: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
+    """Refuse `-X NAME VALUE` before click does, because it would show the value as an extra argument."""
+    for text in texts:
+        pair(text, option.opts[0])
+    return texts
+
+
 def _check_texts(context: click.Context) -> None:
     """Refuse an argument that no request can carry. kafka-python would wait for ever for the answer."""
     for parameter in context.command.params:
@@ -125,9 +133,9 @@ def _check_texts(context: click.Context) -> None:
 def pair(text: str, option: str) -> tuple[str, str]:
     """Read NAME=VALUE."""
     name, equals, value = text.partition("=")
-    if not equals or not name:
-        shown = only_name(text) if option in {"-X", "--set"} else text  # clients and brokers have secret configs
-        raise Usage(f"{option} {shown!r}: write NAME=VALUE")
+    may_be_secret = option in {"-X", "--set"}  # the configs of clients and brokers
+    if not equals or not name or (may_be_secret and has_value(name)):
+        raise Usage(f"{option} {only_name(text) if may_be_secret else text!r}: write NAME=VALUE")
     return name, value
 
 

@@ -17,6 +17,17 @@ from typing import ParamSpec, TypeVar
 P = ParamSpec("P")
 T = TypeVar("T")
 
+_NAME = re.compile(r"[a-z]+(?:\.[a-z0-9_]+)+(?=$|[\s:])")
+
+
+def has_value(name: str) -> bool:
+    """Whether a value follows the name of a config after a colon or a space, as a properties file would allow.
+
+    >>> has_value("sasl.password:d29yZA"), has_value("sasl.password word"), has_value("num.partitions ")
+    (True, True, False)
+    """
+    return _NAME.match(name) is not None and _NAME.fullmatch(name.strip()) is None
+
 
 def only_name(text: str) -> str:
     """Return what an error may show of a text that should be NAME=VALUE, but is not. The rest may be a password.
@@ -24,7 +35,7 @@ def only_name(text: str) -> str:
     >>> only_name("num.partitions"), only_name("sasl.password:word"), only_name("word")
     ('num.partitions', 'sasl.password…', '…')
     """
-    name = re.match(r"[a-z]+(?:\.[a-z0-9_]+)+(?=$|[\s:])", text)
+    name = _NAME.match(text)
     shown = name[0] if name else ""
     return shown if shown == text else f"{shown}…"
 

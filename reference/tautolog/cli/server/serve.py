@@ -19,7 +19,7 @@ from tautolog.cli.server.observing import ObservingOptions, observing_options
 from tautolog.client.config_files import read_settings
 from tautolog.common import values
 from tautolog.common.importing import without_collections
-from tautolog.common.passwords import only_name
+from tautolog.common.passwords import has_value, only_name
 from tautolog.net.disk.directory import Refused
 
 POLICIES = ("never", "interval", "always")
@@ -74,7 +74,12 @@ class _Serve(click.Command):
     help="Time between syncs with --fsync interval.  [default: 1000]",
 )
 @click.option(
-    "--set", "pairs", metavar="NAME=VALUE", multiple=True, help="Set a broker config by its Kafka name. Repeatable."
+    "--set",
+    "given",
+    metavar="NAME=VALUE",
+    multiple=True,
+    callback=lambda _context, _option, pairs: read_pairs(pairs),  # before click shows a value as an extra argument
+    help="Set a broker config by its Kafka name. Repeatable.",
 )
 @click.option(
     "--config",
@@ -106,7 +111,7 @@ def serve(
     advertise: str | None,
     fsync: str | None,
     fsync_interval_ms: int | None,
-    pairs: tuple[str, ...],
+    given: dict[str, str],
     config: Path | None,
     from_env: bool,
     brokers: int | None,
@@ -142,7 +147,6 @@ def serve(
         raise Usage("--from-env configures a single node: leave out --brokers")
     try:
         written = read_environment(os.environ, config, printing.problem) if from_env else read_settings(config)
-        given = read_pairs(pairs)
         if config is not None:
             chosen = data or (Path(given["log.dirs"]) if "log.dirs" in given else None)
             with _refusals():
@@ -279,7 +283,7 @@ def read_pairs(pairs: tuple[str, ...]) -> dict[str, str]:
     settings = {}
     for pair in pairs:
         name, equals, text = pair.partition("=")
-        if not equals:
+        if not equals or has_value(name):
             raise Usage(f"--set {only_name(pair)}: write NAME=VALUE, for example --set num.partitions=3")
         settings[name.strip()] = text.strip()
     return settings

@@ -88,6 +88,14 @@ def test_config_of_a_broker_without_an_equals_sign_is_not_shown(tmp_path):
     assert (code, "first.user.password…" in message, SECRET in message) == (64, True, False)
 
 
+@pytest.mark.parametrize("words", [("sasl.password", SECRET), (f"sasl.password:{SECRET}==",)])
+@pytest.mark.parametrize("line", ["topic list -X", "serve --data /dev/null --set"])
+def test_value_after_another_separator_is_not_shown(line, words):
+    """A key in Base64 ends with equals signs."""
+    code, message = command(*line.split(), *words)
+    assert (code, "write NAME=VALUE" in message, SECRET in message) == (64, True, False)
+
+
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
     settings = {
