@@ -10,6 +10,7 @@ from tautolog.client.admin import configs
 from tautolog.client.admin.configs import Changes, Config
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import Link
+from tautolog.common.passwords import has_value, only_name
 from tautolog.core.configs.definitions import base_name
 from tautolog.core.configs.throttles import RATES
 from tautolog.core.metadata import displaced
@@ -74,4 +75,5 @@ def _check_names(names: Sequence[str], known: Collection[str], advice: str = "")
     for name in names:
         if name not in known and base_name(name) not in known and name not in _UNLISTED:
             similar = "".join(f" (similar: {one})" for one in difflib.get_close_matches(name, known, 1))
-            raise InvalidInput(f"the brokers have no config {name}{similar}{advice}")
+            shown = only_name(name) if has_value(name) else name
+            raise InvalidInput(f"the brokers have no config {shown}{similar}{advice}")

@@ -96,6 +96,13 @@ def test_value_after_another_separator_is_not_shown(line, words):
     assert (code, "write NAME=VALUE" in message, SECRET in message) == (64, True, False)
 
 
+def test_unknown_name_of_a_dynamic_config_is_shown_without_its_value(tmp_path):
+    with Served(tmp_path) as served:
+        for text in (f"ssl.key.password:{SECRET}", f"ssl.key.password:{SECRET}=="):
+            code, message = command("cluster", "config", "--broker", 1, text, "--bootstrap", served.bootstrap)
+            assert (code, "no config ssl.key.password…" in message, SECRET in message) == (64, True, False)
+
+
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
     settings = {
