@@ -144,6 +144,8 @@ class PartitionPart:
             and change.view.node_id in start.replicas
             and not self._is_later(change.view)
         ]
+        if self.following is not None and self.following.epoch == self.decisions[-1].epoch:
+            self.changes = _before_later_loss(self.changes, decisions, end)
         self.earlier: list[ReplicaChange] = []
         """The changes in the first epoch before its leader has entered this part."""
         if first and decisions[first - 1].epoch == start.epoch:
@@ -204,6 +206,23 @@ class PartitionPart:
                     break
                 log.append(epoch)
         return self._logs[key]
+
+
+def _before_later_loss(changes: list[ReplicaChange], decisions: Sequence[Decision], end: int) -> list[ReplicaChange]:
+    """End the changes of a part where a process acts that may have lost records, and registers only in a later part.
+
+    The followers of the last leader go on behind the part. But the model needs the registration to express a loss.
+    """
+    following = decisions[end]
+    earlier = {started[:2] for decision in decisions[:end] for started in decision.registered}
+    later = {started[:2] for decision in decisions[end:] for started in decision.registered} - earlier
+
+    def belongs_to_part(change: ReplicaChange) -> bool:
+        view = change.view
+        is_behind = change.epoch == following.epoch and view.time_ns >= following.time_ns
+        return not (is_behind and view.faults and (view.node_id, view.process) in later)
+
+    return list(takewhile(belongs_to_part, changes))
 
 
 def can_begin(decisions: Sequence[Decision], first: int, changes: Sequence[ReplicaChange]) -> bool:
