@@ -16,6 +16,9 @@ other unknown step is a violation. Where it can, a trace then begins a new *part
 * `groups`: there are more than 32 generations.
 * `share`: a leader reads the state twice in one leader epoch while a write has no response, and another read follows.
 
+If all disks with the metadata are replaced, a new cluster begins. That ends the traces of `replication-elr`,
+`transactions` and `groups-848`, and the later steps are not counted.
+
 What each trace follows, and what it does not show:
 
 * `quorum`: the elections, fetches and commits of the metadata quorum, with a sample of its records.

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Any, Final
 
+import attrs
+
 from tautolog.core.broker import Broker
 from tautolog.invariants.refinement.consumer_groups import ConsumerGroupsTrace
 from tautolog.invariants.refinement.groups import GroupsTrace
@@ -27,6 +29,9 @@ DEFAULT_MODELS: Final[tuple[str, ...]] = "quorum", "replication-elr", "transacti
 """The models that are on by default. One is added only when 200 fresh seeds of `swarm` and 200 examples conform."""
 FILE_PARTITION: Final = "orders-0"
 """The partition whose trace becomes a file."""
+NEW_CLUSTER: Final = "all disks with the metadata are replaced, so a new cluster has begun"
+_OF_LOGS: Final = "replication-elr", "transactions", "groups-848"
+"""The models whose traces order their events by epochs and offsets. A new cluster uses those numbers again."""
 
 
 class ClusterTraces:
@@ -44,10 +49,19 @@ class ClusterTraces:
         self._groups = GroupsTrace()
         self._idempotence = IdempotenceTrace()
         self._brokers: dict[int, tuple[Broker, SimDisk]] = {}
+        self._metadata_disks: dict[int, int] = {}
+        """For each broker, the number of the last disk on which it has had metadata."""
+        self._of_lost_cluster: dict[str, list[SubjectTrace]] = {}
 
     def watch(self, broker: Broker, disk: SimDisk) -> None:
         """Observe a new process of a broker. It has not started yet."""
         self._brokers[broker.node_id] = broker, disk
+        if not self._of_lost_cluster and self._has_lost_all_metadata():
+            self._of_lost_cluster = {
+                model: [attrs.evolve(trace, ended=trace.ended or NEW_CLUSTER) for trace in self._traces(model)]
+                for model in _OF_LOGS
+                if model in self._models
+            }
         observers: list[Callable[[Broker, Any, int], None]] = []
         if "quorum" in self._models:
             observers.append(self._quorum.watch(broker, disk))
@@ -60,12 +74,20 @@ class ClusterTraces:
         if "groups" in self._models:
             observers.append(self._groups.observe_broker)
 
+        disk_number = disk.number
+
         def observe(message: Any) -> None:
             time_ns = self._now_ns()
+            if broker.metadata.end_offset:
+                self._metadata_disks[broker.node_id] = disk_number
             for observer in observers:
                 observer(broker, message, time_ns)
 
         after_each_step(broker, observe)
+
+    def _has_lost_all_metadata(self) -> bool:
+        are_replaced = [self._brokers[node_id][1].number != number for node_id, number in self._metadata_disks.items()]
+        return bool(are_replaced) and all(are_replaced)
 
     def observe_sender(self, client: Producer) -> None:
         """Call this after each step of a producer."""
@@ -93,6 +115,8 @@ class ClusterTraces:
         return files_of(documents)
 
     def _traces(self, model: str) -> list[SubjectTrace]:
+        if model in self._of_lost_cluster:
+            return self._of_lost_cluster[model]
         match model:
             case "quorum":
                 return self._quorum.traces()
