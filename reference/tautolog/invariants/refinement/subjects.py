@@ -42,7 +42,9 @@ class SubjectTrace:
         if not self.parts:
             return []
         bounds = dict(self.parts[0][0]["bounds"])
-        reason = self.ended if self.unknown is None else self.unknown.text
+        reason = self.ended
+        if self.unknown is not None:
+            reason = f"the model forbids a step of broker {self.unknown.node_id}: {self.unknown.text}"
         parts = []
         for header, *events in self.parts:
             if any(header["bounds"].get(name) != bounds.get(name) for name in _EXACT_BOUNDS):
