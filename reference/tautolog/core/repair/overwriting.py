@@ -67,7 +67,9 @@ def sampling_end(log: Log, damage: Damage, source: RepairSource) -> Repairing[No
 
 
 def _note_offer(log: Log, source: RepairSource, copies: list[Copy]) -> None:
-    source.offered += islice((copy.batch for copy in copies if _may_belong(log, source, copy.batch)), 1)
+    """Markers do not count, because a replica that has discarded the range has some in its place."""
+    records = (copy.batch for copy in copies if not copy.batch.is_control)
+    source.offered += islice((batch for batch in records if _may_belong(log, source, batch)), 1)
 
 
 def _below(copies: list[Copy], end_offset: int) -> list[Copy]:

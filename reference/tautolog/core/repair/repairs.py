@@ -11,6 +11,7 @@ and none has sent records of the damaged ranges.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -23,6 +24,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.compaction.rounds import WAIT, Stopped
 from tautolog.core.log.corruption.integrity import Damage
 from tautolog.core.log.corruption.survey import surveying
+from tautolog.core.log.producers.uncertain import ANY_PRODUCER
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.log.watch import Watch
 from tautolog.core.metadata.publisher import Metadata
@@ -30,9 +32,10 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.tiered_epochs import continues_remote
 from tautolog.core.repair import copies
 from tautolog.core.repair.copies import NoCopy, Repairing, RepairSource
+from tautolog.core.repair.markers import Marker, planning
 from tautolog.core.repair.overwriting import overwriting, sampling_end
 from tautolog.core.repair.recopying import Recopy
-from tautolog.core.repair.replacing import Replacement, interrupted_transactions
+from tautolog.core.repair.replacing import Replacement
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Token
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem
@@ -40,6 +43,7 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.timers import TimerName
 from tautolog.protocol.messages.fetch import FetchRequest
+from tautolog.protocol.records.control import ControlType
 from tautolog.protocol.topic_partition import TopicPartition
 
 PAUSE_MS: Final = 250, 10_000
@@ -262,13 +266,17 @@ class Repairs:
                 )
                 return
             yield from self._deriving(case)  # the discard must know which transactions the damage interrupts
+            markers = yield from planning(log, segments)
             for segment in segments:
-                yield from self._discarding(case, segment)
+                yield from self._discarding(case, segment, markers)
 
     def _segments_to_discard(self, case: _Case) -> list[Segment]:
         """Return the first damaged segments, if the operator has given them up."""
-        entries = set(self._config.get_list(DISCARD))
-        return next((segments for names, segments in _discard_choices(case) if entries.issuperset(names)), [])
+        entries = self._config.get_list(DISCARD)
+        for names, segments in _discard_choices(case):
+            if all(any(_covers(entry, name) for entry in entries) for name in names):
+                return segments
+        return []
 
     def _leaving_to_the_store(self, case: _Case) -> Repairing[None]:
         """Delete the local records up to damage that is in remote segments. The other replicas may have deleted theirs long ago.
@@ -292,12 +300,20 @@ class Repairs:
                 return
             yield partial(self._runtime.after, _STORE_CHECK[1])
 
-    def _discarding(self, case: _Case, segment: Segment) -> Repairing[None]:
+    def _discarding(self, case: _Case, segment: Segment, markers: list[Marker]) -> Repairing[None]:
         replacement = self._replacement(case)
         self._report(case)
         yield from replacement.closing(segment)
+        offsets = range(segment.base_offset, case.log.integrity.end_of(segment))
         case.discarded = segment
-        yield from replacement.discarding(segment)
+        yield from replacement.discarding(segment, markers)
+        for marker in markers:
+            if marker.outcome is ControlType.ABORT and marker.offset in offsets:
+                self._runtime.report(
+                    "warning",
+                    f"{case.log.folder}: the transaction of producer {marker.producer_id} from offset "
+                    f"{marker.first_offset} on counts as aborted, because its marker may have been discarded",
+                )
 
     def _replacement(self, case: _Case) -> Replacement:
         def swapped() -> None:
@@ -395,6 +411,14 @@ def _discard_choices(case: _Case) -> Iterator[tuple[list[str], list[Segment]]]:
     yield [name(damage, damage) for damage in damages if damage.segment is segment], [segment]
 
 
+def _covers(entry: str, name: str) -> bool:
+    """Whether an entry of `DISCARD` is this range, or began earlier. A repair may copy the markers of a discard."""
+    partition, _, offsets = name.rpartition(":")
+    first, _, last = offsets.partition("-")
+    match = re.fullmatch(rf"{re.escape(partition)}:(\d{{1,19}})-{last}", entry, re.ASCII)
+    return match is not None and int(match[1]) <= int(first)
+
+
 def _has_records(source: RepairSource, damages: list[Damage]) -> bool:
     """Whether the replica has sent a batch that overlaps one of these ranges, which are in order."""
     for batch in source.offered:
@@ -416,10 +440,10 @@ def _advice(case: _Case) -> str:
             f"Only if they do, move {case.log.folder} out of its data directory. Then start it again, and keep "
             "the moved directory until the cluster is healthy."
         )
-    names, segments = next(_discard_choices(case))
+    names, _ = next(_discard_choices(case))
     also = ""
-    if aborted := interrupted_transactions(case.log, segments[0]):
-        also = f", and abort {count(len(aborted), 'transaction')} whose outcome may be among them,"
+    if any(entry.producer_id != ANY_PRODUCER for entry in case.log.producers.uncertain):
+        also = ", and abort the transactions whose markers may be among them,"
     others = "Start or upgrade the other replicas, so that the broker can repair the log from them. "
     return (
         f"Check the disk. {others if len(case.partition.replicas) > 1 else ''}If no intact copy can be brought "

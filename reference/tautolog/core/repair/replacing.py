@@ -15,10 +15,9 @@ from tautolog.core.log.corruption.integrity import BatchPlace
 from tautolog.core.log.corruption.survey import check_cost
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
-from tautolog.core.log.producers.aborted import Aborted
-from tautolog.core.log.producers.uncertain import ANY_PRODUCER
 from tautolog.core.log.segments.segment import CLEANED, Segment
 from tautolog.core.repair.copies import Repairing
+from tautolog.core.repair.markers import Marker
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.messages._base import Buffer
@@ -34,17 +33,18 @@ class NewSegment:
     """The `.log.cleaned` file that replaces the segment `old` of `log`.
 
     It keeps the marker of each transaction that the log knows as aborted. Without it, a consumer would never see the end of this
-    transaction, and skip the producer's later records. It also gets a marker for each transaction in `given_up`.
+    transaction, and skip the producer's later records. It also gets the `markers` that have its offsets.
     """
 
-    def __init__(self, log: Log, old: Segment, given_up: Sequence[Aborted] = ()) -> None:
+    def __init__(self, log: Log, old: Segment, markers: Sequence[Marker] = ()) -> None:
         self.segment = log.local.new_segment(old.base_offset, old.modified_ms)
         self._log = log
         self._old = old
         self._next_offset, self._end_offset = old.base_offset, log.integrity.end_of(old)
         aborted = log.producers.aborted_between(old.base_offset, self._end_offset)
-        inside = (ended for ended in aborted if old.base_offset <= ended.last_offset < self._end_offset)
-        self._aborted = deque(sorted([*inside, *given_up], key=lambda ended: ended.last_offset))
+        known = (Marker(*ended, ControlType.ABORT) for ended in aborted)
+        inside = (marker for marker in (*known, *markers) if old.base_offset <= marker.offset < self._end_offset)
+        self._markers = deque(sorted(inside, key=lambda marker: marker.offset))
         self._out = bytearray()
         self._epoch = NO_EPOCH  # of the last batch
 
@@ -52,8 +52,8 @@ class NewSegment:
         """Add the next batch, and return the cost."""
         batch = parse(data)
         cost = self._add_markers(batch.base_offset)
-        while self._aborted and self._aborted[0].last_offset < batch.next_offset:
-            ended = self._aborted.popleft()
+        while self._markers and self._markers[0].offset < batch.next_offset:
+            ended = self._markers.popleft()
             if not batch.record_count:  # an earlier repair has left an empty batch in its place
                 return cost + self._append(self._marker(ended))
         return cost + self._append(data)
@@ -69,8 +69,8 @@ class NewSegment:
 
     def _add_markers(self, below: int) -> int:
         cost = 0
-        while self._aborted and self._aborted[0].last_offset < below:
-            cost += FILE + self._append(self._marker(self._aborted.popleft()))
+        while self._markers and self._markers[0].offset < below:
+            cost += FILE + self._append(self._marker(self._markers.popleft()))
         return cost
 
     def _append(self, data: Buffer) -> int:
@@ -91,16 +91,16 @@ class NewSegment:
         """The log may have only a guess, which can be older than the batches that were copied."""
         return max(self._log.epochs.epoch_at(offset), self._epoch)
 
-    def _marker(self, ended: Aborted) -> Buffer:
+    def _marker(self, ended: Marker) -> Buffer:
         """Return the marker in the old segment, or a new one if that is damaged."""
-        log, offset = self._log, ended.last_offset
+        log, offset = self._log, ended.offset
         if not any(damage.start.offset <= offset < damage.end.offset for damage in log.integrity.damages):
             for batch, chunk in islice(log.reader.batches(offset), 1):
                 if batch.is_control and batch.base_offset == offset:
                     return bytes(chunk[batch.position : batch.position + batch.size])
         known = log.producers.producers.get(ended.producer_id)
         data = build_end_marker(
-            EndMarker(ControlType.ABORT, 0 if known is None else max(known.coordinator_epoch, 0)),
+            EndMarker(ended.outcome, 0 if known is None else max(known.coordinator_epoch, 0)),
             timestamp=self._old.largest[0],
             producer_id=ended.producer_id,
             producer_epoch=0 if known is None else known.epoch,
@@ -126,21 +126,6 @@ class NewSegment:
         return out
 
 
-def interrupted_transactions(log: Log, segment: Segment) -> list[Aborted]:
-    """Return the transactions that a discard of this segment aborts, each with a damaged offset for its marker.
-
-    Nothing says how they have ended. Without a marker, each would share the outcome of its producer's next transaction,
-    so consumers could get aborted records. A range with too few offsets has held no more markers than that.
-    """
-    given_up: list[Aborted] = []
-    for damage in (damage for damage in log.integrity.unrepaired if damage.segment is segment):
-        offsets = range(damage.start.offset, damage.end.offset)
-        entries = (entry for entry in log.producers.uncertain if entry.producer_id != ANY_PRODUCER)
-        before = (entry for entry in entries if entry.end_offset in offsets)
-        given_up += (Aborted(*entry[:2], offset) for entry, offset in zip(before, offsets, strict=False))
-    return given_up
-
-
 class Replacement:
     """Replaces segments of `log`. It calls `swapped` right after each of its own changes of the segments."""
 
@@ -164,13 +149,13 @@ class Replacement:
         self,
         old: list[Segment],
         writing: Callable[[dict[Segment, NewSegment]], Repairing[None]],
-        given_up: Sequence[Aborted] = (),
+        markers: Sequence[Marker] = (),
     ) -> Repairing[None]:
         """Replace adjacent segments by the batches that `writing` adds for each of them."""
         log, storage, new = self._log, self._runtime.storage, dict[Segment, NewSegment]()
         try:
             for segment in old:
-                new[segment] = NewSegment(log, segment, given_up)
+                new[segment] = NewSegment(log, segment, markers)
                 storage.remove(segment.path(CLEANED))
                 yield FILE
             yield from writing(new)
@@ -186,16 +171,9 @@ class Replacement:
                     storage.remove(segment.path(CLEANED))
             raise
 
-    def discarding(self, segment: Segment) -> Repairing[None]:
-        """Replace a segment by one with only its intact batches."""
-        given_up = interrupted_transactions(self._log, segment)
-        yield from self.replacing([segment], partial(self._copying_intact, segment), given_up)
-        for aborted in given_up:
-            self._runtime.report(
-                "warning",
-                f"{self._log.folder}: the transaction of producer {aborted.producer_id} from offset "
-                f"{aborted.first_offset} on counts as aborted, because its marker may be among the discarded records",
-            )
+    def discarding(self, segment: Segment, markers: Sequence[Marker]) -> Repairing[None]:
+        """Replace a segment by one with only its intact batches, and those of the `markers` that have its offsets."""
+        return self.replacing([segment], partial(self._copying_intact, segment), markers)
 
     def _copying_intact(self, segment: Segment, new: dict[Segment, NewSegment]) -> Steps[None]:
         integrity, place = self._log.integrity, BatchPlace(0, segment.base_offset)

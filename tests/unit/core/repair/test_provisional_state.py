@@ -135,6 +135,64 @@ def discard(world, offsets):
     assert not world.log(1).local.is_provisional
 
 
+def with_segments(*segments, brokers=1):
+    """Each step is a producer id for a transactional record, or a pair of a producer id and an outcome."""
+    world = ModelledCluster(brokers=brokers)
+    for steps in segments:
+        for step in steps:
+            if isinstance(step, int):
+                world.append(b"k", step, transactional=True)
+            else:
+                world.end(*step)
+        world.roll(*world.processes)
+    world.append()
+    return world
+
+
+def test_discard_of_several_segments_ends_each_transaction():
+    world = with_segments([1, 2], [(1, ABORT)], [(2, ABORT)], [2, (2, COMMIT)])
+    remove(world, 1, ".snapshot", bases=(2, 3))
+    discard(world, "2-3")
+    assert world.consume(0, committed=True) == ([4, 6], None)
+
+
+def test_discard_of_one_marker_spares_a_transaction_whose_marker_follows():
+    world = with_segments([1, 2], [(2, ABORT)], [(1, COMMIT), 2, (2, COMMIT)])
+    remove(world, 1, ".snapshot", bases=(2,))
+    discard(world, "2-2")
+    assert world.consume(0, committed=True) == ([0, 4, 6], None)
+
+
+@pytest.mark.parametrize("later", [[], [1, (1, ABORT)]])
+def test_discarded_commit_outlasts_the_snapshots(later):
+    world = with_segments([1], [(1, COMMIT)], [2, (2, ABORT), *later])
+    remove(world, 1, bases=(1,))
+    discard(world, "1-1")
+    remove(world, 1, ".snapshot", bases=())
+    assert world.consume(0, committed=True) == ([0, len(world.written) - 1], None)
+
+
+def test_discard_leaves_an_open_transaction_open():
+    world = with_segments([1], [2, (2, COMMIT)])
+    remove(world, 1, bases=(1,))
+    discard(world, "1-2")
+    world.end(1, ABORT)
+    remove(world, 1, ".snapshot", bases=())
+    assert world.consume(0, committed=True) == ([3], None)
+
+
+def test_one_discard_serves_all_replicas_although_they_copy_its_markers():
+    world = with_segments([1], [(1, COMMIT), 2, (2, COMMIT)], brokers=3)
+    world.holds_repairs = True
+    for node_id in world.processes:
+        remove(world, node_id, bases=(1,))
+    world.holds_repairs = False
+    discard(world, "1-3")
+    for node_id in world.processes:
+        world.elect(node_id)
+        assert world.consume(0, committed=True) == ([0, 4], None)
+
+
 def test_discarded_marker_does_not_leave_its_records_to_the_next_transaction():
     world = ModelledCluster(brokers=1)
     world.append(b"a", 1, transactional=True)
@@ -143,7 +201,7 @@ def test_discarded_marker_does_not_leave_its_records_to_the_next_transaction():
     world.roll(1)
     committed = world.transaction(COMMIT, 1)
     remove(world, 1, ".snapshot", bases=(1,))
-    assert "and abort 1 transaction" in world.processes[1].broker.problems.now()[0].advice
+    assert "and abort the transactions" in world.processes[1].broker.problems.now()[0].advice
     discard(world, "1-1")
     assert world.consume(0, committed=True) == ([committed], None)
     remove(world, 1, ".snapshot", bases=())
