@@ -67,6 +67,15 @@ def test_later_fetch_does_not_justify_a_commit(replayed, tmp_path):
     assert replayed(plan, "--with", "ISR_MAXIMALITY")[0] == 0
 
 
+def test_single_voter_may_lose_the_epochs_that_it_has_not_synced():
+    ends = [(300, "kill"), (320, "kill"), (340, "power-off")]
+    faults = Fault(200, "disk-slow", ("broker-1",), 600, 300), *(Fault(*end, ("broker-1",), 1) for end in ends)
+    plan = small_plan(faults, brokers=1, check_models=["quorum"], constant=["network", "workload"])
+    for seed in range(24):  # the seed decides what the power cut keeps
+        result = run_plan(attrs.evolve(plan, seed=seed))
+        assert result.outcome is Outcome.HOLDS, result.verdict.reason
+
+
 def test_named_model_checks_the_whole_run_with_its_minimum_isr(replayed):
     kills = [(500, "broker-2", 2500), (2000, "broker-3", 1000), (2000, "broker-4", 1000)]
     faults = [Fault(at_ms, "kill", (broker,), for_ms) for at_ms, broker, for_ms in kills]

@@ -206,6 +206,10 @@ class QuorumTrace:
     def _forget_election(self, quorum: Quorum, known: Voter) -> None:
         """Remove the epochs and votes of this voter that are not on its disk."""
         saved = quorum.election
+        if len(self._voters) == 1 and isinstance(quorum.role, Leader):
+            saved = ElectionState(self._last_lasting_epoch(quorum, known), NOBODY, quorum.node_id)
+            known.log = [epoch for epoch in known.log if epoch <= saved.epoch]
+            known.led = min(known.led, saved.epoch)
 
         def kept(change: Change) -> bool:
             if change.voter != quorum.node_id or change.epoch < saved.epoch:
@@ -217,6 +221,17 @@ class QuorumTrace:
         self._changes = [change for change in self._changes if kept(change)]
         known.election = ElectionState(min(saved.epoch, known.election.epoch), NOBODY, saved.voted_id)
         known.gave_up = min(known.gave_up, saved.epoch)
+
+    def _last_lasting_epoch(self, quorum: Quorum, known: Voter) -> int:
+        """The last epoch that counts of a single voter, which has just elected itself again.
+
+        It leads before any sync. So a power cut can take an epoch, or the records with which it was elected. Nobody has
+        heard of such an epoch, unless it has committed a record.
+        """
+        same = _same(known.log, self._epochs(quorum, 0))
+        lost = (change for change in self._changes if change.action == "become_candidate" and change.offset > same)
+        committing = (change.epoch for change in self._changes if change.action == "advance_high_watermark")
+        return max([min([quorum.epoch, *(change.epoch for change in lost)]) - 1, *committing])
 
     def _forget_records(self, quorum: Quorum, known: Voter) -> None:
         """Undo the last changes of this voter's log, until it is the beginning of the log on its disk."""
