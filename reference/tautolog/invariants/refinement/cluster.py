@@ -110,6 +110,9 @@ class ClusterTraces:
             traces = self._traces(model) if model in self._models else []
             if model == "replication-elr":
                 traces = [trace for trace in traces if trace.subject == FILE_PARTITION]
+            elif model in {"transactions", "groups-848"}:
+                # A file that ends early makes a run unknown, although these models do not describe all correct clients.
+                traces = [trace for trace in traces if not trace.ended or trace.unknown is not None]
             if traces:
                 documents[model] = max(traces, key=lambda trace: trace.checked).document()
         return files_of(documents)
