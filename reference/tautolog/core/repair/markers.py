@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
-from tautolog.common.steps import Steps
+from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.log.corruption.integrity import DamagedData
 from tautolog.core.log.corruption.survey import check_cost
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.scan import PIECE
-from tautolog.core.log.segments.segment import Segment
+from tautolog.core.log.segments.segment import MAX_OFFSET, Segment
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch, batches
 from tautolog.protocol.records.control import ControlType, read_end_marker
@@ -35,24 +35,56 @@ class Marker(NamedTuple):
     outcome: ControlType
 
 
+class _Next(NamedTuple):
+    """What a replay finds of a producer after a gap: a batch or a marker, and the outcome that it would lead to."""
+
+    offset: int = MAX_OFFSET
+    outcome: ControlType | None = None
+    is_marker: bool = False
+
+
+class _Need(NamedTuple):
+    """A transaction that needs a marker below `deadline`. The most urgent one sorts first."""
+
+    may_continue: bool
+    """Whether its outcome is unknown, and the next marker may well be its own."""
+    deadline: int
+    producer_id: int
+    first_offset: int
+    outcome: ControlType
+
+
 def planning(log: Log, segments: Sequence[Segment]) -> Steps[list[Marker]]:
     """Return the markers for a discard of these segments, which are the first damaged ones. Raises `StorageError`."""
     markers: list[Marker] = []
     if log.producers.is_empty and log.checkpoints.written.snapshot < 0:  # the log has never had a producer
         return markers
+    needs: list[_Need] = []
     for gap in _gaps(log, segments):
-        unended = yield from _unended_before(log, gap.start)
-        outcomes = {key: outcome for key, batch in unended.items() if (outcome := _outcome(log, batch)) is not None}
-        following = yield from _markers_after(log, gap.stop, outcomes)
-        # A transaction that is followed by a marker has ended here only if the gap also has a record of the next one.
-        needed = [key for key in outcomes if key not in following]
-        if len(gap) > 1:
-            needed += [key for key in outcomes if following.get(key, outcomes[key]) is not outcomes[key]]
+        needs = sorted([*needs, *(yield from _needs_at(log, gap))])
         taken = {aborted.last_offset for aborted in log.producers.aborted_between(gap.start, gap.stop)}
-        free = (offset for offset in gap if offset not in taken)
-        for producer_id, offset in zip(needed, free, strict=False):
-            markers.append(Marker(producer_id, unended[producer_id].base_offset, offset, outcomes[producer_id]))
+        for offset in (offset for offset in gap if offset not in taken):
+            needs = [need for need in needs if need.deadline > offset]
+            if not needs:
+                break
+            need = needs.pop(0)
+            markers.append(Marker(need.producer_id, need.first_offset, offset, need.outcome))
     return markers
+
+
+def _needs_at(log: Log, gap: range) -> Steps[list[_Need]]:
+    """Return the transactions before a gap to which a replay would not give their outcome."""
+    unended = yield from _unended_before(log, gap.start)
+    outcomes = {key: outcome for key, batch in unended.items() if (outcome := _outcome(log, batch)) is not None}
+    following = yield from _next_after(log, gap, outcomes)
+    needs = []
+    for producer_id, outcome in outcomes.items():
+        after = following.get(producer_id, _Next())
+        may_continue = after.is_marker and outcome is ControlType.ABORT
+        # Another transaction's marker follows only if the gap has room for this marker and a record of that one.
+        if after.outcome is not outcome and not (may_continue and len(gap) == 1):
+            needs.append(_Need(may_continue, after.offset, producer_id, unended[producer_id].base_offset, outcome))
+    return needs
 
 
 def _gaps(log: Log, segments: Sequence[Segment]) -> list[range]:
@@ -95,36 +127,48 @@ def _unended_before(log: Log, offset: int) -> Steps[dict[int, Batch]]:
     return unended
 
 
-def _markers_after(log: Log, offset: int, producer_ids: Collection[int]) -> Steps[dict[int, ControlType]]:
-    """Return the outcome for each of these producers whose first batch from `offset` on is a marker."""
-    outcomes: dict[int, ControlType] = {}
-    unseen, size = set(producer_ids), 0
+def _next_after(log: Log, gap: range, producer_ids: Collection[int]) -> Steps[dict[int, _Next]]:
+    """Return the first intact batch of each of these producers after a gap, or an earlier abort that the log knows."""
+    states, following = log.producers, dict[int, _Next]()
+    size = 0
 
     def note(batch: Batch, records: Buffer) -> bool:
         nonlocal size
         size += batch.size
-        if batch.producer_id in unseen and batch.is_control:
-            for marker in filter(None, map(read_end_marker, batch_records(records, batch))):
-                outcomes[batch.producer_id] = marker.type
-        unseen.discard(batch.producer_id)
-        return bool(unseen) and size <= _SEARCHED_BYTES
+        if batch.producer_id in producer_ids and batch.producer_id not in following and batch.record_count:
+            if batch.is_control:
+                marker = read_end_marker(next(batch_records(records, batch)))
+                outcome = None if marker is None else marker.type
+            elif states.is_uncertain(batch):
+                outcome = None
+            else:
+                outcome = ControlType.ABORT if states.was_aborted(batch) else _outcome(log, batch)
+            following[batch.producer_id] = _Next(batch.base_offset, outcome, batch.is_control)
+        return len(following) < len(producer_ids) and size <= _SEARCHED_BYTES
 
-    if unseen:
-        later = (damage.start.offset for damage in log.integrity.damages if damage.start.offset >= offset)
-        yield from _visiting(log, range(offset, min([log.high_watermark, *later])), note)
-    return outcomes
+    if not producer_ids:
+        return following
+    yield from _visiting(log, range(gap.stop, log.high_watermark), note)
+    for aborted in states.aborted_between(gap.start, log.end_offset):
+        is_earlier = aborted.last_offset < following.get(aborted.producer_id, _Next()).offset
+        if aborted.producer_id in producer_ids and is_earlier:
+            following[aborted.producer_id] = _Next(aborted.last_offset, ControlType.ABORT, is_marker=True)
+        yield ENTRY
+    return following
 
 
 def _visiting(log: Log, offsets: range, visit: Callable[[Batch, Buffer], bool]) -> Steps[None]:
-    """Call `visit` for each batch, while it returns true."""
+    """Call `visit` for each intact batch, while it returns true."""
     offset = offsets.start
     while offset < offsets.stop:
         try:
             records = yield from log.reader.reading(offset, PIECE, offsets.stop)
         except DamagedData as error:
-            if error.place.offset < offsets.stop:
+            if (damage := log.integrity.damage_of(error)) is None:
                 raise
-            return  # compaction has removed the offsets before the damage
+            offset = damage.end.offset
+            yield ENTRY
+            continue
         if not records:
             return
         for batch in batches(records):

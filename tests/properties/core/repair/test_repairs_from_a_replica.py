@@ -2,7 +2,7 @@
 
 * After a repair, a consumer gets the newest committed value of each key, and no deleted key returns. Without compaction, all is as before.
 * A replica that is silent, behind, of another history, without these records or sends wrong bytes repairs nothing, and the damage stays reported.
-* An operator gives up only the damaged offsets, and an aborted transaction keeps its marker.
+* An operator gives up only the damaged offsets, and each transaction keeps its outcome.
 """
 
 from functools import partial
@@ -270,15 +270,24 @@ class TwoReplicas(RepairingNode):
                 self.give_up(problem.advice.rpartition("=")[2])
                 self.run(REPAIRED_MS)
         assert self.problems.now() == [], "the problems after the advice"
-        found = [one.base for one in _entries(self.own) if one.batch.record_count]
+        left = [entry for entry in _entries(self.own) if entry.batch.record_count]
+        found = [entry.base for entry in left if not (entry.base in lost and entry.batch.is_control and entry.commits)]
         expected = [one.base for one in before if one.base not in lost or (one.batch.is_control and not one.commits)]
         assert found == expected, "the batches that an operator has not given up"
+        for entry in (entry for entry in left if entry.batch.is_transactional and not entry.batch.is_control):
+            assert _next_outcome(left, entry) == _next_outcome(before, entry), f"the outcome of offset {entry.base}"
         self.disk.remove(f"own/{checkpoint.FILE}")  # a whole scan must not take the gaps for a loss
         self.reopen()
 
 
 def _entries(log):
     return [Entry(batch, chunk, "", 0) for batch, chunk in log.reader.batches(0)]
+
+
+def _next_outcome(entries, entry):
+    """Whether the next marker of this batch's producer commits. None if there is none."""
+    own = (other for other in entries if other.batch.producer_id == entry.batch.producer_id)
+    return next((other.commits for other in own if other.base > entry.base and other.batch.is_control), None)
 
 
 def values(entries, is_aborted):

@@ -142,8 +142,7 @@ class DerivedState:
             try:
                 records = yield from self._reader.reading(replay.offset, PIECE, end)
             except DamagedData as error:
-                known = (damage for damage in self._integrity.damages if damage.segment is error.segment)
-                if (damage := next((damage for damage in known if damage.start == error.place), None)) is None:
+                if (damage := self._integrity.damage_of(error)) is None:
                     raise
                 if gap := range(max(replay.offset, damage.start.offset), damage.end.offset):
                     replay.states.skip(gap)

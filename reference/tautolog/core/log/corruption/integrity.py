@@ -109,6 +109,11 @@ class Integrity:
         """The corrupt ranges that clients may want to read."""
         return [damage for damage in self.damages if damage.end.offset > self.log.start_offset]
 
+    def damage_of(self, error: DamagedData) -> Damage | None:
+        """Return the known range at which a read has failed, or None if it still needs a survey."""
+        ranges = (damage for damage in self.damages if damage.segment is error.segment)
+        return next((damage for damage in ranges if damage.start == error.place), None)
+
     def suspect(self, offset: int, *, always: bool = False) -> None:
         """Ask for a survey at this offset. Without `always`, a long queue drops it, because reads are retried."""
         if offset not in self.suspicions and (always or len(self.suspicions) < _MOST_SUSPICIONS):
