@@ -21,7 +21,8 @@ If all disks with the metadata are replaced, a new cluster begins. That ends the
 
 What each trace follows, and what it does not show:
 
-* `quorum`: the elections, fetches and commits of the metadata quorum, with a sample of its records.
+* `quorum`: the elections, fetches and commits of the metadata quorum, with a sample of its records. It does not show a
+  vote for a candidate that lacks a snapshot which the voter has fetched and is still syncing.
 * `replication-elr`: each partition, with all its elections and changes of the ISR. It has the records around each
   change of a role, and about six others in each part. It does not show refused AlterPartition requests, the decision
   at which a part begins, or what happens later to the records of an earlier part.

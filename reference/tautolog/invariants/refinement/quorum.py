@@ -7,6 +7,9 @@ A voter syncs its epoch, its vote and its log before it tells others about them.
 when the voter starts again: nobody has heard of it. There is one exception: a follower can fetch a record that the leader has not
 synced. So the trace keeps the records that a leader has lost, and the leader restarts after the last one.
 
+A fetched snapshot replaces the log only when it is durable. By then the voter may be in a later epoch, whose leader it
+does not know. The model fetches from the leader of the voter's epoch, so the trace has that fetch in the earlier epoch.
+
 Each record of the model is one record of the metadata log. The trace has only some of them, in all logs: the last records of the
 logs that an election compares, the first record of each epoch, the first record of each truncation, and a sample of the others.
 """
@@ -53,7 +56,7 @@ class Change:
     action: str
     offset: int = 0
     epochs: tuple[int, ...] = ()
-    """For `append` and `fetch`: the epoch of each new record."""
+    """For `append` and `fetch`: the epoch of each new record. For `become_candidate`: that of the last record."""
     candidate: int = NOBODY
 
 
@@ -106,7 +109,7 @@ class QuorumTrace:
             else:
                 if known.gave_up < before.epoch:
                     note("grant_pre_vote", before.epoch)
-                note("become_candidate", offset=len(known.log))
+                note("become_candidate", offset=len(known.log), epochs=tuple(known.log[-1:]))
         vote = quorum.election.voted_id
         if vote not in {NOBODY, quorum.node_id} and (quorum.epoch, vote) != (before.epoch, before.voted_id):
             note("grant_vote", offset=len(known.log), candidate=vote)
@@ -122,6 +125,8 @@ class QuorumTrace:
 
     def _observe_log(self, quorum: Quorum, known: Voter, note: Any) -> None:
         log, role = quorum.log, quorum.role
+        has_leader = isinstance(role, Leader) or (isinstance(role, Follower) and role.leader_id != NOBODY)
+        noted, old_position = len(self._changes), _position(known.log, len(known.log))
         start = self._unchanged(quorum, known)
         if start < len(known.log):
             note("truncate", offset=start, epochs=tuple(known.log[start:]))
@@ -130,16 +135,54 @@ class QuorumTrace:
             epochs = self._epochs(quorum, start)
             note("append" if isinstance(role, Leader) else "fetch", offset=start, epochs=tuple(epochs))
             known.log += epochs
+        if not has_leader and log.snapshot.offset == log.end_offset and len(self._changes) > noted:
+            self._backdate_snapshot(quorum.node_id, noted, old_position)
         fetched = known.fetched
         if isinstance(role, Leader):
             known.fetched = quorum.epoch, role.durable_end
-        elif isinstance(role, Follower) and role.leader_id != NOBODY:
+        elif has_leader:
             known.fetched = quorum.epoch, log.end_offset
         if fetched != known.fetched:
             note("acknowledge", offset=known.fetched[1])
         committed, known.high_watermark = known.high_watermark, quorum.high_watermark
         if isinstance(role, Leader) and quorum.high_watermark > committed:
             note("advance_high_watermark", offset=quorum.high_watermark)
+
+    def _backdate_snapshot(self, node_id: int, noted: int, old_position: tuple[int, int]) -> None:
+        """Move the changes from `noted` on, which install a snapshot, to the last epoch in which the voter has fetched.
+
+        Since then it has voted with its old log, which ended at `old_position`. The model compares the new log instead.
+        So nothing is moved if that could hide a wrong step. A correct vote for a candidate that lacks the snapshot is
+        left out: that candidate lacks committed records, and the model must reject its election anyway.
+        """
+        earlier, installed = self._changes[:noted], self._changes[noted:]
+        own = [(place, change) for place, change in enumerate(earlier) if change.voter == node_id]
+        epoch = max((change.epoch for _, change in own if change.action == "acknowledge"), default=None)
+        later = {place: change for place, change in own if epoch is not None and change.epoch > epoch}
+        # A quorum has the snapshot's records, and refuses its pre-votes to a voter without them.
+        if epoch is None or not later or any(change.action == "become_candidate" for change in later.values()):
+            return
+        requests = {
+            (change.epoch, change.voter): _position(change.epochs, change.offset)
+            for change in earlier
+            if change.action == "become_candidate"
+        }
+        votes = {
+            place: requests.get((change.epoch, change.candidate))
+            for place, change in later.items()
+            if change.action == "grant_vote"
+        }
+        log = self._voters[node_id].log
+        for place, request in reversed(votes.items()):
+            if request is None or request < old_position:
+                return
+            if request < _position(log, len(log)):
+                del earlier[place]
+            else:
+                earlier[place] = attrs.evolve(earlier[place], offset=len(log))
+        first = min(later)
+        earlier[first:first] = [attrs.evolve(change, epoch=epoch, time_ns=later[first].time_ns) for change in installed]
+        self._changes = earlier
 
     def _unchanged(self, quorum: Quorum, known: Voter) -> int:
         """How many of its known records the log still has. A snapshot of the leader may replace any number of them."""
@@ -200,7 +243,7 @@ class QuorumTrace:
             if not is_alone or epoch + 1 >= quorum.epoch:
                 return
             note("grant_pre_vote", epoch)
-            note("become_candidate", epoch + 1, offset=len(known.log))
+            note("become_candidate", epoch + 1, offset=len(known.log), epochs=tuple(known.log[-1:]))
             known.election = ElectionState(epoch + 1, NOBODY, quorum.node_id)
 
     def _forget_election(self, quorum: Quorum, known: Voter) -> None:
@@ -357,6 +400,11 @@ class WatchedQuorum:
         unchecked = {self._ended or AFTER_UNKNOWN_STEP: self._unchecked} if self._unchecked else {}
         parts = [self._trace.document(self._voters)]
         return [SubjectTrace(QuorumTrace.model, "", parts, self._checked, unchecked, self._ended, self._unknown)]
+
+
+def _position(epochs: Sequence[int], end: int) -> tuple[int, int]:
+    """What an election compares: the epoch of the last record, and the log end."""
+    return epochs[-1] if epochs else 0, end
 
 
 def _same(first: Sequence[int], second: Sequence[int]) -> int:
