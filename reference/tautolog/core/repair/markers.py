@@ -75,15 +75,18 @@ def planning(log: Log, segments: Sequence[Segment]) -> Steps[list[Marker]]:
 def _needs_at(log: Log, gap: range) -> Steps[list[_Need]]:
     """Return the transactions before a gap to which a replay would not give their outcome."""
     unended = yield from _unended_before(log, gap.start)
-    outcomes = {key: outcome for key, batch in unended.items() if (outcome := _outcome(log, batch)) is not None}
+    outcomes = {key: outcome for key, (_, last) in unended.items() if (outcome := _outcome(log, last)) is not None}
     following = yield from _next_after(log, gap, outcomes)
     needs = []
     for producer_id, outcome in outcomes.items():
         after = following.get(producer_id, _Next())
         may_continue = after.is_marker and outcome is ControlType.ABORT
-        # Another transaction's marker follows only if the gap has room for this marker and a record of that one.
-        if after.outcome is not outcome and not (may_continue and len(gap) == 1):
-            needs.append(_Need(may_continue, after.offset, producer_id, unended[producer_id].base_offset, outcome))
+        # Another transaction's marker follows only if the damage has room for this marker and a record of that one.
+        has_room = len(gap) > 1 or any(
+            gap.stop <= damage.start.offset < after.offset for damage in log.integrity.damages
+        )
+        if after.outcome is not outcome and (has_room or not may_continue):
+            needs.append(_Need(may_continue, after.offset, producer_id, unended[producer_id][0], outcome))
     return needs
 
 
@@ -106,15 +109,19 @@ def _outcome(log: Log, batch: Batch) -> ControlType | None:
     return None if is_open or states.was_aborted(batch) else ControlType.COMMIT
 
 
-def _unended_before(log: Log, offset: int) -> Steps[dict[int, Batch]]:
-    """Return the first batch of each transaction without a marker, between the previous damage and `offset`."""
-    unended: dict[int, Batch] = {}
+def _unended_before(log: Log, offset: int) -> Steps[dict[int, tuple[int, Batch]]]:
+    """Return the first offset and the last batch of each transaction without a marker, since the previous damage.
+
+    The last batch decides, because a discard of release 0.10 may have removed a marker between the two.
+    """
+    unended: dict[int, tuple[int, Batch]] = {}
 
     def note(batch: Batch, _records: Buffer) -> bool:
         if batch.is_control:
             unended.pop(batch.producer_id, None)
-        elif batch.is_transactional and batch.record_count:
-            unended.setdefault(batch.producer_id, batch)
+        elif batch.is_transactional:  # also an empty batch opens a transaction
+            first_offset, _ = unended.get(batch.producer_id, (batch.base_offset, batch))
+            unended[batch.producer_id] = first_offset, batch
         return True
 
     size, first_offset = 0, offset

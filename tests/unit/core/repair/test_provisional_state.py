@@ -303,3 +303,40 @@ def test_missing_segment_after_a_shortened_one_can_return():
         world.run(2000)
     assert_healed(world)
     assert world.problems(1) == []
+
+
+def test_record_of_the_next_transaction_may_be_in_a_later_gap():
+    world = with_segments([1], [(1, ABORT)], [2, (2, COMMIT)], [1], [(1, COMMIT)])
+    remove(world, 1, ".snapshot", bases=(1, 4))
+    discard(world, "1-1,t-0:4-4")
+    assert world.consume(0, committed=True) == ([2, 6], None)
+
+
+def test_discard_ends_a_transaction_whose_batch_compaction_has_emptied():
+    world = ModelledCluster(brokers=1, log_cleanup_policy="compact", log_cleaner_enable="false")
+    world.append(b"a", 1, transactional=True)
+    world.roll(1)
+    world.end(1, ABORT)
+    world.roll(1)
+    last_offset = world.append(b"b")
+    log = world.log(1)
+    log.local.config = log.config._replace(segment_bytes=100)  # so that the cleaner does not join the segments
+    for _ in range(40):
+        world.act(1, lambda broker: compact_some(log, broker.now))
+        world.run(5)
+    assert log.reader.batch_at(0).record_count == 0
+    remove(world, 1, ".snapshot", bases=(1,))
+    discard(world, "1-1")
+    assert world.consume(0, committed=True) == ([last_offset], None)
+
+
+def test_commit_without_a_marker_does_not_decide_for_the_next_transaction(monkeypatch):
+    world = with_segments([1], [(1, COMMIT)], [1], [2], [(1, ABORT), (2, COMMIT)])
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("tautolog.core.repair.markers._gaps", lambda *_: [])
+        remove(world, 1, bases=(1,))
+        discard(world, "1-1")
+    remove(world, 1, bases=(3,))
+    discard(world, "3-3")
+    remove(world, 1, ".snapshot", bases=())
+    assert 2 not in world.consume(0, committed=True)[0]
