@@ -197,6 +197,54 @@ def test_new_part_is_checked(change):
     assert story.rejection().startswith("advance_high_watermark(")
 
 
+def with_uninformed_leader(change):
+    """Broker 2 is elected, and has not heard of it when a new part begins. Only broker 1 has a third record."""
+    story = Story()
+    story.append(1, 1)
+    story.decide(leader=2)
+    story.decide(**change)
+    story.hear(1)
+    return story
+
+
+@pytest.mark.parametrize("change", [{"replicas": {1, 2, 3, 4}}, {"min_isr": 1}], ids=["move", "config"])
+@pytest.mark.parametrize(("end", "false_part"), [(2, ""), (1, "last < o")])
+def test_leader_may_learn_of_its_election_in_a_later_part(change, end, false_part):
+    story = with_uninformed_leader(change)
+    story.hear(2)
+    story.change(1, end=end)
+    story.count(1)
+    assert false_part in story.rejection()
+    assert story.rejection().partition("(")[0] == ("become_follower" if false_part else "")
+
+
+def test_leader_of_a_later_part_justifies_no_earlier_truncation():
+    story = with_uninformed_leader({"min_isr": 1})
+    story.change(1, end=2)
+    story.hear(2)
+    assert "follows(source, source)" in story.rejection()
+
+
+def test_leader_that_begins_in_a_later_part_commits_by_the_rules_of_that_part():
+    story = Story()
+    story.append(1, 1)
+    story.fetch(2)
+    story.decide(leader=2, isr={2}, elr={1}, active={2})
+    story.decide(min_isr=1, elr=set())
+    story.views[2] = story.views[2]._replace(high_watermark=3)
+    story.hear(2, 3)
+    story.fetch(3)
+    assert story.rejection() == ""
+
+
+def test_leader_may_resign_in_a_later_part():
+    story = Story()
+    story.decide(min_isr=1)
+    story.hear(1, 2, 3)
+    story.change(1, leader=-1)
+    assert story.rejection() == ""
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("fix", "action"),

@@ -8,7 +8,7 @@ those: none has any yet.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from itertools import takewhile
 from typing import Final, NamedTuple
@@ -137,13 +137,11 @@ class PartitionPart:
         self.decisions = decisions[first:end]
         self.following = decisions[end] if end < len(decisions) else None
         self.leaders = {decision.epoch: decision.leader for decision in self.decisions}
-        self.changes = [
+        self.changes = self._without_later_leadership(
             change
             for change in changes
-            if start.epoch <= change.epoch <= self.decisions[-1].epoch
-            and change.view.node_id in start.replicas
-            and not self._is_later(change.view)
-        ]
+            if start.epoch <= change.epoch <= self.decisions[-1].epoch and change.view.node_id in start.replicas
+        )
         if self.following is not None and self.following.epoch == self.decisions[-1].epoch:
             self.changes = _before_later_loss(self.changes, decisions, end)
         self.earlier: list[ReplicaChange] = []
@@ -163,6 +161,30 @@ class PartitionPart:
         self.selected = self._select(max((view.end for view in leading), default=0))
         """The offsets of the records in the trace."""
         self._logs: dict[tuple[object, ...], list[int]] = {}
+
+    def _without_later_leadership(self, changes: Iterable[ReplicaChange]) -> list[ReplicaChange]:
+        """Leave out what the last leader does once it knows a decision behind the part, except that it begins to lead.
+
+        It may learn of its election together with that decision. Its followers still compare their logs with its log.
+        """
+        last = self.decisions[-1]
+        kept: list[ReplicaChange] = []
+        has_begun = False
+        informed: set[tuple[int, int, int]] = set()
+        for change in changes:
+            view = change.view
+            leads = view.node_id == view.leader and view.epoch == last.epoch
+            leadership = view.node_id, view.process, view.epoch
+            if self._is_later(view):
+                informed.add(leadership)  # also after it has resigned
+            if leadership not in informed:
+                kept.append(change)
+            elif leads and not has_begun:
+                # Its commits and requests depend on the later decision.
+                view = view._replace(partition_epoch=last.partition_epoch, high_watermark=0, counted=(), proposal=None)
+                kept.append(change._replace(view=view))
+            has_begun = has_begun or leads
+        return kept
 
     def _is_later(self, view: ReplicaView) -> bool:
         """Whether this is a leader that already knows a decision behind the part."""
