@@ -282,9 +282,11 @@ class Compaction(Rule):
         if not repairs:
             _Rewrite(replica, replica.entries[first:last], after, self._began_ms[replica]).check()
         replica.committed.compacted = True
-        values = _values(replica) if repairs else {}
+        # The copy has never had the values of a segment that was missing, so its repair must change them.
+        compares = repairs and all(segment.size for segment in old)
+        values = _values(replica) if compares else {}
         replica.replace([*replica.entries[:first], *after, *replica.entries[max(first, last) :]])
-        if repairs and (changed := sorted(values.items() ^ _values(replica).items())):
+        if compares and (changed := sorted(values.items() ^ _values(replica).items())):
             replica.fail(f"a repair changes the value of the key {changed[0][0][:60]!r}", Guarantee.COMPACTION)
 
 
