@@ -9,6 +9,7 @@ output of the block before it, and `…` in it stands for any text. Each other b
 | `file: NAME`, `append: NAME` | any | writes it to the file, or to its end |
 | `edit: NAME` | `diff` | changes the file |
 | `start: NAME` | `sh` | runs it in another terminal, and leaves it running; a `text` block after it is a part of its output |
+| `ready`, beside `start` | `sh` | waits for the line with which `tautolog serve` says that it is ready |
 | `output: NAME` | `text` | waits until this terminal has printed it |
 | `repeat` | `sh` | runs it until it prints the `text` block after it, because a program in another terminal needs time |
 | `host: NAME, …` | any | does it on each of these hosts (`hosts.py`), which other hosts know as `NAME.example.com` |
@@ -40,7 +41,7 @@ else:  # as a script, it adds nothing to the path of the programs that it starts
 
 TIMEOUT_S = 300
 STEP = re.compile(r"^(?:<!-- ([^\n]*) -->\n)?```(\w*)\n(.*?)^```$|^<!-- ([^\n]*) -->$", re.DOTALL | re.MULTILINE)
-LANGUAGES = {"edit": "diff", "start": "sh", "repeat": "sh", "output": "text", "numbers vary": "text"}
+LANGUAGES = {"edit": "diff", "start": "sh", "ready": "sh", "repeat": "sh", "output": "text", "numbers vary": "text"}
 PORTS = (6379, 8080, 8081, 9092, 9093, 9094, 9095, 9100, 9404, 9405, 9406)
 
 
@@ -53,6 +54,9 @@ class Step(NamedTuple):
     marks: dict[str, str]
     language: str | None
     text: str
+
+
+READY = Step(0, {}, "text", "tautolog: ready on …\n")
 
 
 def steps(page):
@@ -79,7 +83,9 @@ def _problem(step, previous, text_before):
             return f"the text does not name the file {value}"
         if mark not in {"file", "append", "host", "not run"} and LANGUAGES.get(mark) != step.language:
             return f"`{mark}` is no mark for this block"
-        if not value and mark not in {"repeat", "numbers vary"}:
+        if mark == "ready" and "start" not in step.marks:
+            return "`ready` needs `start`"
+        if not value and mark not in {"ready", "repeat", "numbers vary"}:
             return f"`{mark}` needs a name or a reason"
     if _follows_command(step):
         return None if previous and previous.language == "sh" else "this output belongs to no command"
@@ -195,6 +201,8 @@ class Reader:
                     raise PageError(f"{name} is still running")
                 self.running.append(name)
                 self.terminals[name] = self.open(f"exec {step.text}")
+                if "ready" in step.marks:
+                    self.terminals[name].wait_until_it_shows(READY)
                 if shown:
                     self.terminals[name].wait_until_it_shows(shown)
             case {"output": name}:

@@ -84,6 +84,8 @@ def block(language, text, mark=""):
         (block("sh", "echo 1 lost") + block("text", "0 found", "numbers vary"), "but the commands print\n1 lost"),
         (block("sh", "echo ok\necho warning >&2") + block("text", "ok"), "but the commands print\nok\nwarning"),
         (block("sh", "echo in use", "start: broker") + block("text", "ready"), "but the terminal has\nin use"),
+        (block("sh", "echo in use", "start: broker; ready"), "but the terminal has\nin use"),
+        (block("sh", "true", "ready"), "`ready` needs `start`"),
         (
             block("sh", "sh -c 'trap \"exit 3\" INT; echo up; while :; do sleep 0.1; done'", "start: it")
             + block("text", "up"),
