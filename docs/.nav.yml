@@ -64,6 +64,7 @@ nav:
       - explanation/replication.md
       - reference/compatibility.md
       - reference/differences.md
+      - reference/losses.md
       - reference/removals.md
       - explanation/security.md
       - explanation/benchmarks.md

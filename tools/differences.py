@@ -109,7 +109,7 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "The cluster knows that such a loss is possible, and the partition's leader is offline",
             "OffsetFetch returns COORDINATOR_LOAD_IN_PROGRESS for "
-            "[a limited time](../how-to/run-a-broker.md#make-consumers-wait-for-an-absent-leader)",
+            "[a limited time](losses.md#make-consumers-wait-for-an-absent-leader)",
             "returns the committed offset",
             Why.LOSS,
         ),

@@ -34,7 +34,7 @@ One lost record, for example, is `vanished` for the checkers and `RECORDS_SURVIV
 
 Each section begins with what you may rely on, given `acks=all`, idempotent producers and no unclean election. With the
 server's default `--fsync interval`, a power cut can still
-[lose records and commits](../how-to/run-a-broker.md#choose-when-data-is-synced-to-the-disk). The section
+[lose records and commits](losses.md#after-a-power-cut). The section
 then names the known exceptions, and lists the tools and any models that check the guarantee:
 
 - **test-broker** is [`tautolog test-broker`](../how-to/test-a-broker.md), `KafkaMachine` and `Cluster`. They print the

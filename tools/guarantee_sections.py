@@ -20,7 +20,7 @@ LATE_REQUEST = (
     "With version 1 of transactions, a delayed request can break this guarantee "
     "([KAFKA-17754](stateful-test.md#kafka-17754))."
 )
-POWER_CUT = "../how-to/run-a-broker.md#what-a-power-cut-can-still-do"
+POWER_CUT = "losses.md#what-a-power-cut-can-still-do"
 SKIPS_AFTER_POWER_CUT = f"Without `--fsync always`, a consumer can [skip new records after a power cut]({POWER_CUT})."
 REUSED_OFFSETS = "If Kafka has lost records, a worker can [skip new ones](../explanation/workers.md#reused-offsets)."
 STORE_FAILOVER = (
@@ -52,8 +52,8 @@ PARTS: dict[str, dict[str, Section]] = {
             ),
             exceptions=(
                 "All replicas that have the record can lose it, or [be offline while a replica that has lost it is "
-                "elected](../explanation/replication.md#what-can-still-lose-a-record). A broker can [remove the last "
-                "copy](removals.md#when-the-last-copy-can-still-be-lost), for example because of a wrong clock. "
+                "elected](losses.md#too-few-copies). A broker can [remove the last "
+                "copy](losses.md#when-the-last-copy-can-still-be-lost), for example because of a wrong clock. "
                 f"{LATE_REQUEST} {REUSED_OFFSETS}"
             ),
         ),
@@ -67,8 +67,8 @@ PARTS: dict[str, dict[str, Section]] = {
             properties=("replication-healing.loss_is_known", "replication-disks.loss_is_reported"),
             exceptions=(
                 "It may not know of a loss [if all replicas return with older "
-                "copies](../decisions/0018-healing-never-destroys-a-good-copy.md#cost), or if the loss [looks like "
-                "normal operation](removals.md#when-the-last-copy-can-still-be-lost)."
+                "copies](losses.md#losses-that-health-understates-or-misses), or if the loss [looks like "
+                "normal operation](losses.md#when-the-last-copy-can-still-be-lost)."
             ),
         ),
         "skipped-record": Section(

@@ -45,7 +45,7 @@ it has set aside reach the synced end, because health names them and the corrupt
 them is a loss all the same.
 
 The last acknowledged batches are beyond the synced end, because no response waits for a second sync. If they are corrupted during a power
-cut, or removed after a crash, that passes for a torn write (`docs/reference/removals.md` says for how long). After a power cut, a replica
+cut, or removed after a crash, that passes for a torn write (`docs/reference/losses.md` says for how long). After a power cut, a replica
 therefore does not count as complete until an election has compared it with the others. A sole replica goes on.
 
 Each step looks at the files, gets a verdict from a pure function, and then acts. `tautolog fsck` runs the same steps on an overlay that
