@@ -24,7 +24,7 @@ UNCLEAR_NAMES = {
     **dict.fromkeys(("bury", "buried"), "delete, dead_letter"),
     **dict.fromkeys(("door", "dress", "essay", "told"), "a name that says what the thing does"),
 }
-"""Words that CONTRIBUTING.md bans from names -> what to write."""
+"""Metaphors that no name may contain -> what to write."""
 SELF = Path(__file__)
 
 
