@@ -7,7 +7,8 @@ A mutant switches off a guard, ignores an operand, moves a boundary by one, or l
 the survivors by cause and by file, each with a NAME that runs it alone. A sample has the same mutants in each commit
 that has their statements. An exception of the simulator or of a check does not count as noticed.
 
-The exit code is 1 if an example fails without a mutant, or if `--control` notices anything.
+The search runs once for all mutants, and forks wherever one would first differ (`forking.py`). 480 mutants need about
+25 CPU minutes on shared cores. The exit code is 1 if an example fails without a mutant, or if `--control` notices anything.
 """
 
 from __future__ import annotations
