@@ -23,6 +23,8 @@ PARTS = {
     "cold-reads": cold_reads.rows,
     "brokers": brokers.rows,
 }
+ONLY_SUMMARIZED = ("brokers",)
+"""The page has a sentence for these parts, and no table."""
 
 
 def main() -> None:
@@ -34,7 +36,7 @@ def main() -> None:
                 print(line, flush=True)
                 lines.append(line)
         print(f"\n{name} took {time.monotonic() - began:.0f} s\n", file=sys.stderr)
-        if options.write:
+        if options.write and name not in ONLY_SUMMARIZED:
             PAGE.write_text(with_table(PAGE.read_text(encoding="utf-8"), name, lines), encoding="utf-8")
 
 
@@ -60,7 +62,7 @@ def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.limits", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"these parts: {', '.join(PARTS)}")
     parser.add_argument("--scale", type=positive(float), default=1.0, metavar="FACTOR", help="multiplies all sizes")
-    parser.add_argument("--write", action="store_true", help=f"also put the tables into {PAGE.name}")
+    parser.add_argument("--write", action="store_true", help=f"also renew the tables that {PAGE.name} has")
     options = parser.parse_args()
     if unknown := [name for name in options.parts if name not in PARTS]:
         parser.error(f"there is no part {unknown[0]}: choose from {', '.join(PARTS)}")
