@@ -35,7 +35,12 @@ def create(world, name, replicas, least):
 
 def test_kinds_are_those_of_cluster_health():
     page = (Path(__file__).parents[3] / "docs" / "reference" / "cluster-operations.md").read_text("utf-8")
-    kinds = dict(re.findall(r"^\| `([a-z-]+)` \| (error|warning) \|", page, re.MULTILINE))
+    table = page.partition("| errors | warnings | details |\n")[2].partition("\n\n")[0]
+    kinds = {}
+    for row in table.splitlines():
+        errors, warnings = row.split("|")[1:3]
+        kinds |= dict.fromkeys(re.findall(r"`(.+?)`", errors), "error")
+        kinds |= dict.fromkeys(re.findall(r"`(.+?)`", warnings), "warning")
     assert kinds == health.SEVERITIES | {"unreachable": "error", "hanging-transaction": "error"}
 
 
