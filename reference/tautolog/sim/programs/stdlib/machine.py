@@ -3,6 +3,9 @@
 Each host is an idle machine with one program. Python has two ways to ask the kernel, and each has one table here: `_calls` has the
 functions, and `_files` what is in `/proc`, `/sys` and `/etc`. A file of `/proc` or `/sys` that is not in the table does not exist.
 
+The machine has the host's name, 16 GiB of memory and a 256 GiB disk. A program can change its limits and its priority,
+but that has no effect. A test can pin the number of processors with `processors=`, or by patching `os.cpu_count`.
+
 Process ids are above 5,000,000, which no real process has. The only other process is the parent, so `os.kill(earlier_pid, 0)` raises
 `ProcessLookupError`. `time.process_time` runs like `time.monotonic`.
 
