@@ -20,6 +20,12 @@ queue; `QUICK_MS` and `QUICK_REQUEST_BYTES` decide for `receiving`. In `response
 shares of `receiving` have no ceiling, and in `remote-reads` the share is a turn, because that size is never exceeded. Connections also
 take turns for room, for long checks, for the read threads and for the object store. `limits.py` has the sizes, also those of one
 connection, and `queued.max.bytes` is their sum.
+
+On a new connection, responses start with at most 1 MiB of records (8 MiB on an idle broker), and then grow.
+
+The caches for small requests are in no queue. They hold about 1 KiB for each connection and for each of 256 recent
+fetches (10 KiB with the longest names), 2 KiB for each partition, 2 MiB of recent responses, and 1 MiB more for each
+further version of Fetch in use.
 """
 
 from __future__ import annotations
