@@ -3,6 +3,10 @@
 A setting is *configured* if each new connection of Django has it. It applies only to Django's statements, and not to those on
 `message.transaction`. A setting is *inherited* if the application has changed it on Django's connection, as it does to choose a tenant. It
 stays as long as Django uses the message's connection, because the application may change it again there.
+
+PostgreSQL does not list custom settings such as `app.tenant`, so their names come from Django's statements, and from
+the functions and policies of the database. After the attempt, Django's connection is closed if it still holds an
+advisory lock, or if the handler has changed the tenant in or after a block with `after="transaction"`.
 """
 
 from __future__ import annotations
