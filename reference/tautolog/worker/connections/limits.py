@@ -10,6 +10,13 @@ A writer repeats a batch after POLICY_VIOLATION, and gives a record up only if t
 A closed connection is no refusal, however often it recurs: a gateway without its brokers closes it, too, and Kafka may
 have written the batch. So later requests get smaller, but no record is rejected, and the idempotent producer splits no
 batch that it has sent. Only the user's `max_request_size` says that a record can never be written.
+
+The other limits that vendors document need no inference:
+
+* Event Hubs throttles more than 4 commits a second for a partition. A worker makes up to 5, and waits or repeats them.
+* Event Hubs closes a connection that is idle for 240 s. A worker replaces it after 30 s.
+* MSK Serverless allows 100 MB in a request and 55 MB in a fetch. A worker sends 16 MiB and fetches 50 MiB at most.
+* MSK with IAM allows 4 new connections a second on its smallest brokers. A worker tries again after a second or two.
 """
 
 from __future__ import annotations
