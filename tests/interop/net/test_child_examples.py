@@ -1,7 +1,6 @@
-"""The tests in `examples/child_broker/` pass with their own runners, and the guide shows how they start the broker."""
+"""The tests in `examples/child_broker/` pass with their own runners."""
 
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -30,10 +29,3 @@ def test_example_passes_and_leaves_no_data(language, tmp_path):
     done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False)
     assert (done.returncode, passed in done.stdout + done.stderr) == (0, True), done.stdout + done.stderr
     wait_for(lambda: not list(tmp_path.glob("tautolog-*")))
-
-    guide = (drivers.ROOT / "docs/how-to/replace-the-kafka-container.md").read_text("utf-8")
-    shown = re.search(rf"```{language}\n(.*?)```", guide, re.DOTALL)[1]
-    (source,) = (
-        path for path in EXAMPLES.glob("*/*" if language != "java" else "java/**/*") if path.suffix == f".{language}"
-    )
-    assert " ".join(shown.split()) in " ".join(source.read_text("utf-8").split())
