@@ -17,6 +17,7 @@ from tautolog_checkers.kafka.rules import (
     SETTINGS,
     WHOLE_RUN,
     default_rules,
+    named_rules,
 )
 from tautolog_checkers.kafka.worker_events import WORKER
 
@@ -49,7 +50,11 @@ def test_every_name_and_setting_of_rules_is_in_the_reference():
     assert set(NAMED) <= page
     settings = ",".join(page)
     assert all(f"{name}=" in settings for name in SETTINGS)
-    assert set(NAMED.values()) <= page
+    text = (REFERENCE / "checkers.md").read_text("utf-8")
+    derived = re.findall(r"^\| `(\S+)` \| as `(\S+)`, plus `forbid=(\S+)` \|$", text, re.MULTILINE)
+    for name, base, added in derived:
+        assert named_rules(name).forbidden == named_rules(base).forbidden | set(added.split("+"))
+    assert {NAMED[name] for name in NAMED.keys() - {name for name, _, _ in derived}} <= page
 
 
 def test_every_event_and_field_of_workers_is_in_the_reference():
