@@ -112,13 +112,17 @@ def test_each_guarantee_has_one_section():
 def test_search_for_a_name_or_a_sentence_finds_its_section():
     entries = [
         *((name, name, sentence) for name, sentence in GUARANTEES.items()),
-        *((OF_CHECKERS[name], name, sentence) for name, sentence in ANOMALIES.items()),
         *((OF_SIMULATOR[member.name], member.name, member.value) for member in Guarantee),
         *((OF_APPLICATION_TEST[name], name, headline) for name in HEADLINES for headline in HEADLINES[name]),
     ]
     for guarantee, name, sentence in entries:
         assert f"`{name}`" in SECTIONS[guarantee]
         assert sentence.lower() in SECTIONS[guarantee].lower()
+
+
+def test_search_for_an_anomaly_finds_its_section():
+    """The checkers print the name beside the sentence, so the page needs only the name."""
+    assert [name for name in ANOMALIES if f"`{name}`" not in SECTIONS[OF_CHECKERS[name]]] == []
 
 
 def test_guarantees_that_a_late_request_excuses_name_that_exception():
