@@ -9,6 +9,7 @@ import pytest
 import redis
 
 from support.servers import redis_server as server
+from support.workers import until
 from tautolog.worker.errors import Reject
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress, StoreError, StoreUnavailable, open_store
 from tautolog.worker.store import redis as module
@@ -204,6 +205,86 @@ def test_unreachable_redis_gives_a_retriable_error(tmp_path, run):
     assert known(store, run) == [range(1)]
     run(store.close())
     own.stop()
+
+
+@pytest.fixture
+def restartable(tmp_path, run):
+    """A server that restarts from its last `SAVE`, a store in it, and the lease of a worker with "inbox"."""
+    if server.find() is None:
+        pytest.skip(server.MISSING)
+    own = server.RedisServer(tmp_path).start()
+    store = open_store(own.url, "shop")
+    run(store.open())
+    yield own, store, run(store.lease([str(ORDERS)], "worker", 60, force=True))
+    run(store.close())
+    own.stop()
+
+
+async def book(store, held, offset):
+    async with store.transaction(Progress({ORDERS: [range(offset, offset + 1)]}), held) as pipe:
+        pipe.rpush("booked", offset)
+
+
+async def restart(own):
+    """The event loop sees the end of the idle connections, so redis-py replaces them without an error."""
+    await asyncio.to_thread(own.kill)
+    await asyncio.to_thread(own.start)
+
+
+@pytest.mark.parametrize("first_call", ["transaction", "save", "renewal"])
+def test_older_snapshot_takes_no_write_until_the_partition_is_opened_again(restartable, run, first_call):
+    own, store, held = restartable
+    run(book(store, held, 0))
+    own.ask("SAVE")
+    run(book(store, held, 1))
+    run(restart(own))
+    if first_call == "renewal":
+        assert run(store.lease(held, "worker", 60)) == {}
+    else:
+        call = book(store, held, 2) if first_call == "transaction" else store.save(Progress({ORDERS: [range(2)]}), held)
+        with pytest.raises(LeaseLost, match="has lost writes"):
+            run(call)
+    assert run(store.lease(held, "worker", 60)) == {}
+    assert known(store, run) == [range(1)]
+    run(book(store, run(store.lease(held, "worker", 60, force=True)), 1))
+    assert own.ask("LRANGE", "booked", 0, -1) == ["0", "1"]
+
+
+def test_complete_snapshot_keeps_the_lease_of_concurrent_transactions(restartable, run):
+    own, store, held = restartable
+
+    async def book_all(offsets):
+        await asyncio.gather(*(book(store, held, offset) for offset in offsets), store.lease(held, "worker", 60))
+
+    run(book_all(range(50)))
+    own.ask("SAVE")
+    run(restart(own))
+    run(book_all(range(50, 100)))
+    assert run(store.lease(held, "worker", 60)) == held
+    assert known(store, run) == [range(100)]
+
+
+def test_loss_of_a_transaction_whose_response_was_lost_is_noticed(restartable, run):
+    own, _, _ = restartable
+
+    async def scenario():
+        async with Proxy(own.port) as proxy, open_store(proxy.url, "shop") as store:
+            held = await store.lease([str(ORDERS)], "next worker", 60, force=True)
+            await book(store, held, 0)
+            own.ask("SAVE")
+            proxy.breaks = "after"
+            await book(store, held, 1)
+            await restart(own)
+            with pytest.raises(LeaseLost, match="has lost writes"):
+                await until(lambda: passes(store.save(Progress({ORDERS: [range(2)]}), held)))
+
+    async def passes(call):
+        with contextlib.suppress(StoreUnavailable):  # the proxy has kept the connections
+            await call
+            return True
+        return False
+
+    run(scenario())
 
 
 def test_large_offsets_stay_exact(store, run):

@@ -1,8 +1,9 @@
-"""Redis returns at the same address: with all its data, with none, or with an older state. Only the last is a failover."""
+"""Redis returns at the same address: complete, empty, or with an older state. Only the last is a failover."""
 
 from __future__ import annotations
 
 import asyncio
+import random
 
 import pytest
 from aiokafka import AIOKafkaProducer
@@ -18,7 +19,7 @@ FAILOVER = "has lost writes"
 
 
 class Ledger:
-    """A worker whose handler sleeps for as many seconds as its payment says. `runs` has the offset and token of each call."""
+    """A handler sleeps for as many seconds as its payment says. `runs` has the offset and token of each call."""
 
     def __init__(self, world, guarantee):
         self.world = world
@@ -89,3 +90,71 @@ async def test_emptied_redis_repeats_no_message(world, idle_seconds, caplog):
     assert ledger.ended == list(range(5))
     assert await ledger.booked() == [3, 4]
     assert FAILOVER not in caplog.text
+
+
+async def snapshot(ledger):
+    async with Redis.from_url(ledger.redis.url) as client:
+        return {key: (max(await client.pttl(key), 0), await client.dump(key)) for key in sorted(await client.keys())}
+
+
+async def restore(ledger, keys, *, restart=True):
+    """Without the restart, all connections stay, as behind a proxy."""
+    async with Redis.from_url(ledger.redis.url) as client, client.pipeline() as pipe:
+        pipe.flushall()
+        for key, (left_ms, value) in keys.items():
+            if value is not None:  # or else it has expired during the snapshot
+                pipe.restore(key, left_ms, value)
+        await pipe.execute()
+    if restart:
+        ledger.redis.restart()
+
+
+@pytest.mark.parametrize(("restart", "later"), [(True, 3), (True, 0), (False, 3)], ids=["busy", "quiet", "proxy"])
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_writes_that_an_older_state_lacks_are_made_again_in_order(world, restart, later, caplog):
+    ledger = await Ledger(world, "inbox").start()
+    await ledger.book(3)
+    older = await snapshot(ledger)
+    await ledger.book(3)
+    await restore(ledger, older, restart=restart)
+    await ledger.send(later)
+    await asyncio.sleep(40)
+    assert await ledger.booked() == list(range(6 + later))
+    assert FAILOVER in caplog.text
+
+
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_older_state_is_noticed_by_an_owner_that_has_written_nothing(world):
+    """The state gets the lease of the new owner, as it does if a renewal happens to grant the same token again."""
+    ledger = await Ledger(world, "inbox").start()
+    await ledger.book(3)
+    older = await snapshot(ledger)
+    await ledger.book(3)
+    ledger.host.stop()
+    assert await world.until(lambda: not ledger.host.is_running, 10)
+    ledger.host.restart()
+    await asyncio.sleep(10)
+    held = {key: value for key, value in (await snapshot(ledger)).items() if b":holder:" in key}
+    assert held
+    await restore(ledger, older | held)
+    await asyncio.sleep(40)
+    assert await ledger.booked() == list(range(6))
+
+
+@simulated(seeds=seeds(2, 40), faults=())
+async def test_older_states_under_traffic_lose_and_repeat_nothing(world):
+    ledger = await Ledger(world, "inbox").start()
+    await ledger.book(1)
+    await ledger.send(30, seconds=0.05)
+    for _ in range(2):
+        begun = len(ledger.ended)
+        assert await world.until(lambda begun=begun: len(ledger.ended) > begun + 2, 60)
+        ledger.host.pause()  # a snapshot takes many calls
+        await asyncio.sleep(0.1)
+        older = await snapshot(ledger)
+        ledger.host.resume()
+        await asyncio.sleep(random.uniform(0.05, 0.4))
+        await restore(ledger, older)
+        await asyncio.sleep(1)
+    await asyncio.sleep(40)
+    assert await ledger.booked() == list(range(31))

@@ -3,6 +3,7 @@
 Each call is one Lua script, which Redis executes atomically. With the guarantee `inbox`, handlers add their commands to a `MULTI`
 pipeline that also saves the progress. Redis executes the whole pipeline, or nothing if another worker has taken over the partition.
 After a crash of Redis, its persistence settings decide which data survives: set `appendonly yes` for `inbox`.
+`redis_writes.py` says how the worker notices a loss.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ from tautolog.worker.store.commands import Commands, Queue
 from tautolog.worker.store.redis_errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
 from tautolog.worker.store.redis_outbox import RedisOutbox, member
 from tautolog.worker.store.redis_primary import primary_of
+from tautolog.worker.store.redis_writes import Writes
 
 log = logging.getLogger("tautolog.worker")
 
@@ -72,6 +74,7 @@ class RedisStore(Store):
         self._primary = primary_of(url, self._prefix)
         self._name = self._primary.name
         self._held: dict[str, int] = {}
+        self._writes: dict[str, Writes] = {}
         self._trusted: Redis | None = None
         self._save, self._seen, self._lease, self._reserve, self._release, self._outbox = map(
             self._primary.latest.register_script, (SAVE, SEEN, LEASE, RESERVE, RELEASE, OUTBOX)
@@ -122,10 +125,13 @@ class RedisStore(Store):
         return {ids[place - 1] for place in places}
 
     async def save(self, progress: Progress, held: Mapping[str, int] | None = None) -> None:
-        """Check the leases and save the progress in one script."""
-        lost = await self._run(self._save, *_arguments(progress, held or {}))
-        if lost:
-            raise LeaseLost(f"the lease on {lost} is held by another worker")
+        """Check the leases and save the progress in one script. Also raises `LeaseLost` if Redis has lost writes."""
+        expected = self._expected(held or {})
+        response = await self._run(self._save, *_arguments(progress, held or {}, expected))
+        if isinstance(response, str):
+            raise LeaseLost(f"the lease on {response} is held by another worker")
+        if older := self._compare(expected, response, progress):
+            raise LeaseLost(f"{self._name} has lost writes of {older[0]}")
 
     @asynccontextmanager
     async def transaction(self, progress: Progress, held: Mapping[str, int]) -> AsyncIterator[Pipeline]:
@@ -161,7 +167,8 @@ class RedisStore(Store):
             for command in queue.commands:
                 pipe.execute_command(*command.arguments)
             hold = ticket if progress.sent and queue.commands else None
-            pipe.eval(SAVE, 1, self._prefix, *_arguments(progress, {}, hold))
+            expected = self._expected(held)
+            pipe.eval(SAVE, 1, self._prefix, *_arguments(progress, {}, expected, hold))
             try:
                 async with self._server(client):
                     answers = await pipe.execute(raise_on_error=False)
@@ -170,6 +177,8 @@ class RedisStore(Store):
             except (StoreUnavailable, exceptions.WatchError):
                 await self._find_out(ticket, progress, held)
                 answers = []
+            if answers and not isinstance(answers[-1], Exception):
+                self._compare(expected, answers[-1], progress)
         finally:
             queue.open = False
             await _unwatch(pipe)
@@ -196,6 +205,7 @@ class RedisStore(Store):
             try:
                 async with self._server() as client:
                     await client.set(ticket, "void", ex=3600)
+                await self._with_lost_writes(held)  # it learns the count, which may include this transaction
                 known = await self.load(progress.finished)
                 break
             except StoreUnavailable:
@@ -209,12 +219,20 @@ class RedisStore(Store):
             raise StoreUnavailable(f"{self._name} did not execute a transaction")
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
-        """Take or renew the leases in one script."""
+        """Take or renew the leases in one script.
+
+        A lease is not renewed if Redis has lost writes under it. A quiet partition has no `save` that would notice.
+        """
         names = list(names)
         tokens = await self._run(self._lease, owner, int(seconds * 1000), int(force), *names) if names else []
         granted = {name: token for name, token in zip(names, tokens, strict=True) if token}
         if seconds < KEEP_IDS_SECONDS:  # longer leases belong to messages, not to this worker
             self._held |= granted
+        if force:  # with "inbox", the worker opens these partitions, and then reads what Redis has
+            await self._count_writes(granted)
+        else:
+            for name in await self._with_lost_writes(granted):
+                del granted[name]
         return granted
 
     async def reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
@@ -259,13 +277,52 @@ class RedisStore(Store):
             return await script(keys=[self._prefix], args=arguments, client=client)
 
     async def _check(self, held: Mapping[str, int]) -> None:
-        if not held:
-            return
-        async with self._server() as client:
-            holders = await client.mget(self._key("holder", name) for name in held)
-        for (name, token), holder in zip(held.items(), holders, strict=True):
-            if not str(holder).startswith(f"{token} "):
-                raise LeaseLost(f"the lease on {name} is held by another worker")
+        if held:
+            await self.save(Progress(), held)
+
+    async def _count_writes(self, names: Collection[str]) -> None:
+        """Begin to compare the writes of these partitions."""
+        async with self._server() as client, client.pipeline(transaction=False) as pipe:
+            for name in names:
+                pipe.incr(self._key("writes", name))
+            counts = await pipe.execute()
+        self._writes |= zip(names, map(Writes, counts), strict=True)
+
+    def _expected(self, names: Iterable[str]) -> dict[str, int]:
+        """Call this before a request. By its response, Redis may have acknowledged writes that came after it."""
+        return {name: self._writes[name].expected for name in names if name in self._writes}
+
+    async def _with_lost_writes(self, names: Iterable[str]) -> list[str]:
+        """Return the names of the partitions whose writes Redis has lost."""
+        if not (expected := self._expected(names)):
+            return []
+        counts = await self._run(self._save, *_arguments(Progress(), {}, expected))
+        return self._compare(expected, counts, Progress())
+
+    def _compare(self, expected: Mapping[str, int], counts: list[int], progress: Progress) -> list[str]:
+        """Note the response of `save.lua` to this progress. Return the partitions whose writes Redis has lost."""
+        older = [name for name, count in zip(expected, counts, strict=True) if count < expected[name]]
+        written = set(map(str, progress.partitions()))
+        for name, count in zip(expected, counts, strict=True):
+            writes = self._writes[name]
+            if name in older and not writes.is_lost:
+                writes.is_lost = True
+                self._distrust()
+            elif name in written and not older:
+                writes.acknowledge(count + 1)
+            else:
+                writes.see(count)
+        return older
+
+    def _distrust(self) -> None:
+        """Treat the server as a new primary at the next call."""
+        if self._trusted is not None:
+            self._trusted = None
+            log.warning(
+                "%s has lost writes that it had acknowledged, which counts as a failover; "
+                "if it was restarted, set appendonly yes",
+                self._name,
+            )
 
     async def _client(self) -> Redis:
         """Return the client of the primary. A new primary first takes the leases of this worker away.
@@ -343,7 +400,9 @@ def _refusal(queue: Queue, answers: list[Any]) -> PartlyRefused | None:
     )
 
 
-def _arguments(progress: Progress, held: Mapping[str, int], hold: str | None = None) -> tuple[str, int]:
+def _arguments(
+    progress: Progress, held: Mapping[str, int], writes: Mapping[str, int], hold: str | None = None
+) -> tuple[str, int]:
     """The arguments of `save.lua`."""
     partitions = {
         str(partition): {
@@ -360,6 +419,8 @@ def _arguments(progress: Progress, held: Mapping[str, int], hold: str | None = N
         for partition in progress.partitions()
     }
     document: dict[str, object] = {"held": held, "partitions": partitions, "ids": list(map(_member, progress.ids))}
+    if writes:
+        document["writes"] = list(writes.items())
     if progress.sent:
         document["sent"] = list(map(member, progress.sent))
     if hold:

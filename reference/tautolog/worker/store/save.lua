@@ -1,4 +1,5 @@
 -- Add progress to what is known, unless a lease was lost: then change nothing and answer its name.
+-- Otherwise return the number of writes of each partition in `progress.writes` before this one (redis_writes.py).
 -- KEYS[1]: what the group's keys begin with. ARGV: the progress as JSON, and how many seconds ids are kept.
 local group, progress, keep = KEYS[1], cjson.decode(ARGV[1]), tonumber(ARGV[2])
 
@@ -6,6 +7,16 @@ for name, token in pairs(progress.held) do
   local holder = redis.call('GET', group .. 'holder:' .. name) or ''
   if string.match(holder, '^%d+') ~= string.format('%.0f', token) then return name end
 end
+
+local counts, is_older = {}, false
+for index, writes in ipairs(progress.writes or {}) do -- [partition, the number that Redis has acknowledged]
+  local count = tonumber(redis.call('GET', group .. 'writes:' .. writes[1]))
+  -- An emptied Redis has nothing to compare, so its count continues.
+  counts[index] = count or redis.call('EXISTS', group .. 'partition:' .. writes[1]) == 0 and writes[2] or 0
+  is_older = is_older or counts[index] < writes[2]
+end
+-- A transaction names no lease. The commands of its handler are executed by now, so its progress must follow them.
+if is_older and next(progress.held) then return counts end
 
 -- The records of a handler: [topic, text]. outbox.lua describes the keys.
 if progress.sent then
@@ -102,3 +113,10 @@ if #progress.ids > 0 then
   end
   redis.call('SET', group .. 'ids', cjson.encode(tables))
 end
+
+for index, writes in ipairs(progress.writes or {}) do
+  if progress.partitions[writes[1]] and counts[index] >= writes[2] then -- an older state must not catch up
+    redis.call('SET', group .. 'writes:' .. writes[1], string.format('%.0f', counts[index] + 1))
+  end
+end
+return counts
