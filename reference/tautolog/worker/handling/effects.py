@@ -25,6 +25,7 @@ from tautolog.worker.group.offsets import to_ranges
 from tautolog.worker.handling.calls import AttemptFailed, Overdue, call
 from tautolog.worker.handling.dead_letters import DeadLetters, reason
 from tautolog.worker.handling.django_connections import call_and_tidy
+from tautolog.worker.handling.fencing_tokens import FencingTokens
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.ids import BUSY_SECONDS, Claim, Identity, Ids
 from tautolog.worker.handling.retries import FIRST_ATTEMPT
@@ -94,6 +95,7 @@ class Effects:
         self._threads = threads
         self._counters = counters
         self._cleanups = UndoneCleanups(store)
+        self._tokens = FencingTokens(store)
 
     async def run(self, job: Job, messages: list[Message], found: Mapping[Message, Identity] | None) -> None:
         """Call the handler for the messages that are no copies of finished ones. `found` has the messages with an id."""
@@ -178,6 +180,7 @@ class Effects:
 
     async def _run_claimed(self, job: Job, claim: Claim, skipped: int) -> None:
         if claim.messages:
+            await self._tokens.assign(job.partition, claim)
             await self._call_and_commit(job, claim)
         self._counters.finished += len(claim.messages)
         self._counters.skipped += skipped
