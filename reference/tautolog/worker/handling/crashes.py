@@ -1,14 +1,17 @@
 """Finds a message that ends the process: by `os._exit`, a segmentation fault, or the kernel's memory killer.
 
-A dead process cannot say which message killed it, and a write to the store before each attempt would make every worker slow. So a
-worker becomes careful step by step:
+A dead process cannot say which message killed it, and a write to the store before each attempt would make every worker
+slow. So a worker becomes careful step by step:
 
-1. The store knows that a partition is *open*, from its first attempt until the worker gives it back.
-2. If the next owner finds it open, there was a crash. For a while, this owner *marks* each attempt in the store before it begins.
-3. A message that is found marked is a *suspect*. It runs alone: no other handler of the process runs at the same time.
-4. If the process ends while a suspect runs alone, the crashes count as its failed attempts (`retries.resumed`).
+1. The store knows that a partition is *open*, from its first attempt until the worker gives it back. 2. If the next
+owner finds it open, there was a crash. For a while, this owner *marks* each attempt in the store before it begins. 3. A
+message that is found marked is a *suspect*. It runs alone: no other handler of the process runs at the same time. 4. If
+the process ends while a suspect runs alone, the crashes count as its failed attempts (`retries.resumed`).
 
 So a message is blamed for the third crash at the earliest, and never for one that another message may have caused.
+
+The marks belong to a group, but any handler can end the process. So all workers of an event loop share the turn to run
+alone, and so do the handlers that an earlier membership has left running.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence
+from weakref import WeakValueDictionary
 
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.handling.retries import Pending
@@ -30,8 +34,8 @@ doubles with each further crash."""
 LOOK_SECONDS = 0.02
 
 
-class Crashes:
-    """Keeps the marks of one worker.
+class Attempts:
+    """The attempts of all workers of an event loop.
 
     Attributes:
         running: The number of attempts. An attempt without `watch` must count itself.
@@ -39,9 +43,20 @@ class Crashes:
 
     """
 
-    def __init__(self, store: RetryingStore) -> None:
+    def __init__(self) -> None:
         self.running = 0
         self.turn = asyncio.Lock()
+
+
+# By event loop, because a lock of asyncio serves only one, and the processes of a simulation share this module.
+_ATTEMPTS = WeakValueDictionary[asyncio.AbstractEventLoop, Attempts]()
+
+
+class Crashes:
+    """Keeps the marks of one worker. It shares `attempts` with the other workers."""
+
+    def __init__(self, store: RetryingStore) -> None:
+        self.attempts = _ATTEMPTS.setdefault(asyncio.get_running_loop(), Attempts())
         self._store = store
 
     @contextlib.asynccontextmanager
@@ -53,7 +68,7 @@ class Crashes:
         watched = now < partition.marks.watched_until
         seconds = ALONE_SECONDS * 2 ** min(max(pending.crashes - 2, 0), 10)
         alone = await self._wait_for_turn(seconds if pending.crashes else None)
-        self.running += 1
+        self.attempts.running += 1
         ended, staying_alone = asyncio.Event(), None
         marked = watched or pending.crashes or (partition.marks.crashed and pending.attempt > 1)
         try:
@@ -66,7 +81,7 @@ class Crashes:
             partition.marks.careful = watched
             if alone:
                 staying_alone = asyncio.create_task(self._stay_alone(partition, marks, ended, seconds))
-                staying_alone.add_done_callback(lambda _: self.turn.release())
+                staying_alone.add_done_callback(lambda _: self.attempts.turn.release())
             try:
                 yield
             except Exception:
@@ -74,13 +89,13 @@ class Crashes:
                 raise
             await self._end(partition, offsets, ended, staying_alone)
         finally:
-            self.running -= 1
+            self.attempts.running -= 1
             if watched:
                 _watch_after_long_attempt(partition, now)
             if staying_alone:
                 staying_alone.cancel()
             elif alone:
-                self.turn.release()
+                self.attempts.turn.release()
 
     async def save(self, partition: Assigned, notes: Mapping[int, Note]) -> None:
         """Store these notes now. Attempts that wait at the same time share one write."""
@@ -96,18 +111,18 @@ class Crashes:
 
     async def _wait_for_turn(self, seconds: float | None) -> bool:
         """Wait while a suspect runs. With `seconds`, also wait for the end of all other attempts, and keep the turn if they end."""
-        await self.turn.acquire()
+        await self.attempts.turn.acquire()
         alone = False
         try:
             if seconds is not None:
                 for _ in range(int(seconds / LOOK_SECONDS)):
-                    if not self.running:
+                    if not self.attempts.running:
                         break
                     await asyncio.sleep(LOOK_SECONDS)
-                alone = not self.running
+                alone = not self.attempts.running
         finally:
             if not alone:
-                self.turn.release()
+                self.attempts.turn.release()
         return alone
 
     async def _stay_alone(

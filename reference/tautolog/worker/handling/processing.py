@@ -159,7 +159,7 @@ class Processor:
 
     async def _attempt(self, job: Job, messages: list[Message]) -> list[Message]:
         """Run the handler once, if it is due. Return the messages that are neither processed nor dead-lettered."""
-        partition, crashes = job.partition, self._crashes
+        partition, attempts = job.partition, self._crashes.attempts
         offsets = [message.offset for message in messages] if len(messages) > 1 else [messages[0].offset]
         pending = partition.pending.get(offsets[0], FIRST_ATTEMPT)
         job.runner.offsets = offsets
@@ -169,15 +169,15 @@ class Processor:
             if pending.letter is not None:  # this is decided: the handler must not run again
                 return await self._write_dead_letter(job, messages[0])
         try:
-            if pending is not FIRST_ATTEMPT or partition.marks.careful or crashes.turn.locked():
+            if pending is not FIRST_ATTEMPT or partition.marks.careful or attempts.turn.locked():
                 job.runner.waits_for = "the store, or the turn of a message that runs alone after a crash"
-                async with crashes.watch(partition, offsets, pending):
+                async with self._crashes.watch(partition, offsets, pending):
                     if not partition.revoked:
                         await self._handle(job, messages, pending.attempt, pending.repeats)
                         partition.finish_messages(offsets)
                         return []
                 raise Revoked
-            crashes.running += 1
+            attempts.running += 1
             try:
                 plain = self._plain and partition.token is None and not partition.subscription.outer
                 if plain and not _needs_checks(partition, messages):
@@ -187,7 +187,7 @@ class Processor:
                 else:
                     await self._handle(job, messages, 1)
             finally:
-                crashes.running -= 1
+                attempts.running -= 1
         except LeaseLost:
             await self._store.save(Progress(), partition.held)  # raises it again if the partition's lease is lost
             return restored(messages)  # only the lease on an id is lost: another worker has a copy of the message
