@@ -25,6 +25,8 @@ from support.sizes import seeds, size, sweep
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 from tautolog.worker.group import membership
+from tautolog.worker.group.handovers import Handovers
+from tautolog.worker.group.leases import Leases
 from tautolog.worker.handling import hangs
 from tautolog.worker.worker import mark_autoscaled, retire
 
@@ -407,8 +409,8 @@ def act_like_an_old_release(monkeypatch, host):
     async def all_free(_, names):
         return names
 
-    replace(membership.Leases, "free", all_free)
-    replace(membership.Handovers, "announced", lambda _, settings: settings)
+    replace(Leases, "free", all_free)
+    replace(Handovers, "announced", lambda _, settings: settings)
 
 
 def start_autoscaled(jobs, host, retires=lambda: False, stops=lambda: False):

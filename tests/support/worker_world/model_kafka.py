@@ -25,7 +25,7 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.world import World
 from tautolog.worker import running
 from tautolog.worker.connections import cluster, kafka
-from tautolog.worker.group import membership
+from tautolog.worker.group import clients
 from tautolog.worker.store import Store, open_store
 
 
@@ -48,7 +48,7 @@ class ModelKafka(Kafka):
         with ExitStack() as undo:
             for module, name, substitute in (
                 (kafka, "producer", partial(ModelProducer, self.cluster)),
-                (membership, "Member", partial(ModelMember, self.group)),
+                (clients, "Member", partial(ModelMember, self.group)),
                 (cluster, "BrokerConnection", partial(ModelConnection, self.cluster)),
                 (running, "open_store", self._open_store),
             ):

@@ -9,36 +9,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import uuid
-from collections.abc import Collection, Coroutine, Sequence
+from collections.abc import Collection, Sequence
 from concurrent.futures import Executor
 from functools import partial
-from typing import Any
 
 from aiokafka import TopicPartition
-from aiokafka.errors import InvalidGroupIdError, InvalidSessionTimeoutError, KafkaError
+from aiokafka.errors import KafkaError
 
 from tautolog.client.watchdog import Watchdog
 from tautolog.history.operations import Operations
-from tautolog.worker import settings
 from tautolog.worker.connections import kafka
-from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.connections.producer import Producer
-from tautolog.worker.connections.refusals import DENIED, describe
-from tautolog.worker.delay.delays import Delays
+from tautolog.worker.connections.refusals import describe
 from tautolog.worker.delay.topics import Names
 from tautolog.worker.errors import CutOff, WorkerError
 from tautolog.worker.group.assigned import Assigned, Job
-from tautolog.worker.group.fencing import Fencing
-from tautolog.worker.group.handovers import Handovers
+from tautolog.worker.group.clients import FATAL, Clients
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
-from tautolog.worker.group.member import Member, MemberIdentity
+from tautolog.worker.group.lifetime import Leaving, Routines
+from tautolog.worker.group.member import MemberIdentity
 from tautolog.worker.group.opening import Opener
 from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied, Owned
 from tautolog.worker.group.pauses import PauseChecks
 from tautolog.worker.group.saving import Saver
-from tautolog.worker.group.topics import Topics
 from tautolog.worker.group.unread import Unread
 from tautolog.worker.handling.dead_letters import DeadLetters
 from tautolog.worker.handling.ids import Ids
@@ -47,7 +39,7 @@ from tautolog.worker.handling.runners import Runners
 from tautolog.worker.monitoring import waits
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.monitoring.health import NO_STORE, NOT_JOINED, Health
-from tautolog.worker.monitoring.status import REPORT_SECONDS, Reporter, name_of
+from tautolog.worker.monitoring.status import REPORT_SECONDS, Reporter
 from tautolog.worker.options import Options
 from tautolog.worker.reading.fetching import Fetcher, Reactions
 from tautolog.worker.reading.reading import Reader, Source
@@ -68,9 +60,6 @@ HANDOVER_SECONDS = 5.0
 ASK_SECONDS, ANSWER_SECONDS = 1.0, 2.0
 """How often a worker with a long job asks its coordinator, and how long it waits for the answer. The sum of the two
 times is shorter than a session."""
-
-FATAL = (*DENIED, InvalidGroupIdError, InvalidSessionTimeoutError)
-"""Errors for which a retry does not help."""
 
 
 class Membership:
@@ -99,39 +88,26 @@ class Membership:
     ) -> None:
         self.joined, self.left = asyncio.Event(), asyncio.Event()
         self.cut_off: CutOff | None = None
+        self._leaving = Leaving()
+        self._routines = Routines()
         self._occupied = occupied
         self._options = options
         self._store = store
         self._history = history
-        self._name = name_of()
-        all_settings = settings.of(options, self._name)
-        self._admin = Admin(options.bootstrap, all_settings)
-        self._delays = Delays(options, delayed, all_settings, self._admin, counters, history, self.leave)
-        subscriptions = self._delays.subscriptions
-        self._cluster = KnownCluster(options.bootstrap, all_settings, subscriptions)
-        self._fencing = Fencing(options.group)
-        fences = options.guarantee.in_kafka or any(one.delayed for one in subscriptions.values())
-        unique = uuid.uuid4().hex[:8]
-        self._handovers = Handovers(int(unique, 16), needs_leases=options.guarantee.excludes_by_lease)
-        announced = self._handovers.announced(all_settings)
-        announced = self._fencing.announced(announced) if fences else announced
-        self._member = Member(options.bootstrap, options.group, subscriptions, announced, identity)
-        self._topics = Topics(subscriptions, self._cluster, self._member)
-        self._producer = Producer(options.bootstrap, settings.of_producer(options, self._name))
+        clients = self._clients = Clients(options, delayed, counters, history, identity, self._leaving)
         retrying = self._retrying = RetryingStore(store)
-        owner = f"{self._name}-{unique}"  # a restarted worker is another owner of leases
-        self._leases = Leases(retrying, owner)
+        self._leases = Leases(retrying, clients.owner)
         self._transactions = (
             Transactions(
                 options.group,
-                partial(self._fencing.start, partial(kafka.producer, options.bootstrap, options.kafka)),
+                partial(clients.fencing.start, partial(kafka.producer, options.bootstrap, options.kafka)),
                 retrying,
                 self._fail,
                 self._refused,
                 unbatched,
-                PauseChecks(options.group, options.bootstrap, all_settings, self._admin),
-                self._cluster,
-                all_settings["max_request_size"],
+                PauseChecks(options.group, options.bootstrap, clients.settings, clients.admin),
+                clients.cluster,
+                clients.settings["max_request_size"],
             )
             if options.guarantee.in_kafka
             else None
@@ -139,21 +115,23 @@ class Membership:
         self._opener = Opener(
             options.group,
             options.guarantee,
-            subscriptions,
-            self._cluster,
-            self._admin,
-            self._member,
+            clients.delays.subscriptions,
+            clients.cluster,
+            clients.admin,
+            clients.member,
             retrying,
             self._leases,
             self._transactions,
         )
-        self._fetcher = Fetcher(self._cluster, counters, Reactions(self.leave, self._truncated, self._opener.refresh))
-        saver = Saver(retrying, self._member, self._transactions, history, self._lose)
+        self._fetcher = Fetcher(
+            clients.cluster, counters, Reactions(self._leaving.begin, self._truncated, self._opener.refresh)
+        )
+        saver = Saver(retrying, clients.member, self._transactions, history, self._lose)
         self._runners = Runners(options.concurrency, retrying.available, options.subscriptions.values())
         self._processor = Processor(
             store=retrying,
             ids=Ids(retrying, self._leases if options.guarantee.leases else None),
-            dead_letters=DeadLetters(self._producer, options.group),
+            dead_letters=DeadLetters(clients.producer, options.group),
             group=options.group,
             outgoing=options.outgoing,
             guarantee=options.guarantee,
@@ -163,15 +141,13 @@ class Membership:
             counters=counters,
             history=history,
         )
-        self._reporter = Reporter(store, self._name, counters, self._runners, health)
+        self._reporter = Reporter(store, clients.name, counters, self._runners, health)
         self._owned = Owned(options, self._runners, saver, self._leases, self._transactions, occupied)
-        self._tasks: asyncio.TaskGroup
         self._assigned: list[TopicPartition] = []
         self._reported: list[TopicPartition] = []  # a rebalance does not take these away before its end
-        self._unread = Unread(options.group, self._cluster, self._admin, store, self._not_read)
+        self._unread = Unread(options.group, clients.cluster, clients.admin, store, self._not_read)
         self._reader = self._new_reader()
         self._reading: list[asyncio.Task[None]] = []
-        self._routines: dict[asyncio.Task[None], None] = {}
         self._of_group: list[asyncio.Task[None]] = []
         self._rebalancing = False
         self._reassigned = False  # after it has begun to leave
@@ -179,49 +155,46 @@ class Membership:
         self._outdated = asyncio.Event()
         self._lock = asyncio.Lock()
         self._stopping = stopping
-        self._leaving = asyncio.Event()
-        self._failure: WorkerError | None = None
-
-    def leave(self, failure: WorkerError | None = None) -> None:
-        """End the work. `run` ends when the running handlers have, and raises `failure` unless that is a `CutOff`."""
-        self._failure = self._failure or failure
-        self._leaving.set()
 
     async def run(self) -> None:
-        """Join the group, process messages until `leave` is called, and leave. A cancelled `run` leaves in the same way."""
+        """Join the group, process messages until a part decides to leave, and leave. A cancelled `run` leaves in the same way."""
         try:
-            async with contextlib.AsyncExitStack() as clients:
-                await self._start(clients)
-                async with asyncio.TaskGroup() as self._tasks:
+            async with contextlib.AsyncExitStack() as resources:
+                await self._clients.start(resources, self._opener.note_partitions)
+                async with asyncio.TaskGroup() as self._routines.tasks:
                     await self._work()
         except CutOff as error:
-            self._failure = error
+            self._leaving.failure = error
         finally:
             self._note_left()
-        if self._failure and not self.cut_off:
-            raise self._failure
+        if self._leaving.failure and not self.cut_off:
+            raise self._leaving.failure
 
     async def before_join(self) -> None:
         """Prepare all partitions for any assignment."""
         self._assigned, self._rebalancing = [], True
         await self._hand_over()
         busy = [one.topic_partition for one in self._owned.all if one.jobs.running or not one.lost]
-        self._handovers.busy = busy if self._handovers.agreed else ()  # or else they have had their time
+        self._clients.handovers.busy = (
+            busy if self._clients.handovers.agreed else ()
+        )  # or else they have had their time
 
     def assigned(self, assigned: Collection[TopicPartition]) -> None:
         """Start reading."""
         self._reported = sorted(assigned)
-        if self._had_new_ids and not self._fencing.agreed:  # a worker has joined that would not fence these producers
+        if (
+            self._had_new_ids and not self._clients.fencing.agreed
+        ):  # a worker has joined that would not fence these producers
             for one in self._owned.all if self._transactions else ():
                 one.lose()
-        self._had_new_ids = self._fencing.agreed
-        if self._handovers.busy and not self._handovers.agreed and self._routines:
+        self._had_new_ids = self._clients.fencing.agreed
+        if self._clients.handovers.busy and not self._clients.handovers.agreed and self._routines:
             for one in self._owned.all:
                 one.commit.allowed = one.topic_partition in assigned
-            self._begin(self._join_again())
+            self._routines.begin(self._join_again())
             return
         self._rebalancing = False
-        if self._leaving.is_set():
+        if self._leaving.begun.is_set():
             self._reassigned = True
             return
         if self._history:
@@ -232,33 +205,32 @@ class Membership:
         self._start_reading()
 
     async def _work(self) -> None:
-        self._runners.start(self._tasks, self._processor.process)
+        self._runners.start(self._routines.tasks, self._processor.process)
         of_group = self._watch_partitions(), self._watch_topics(), self._open_again()
         of_lag = self._unread.follow_kafka(), self._unread.follow_store()
-        self._of_group = list(map(self._begin, (*of_group, *of_lag, self._watch_coordinator())))
-        of_handlers = self._save(), self._renew_leases(), self._watch_handlers(), self._delays.run()
+        self._of_group = list(map(self._routines.begin, (*of_group, *of_lag, self._watch_coordinator())))
+        of_handlers = self._save(), self._renew_leases(), self._watch_handlers(), self._clients.delays.run()
         for routine in (*of_handlers, self._watch_stopping(), self._leave_early()):
-            self._begin(routine)
+            self._routines.begin(routine)
         try:
-            identified = self._begin(self._handovers.identify(self._retrying, self._options.store))
+            identified = self._routines.begin(self._clients.handovers.identify(self._retrying, self._options.store))
             await asyncio.wait([identified], timeout=HANDOVER_SECONDS)
-            self._of_group.append(self._begin(self._stay_in_group()))
-            await self._leaving.wait()
-            if isinstance(self._failure, CutOff):  # the next membership begins while long handlers run on
+            self._of_group.append(self._routines.begin(self._stay_in_group()))
+            await self._leaving.begun.wait()
+            if self._leaving.cut_off:  # the next membership begins while long handlers run on
                 await self._leave_group()
                 while self._owned.closing and not self._stopping.is_set():
                     with contextlib.suppress(TimeoutError):
                         await asyncio.wait_for(self._stopping.wait(), SAVE_SECONDS)
         finally:
-            self._leaving.set()
+            self._leaving.begin()
             try:
                 await self._end_handlers()
             finally:
                 self._owned.forget_all()
                 self._runners.stop()
                 self._reporter.close()
-                for task in self._routines:
-                    task.cancel()
+                self._routines.cancel()
 
     async def _end_handlers(self) -> None:
         """Give the handlers `stop_seconds`, and save and commit what they have finished."""
@@ -275,17 +247,17 @@ class Membership:
         async with self._lock:
             await self._stop_reading()
             if self._owned.all:
-                await (self._owned.suspend() if self._handovers.agreed else self._owned.drain())
+                await (self._owned.suspend() if self._clients.handovers.agreed else self._owned.drain())
             if self._owned.all:
-                await asyncio.wait([self._begin(self._owned.hand_over())], timeout=HANDOVER_SECONDS)
+                await asyncio.wait([self._routines.begin(self._owned.hand_over())], timeout=HANDOVER_SECONDS)
             for partition in self._owned.all:
                 partition.commit.allowed = False
 
     async def _join_again(self) -> None:
         """End the work on the partitions that the leader has left here for that, and let the group assign them anew."""
         await self._hand_over()
-        if not self._leaving.is_set():
-            self._member.join_again()
+        if not self._leaving.begun.is_set():
+            self._clients.member.join_again()
 
     async def _leave_group(self) -> None:
         """Let the other workers have the partitions. If they can wait for long handlers, this does not."""
@@ -294,42 +266,20 @@ class Membership:
         for routine in self._of_group:
             routine.cancel()
         self._reporter.leave()
-        self._begin(self._opener.release_unopened())
+        self._routines.begin(self._opener.release_unopened())
         await asyncio.wait(self._of_group)
-        await self._member.leave()
+        await self._clients.member.leave()
         self._note_left()
 
-    def _begin(self, routine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Start a task that is cancelled at the end of the membership."""
-        task = self._tasks.create_task(routine)
-        self._routines[task] = None
-        task.add_done_callback(self._routines.pop)
-        return task
-
     def _note_left(self) -> None:
-        self.cut_off = self._failure if isinstance(self._failure, CutOff) else None
+        self.cut_off = self._leaving.cut_off
         self.left.set()
-
-    async def _start(self, clients: contextlib.AsyncExitStack) -> None:
-        clients.callback(self._cluster.close)
-        clients.callback(self._delays.close)
-        clients.callback(self._admin.close)
-        clients.push_async_callback(self._producer.close)
-        clients.push_async_callback(self._member.leave)
-        try:
-            await self._cluster.refresh()
-            await self._opener.note_partitions()
-            if await self._delays.prepare():
-                await self._cluster.refresh()
-            await self._producer.start()
-        except FATAL as error:
-            raise WorkerError(f"this worker cannot start: {describe(error)}") from error
-        except KafkaError as error:
-            raise CutOff(describe(error)) from error
 
     def _new_reader(self) -> Reader:
         options = self._options
-        return Reader(self._cluster, self._fetcher, self._runners.put, options.in_flight, options.in_flight_bytes)
+        return Reader(
+            self._clients.cluster, self._fetcher, self._runners.put, options.in_flight, options.in_flight_bytes
+        )
 
     def _start_reading(self) -> None:
         """Read the assigned partitions.
@@ -342,10 +292,10 @@ class Membership:
         self._opener.keep_truncations(assigned)
         sources, self._reader = self._reader.sources, self._new_reader()
         for name, partition in owned.open.items():
-            self._delays.attach(partition)
+            self._clients.delays.attach(partition)
             self._reader.keep(sources[name])
-        routines = self._open(), self._reader.run(), self._delays.move(self._assigned, self._fencing)
-        self._reading = [self._tasks.create_task(routine) for routine in routines]
+        routines = self._open(), self._reader.run(), self._clients.delays.move(self._assigned, self._clients.fencing)
+        self._reading = [self._routines.tasks.create_task(routine) for routine in routines]
 
     async def _stop_reading(self) -> None:
         for task in self._reading:
@@ -368,7 +318,7 @@ class Membership:
         """Join the group again after a failed transaction. Then the partition continues at its committed offset."""
         partition.lose()
         if partition.commit.allowed:  # or else the next owner may have fenced its producer, as it should
-            self.leave(CutOff(reason))
+            self._leaving.begin(CutOff(reason))
         else:
             self._outdated.set()
 
@@ -380,28 +330,28 @@ class Membership:
     def _leave_if_assigned(self, partition: Assigned) -> None:
         """Join the group again if there was no rebalance: the lease is lost, but no other worker reads the partition."""
         if partition in self._owned.open.values():
-            self.leave(CutOff(f"the store has lost the lease on {partition}"))
+            self._leaving.begin(CutOff(f"the store has lost the lease on {partition}"))
 
     async def _open(self) -> None:
         """Open the assigned partitions, and give each to the reader."""
         waiting = list(self._assigned)
         await self._opener.release_unopened()
         while waiting:
-            if self._cluster.settings["auto_offset_reset"] != "latest":
+            if self._clients.cluster.settings["auto_offset_reset"] != "latest":
                 self.joined.set()  # with "latest", a message is sure to be read only when its partition is open
             try:
                 await self._resume()
                 free = [one for one in waiting if one not in self._owned.open and one not in self._occupied]
                 for opened in await self._opener.open(free):
                     self._owned.open[opened.partition.topic_partition] = opened.partition
-                    self._delays.attach(opened.partition)
+                    self._clients.delays.attach(opened.partition)
                     self._reader.add(*opened)
             except FATAL as error:
-                self.leave(WorkerError(f"the partitions cannot be opened: {describe(error)}"))
+                self._leaving.begin(WorkerError(f"the partitions cannot be opened: {describe(error)}"))
             except WorkerError as error:
-                self.leave(error)
+                self._leaving.begin(error)
             except KafkaError as error:
-                self._cluster.report(error)
+                self._clients.cluster.report(error)
             if waiting := [one for one in waiting if not (its := self._owned.open.get(one)) or its.jobs.suspended]:
                 positioned = self._opener.leased | self._opener.unvalidated
                 if all(one in positioned or one in self._occupied for one in waiting):
@@ -427,9 +377,9 @@ class Membership:
 
     def _look_for_new_topics(self) -> None:
         for partition, source in self._sources():
-            topic = self._cluster.topics.get(partition.topic)
+            topic = self._clients.cluster.topics.get(partition.topic)
             if topic is not None and topic.uuid != source.uuid:
-                self._cluster.warn(
+                self._clients.cluster.warn(
                     f"topic {partition.topic} was deleted and created again: the worker reads the new one"
                 )
                 source.partition.lose()  # its offsets must not be committed to the new topic
@@ -447,42 +397,44 @@ class Membership:
             self._outdated.clear()
             if assigned := self._assigned:
                 await self._stop_reading()
-                if self._assigned is assigned and not self._leaving.is_set():
+                if self._assigned is assigned and not self._leaving.begun.is_set():
                     self._start_reading()
 
     async def _watch_topics(self) -> None:
         try:
-            await self._topics.follow(self._look_for_new_topics)
+            await self._clients.topics.follow(self._look_for_new_topics)
         except WorkerError as error:
-            self.leave(error)
+            self._leaving.begin(error)
 
     async def _watch_stopping(self) -> None:
         await self._stopping.wait()
-        self.leave()
+        self._leaving.begin()
 
     async def _leave_early(self) -> None:
         """A worker that stops stays in its group for its last commits, but not if others would wait for its long handlers."""
-        await self._leaving.wait()
-        while not isinstance(self._failure, CutOff) and not self.left.is_set():
+        await self._leaving.begun.wait()
+        while not self._leaving.cut_off and not self.left.is_set():
             await asyncio.sleep(PAUSE_SECONDS)
             is_wanted = self._runners.running and (self._reassigned or await self._has_colleagues())
-            if is_wanted and self._handovers.agreed and not self._rebalancing:  # a rebalance may bring any member
+            if (
+                is_wanted and self._clients.handovers.agreed and not self._rebalancing
+            ):  # a rebalance may bring any member
                 await self._leave_group()
 
     async def _has_colleagues(self) -> bool:
         with contextlib.suppress(StoreError):
-            return any(report.worker != self._name for report in await self._store.workers())
+            return any(report.worker != self._clients.name for report in await self._store.workers())
         return False
 
     async def _stay_in_group(self) -> None:
         try:
-            await self._member.run(self)
+            await self._clients.member.run(self)
         except FATAL as error:
-            self.leave(WorkerError(f"group {self._options.group} refuses this worker: {describe(error)}"))
+            self._leaving.begin(WorkerError(f"group {self._options.group} refuses this worker: {describe(error)}"))
         except KafkaError as error:
-            self.leave(CutOff(f"this worker is not in the group {self._options.group}: {error}"))
+            self._leaving.begin(CutOff(f"this worker is not in the group {self._options.group}: {error}"))
         except WorkerError as error:
-            self.leave(error)
+            self._leaving.begin(error)
 
     async def _watch_coordinator(self) -> None:
         """Keep the partitions of long jobs while the group may expel this worker. It would learn of that too late."""
@@ -493,7 +445,7 @@ class Membership:
             if long := [job.partition.topic_partition for job in running & before]:
                 try:
                     async with asyncio.timeout(ANSWER_SECONDS):
-                        await self._admin.committed(self._options.group, [min(long)])
+                        await self._clients.admin.committed(self._options.group, [min(long)])
                 except (KafkaError, TimeoutError):
                     await self._owned.keep_busy()
 
@@ -523,7 +475,7 @@ class Membership:
                 self._cancel_before_leases_end()
             self._reporter.look_for_hangs()
             if late := self._owned.enforce_deadlines():
-                self._begin(self._owned.give_up(late))
+                self._routines.begin(self._owned.give_up(late))
 
     def _cancel_before_leases_end(self) -> None:
         for partition in self._owned.all:
@@ -543,13 +495,13 @@ class Membership:
         while True:
             await asyncio.sleep(REPORT_SECONDS)
             unopened = set(self._assigned) - self._owned.open.keys() - self._opener.leased
-            expected = self._retrying.available.is_set() and not self._leaving.is_set()
+            expected = self._retrying.available.is_set() and not self._leaving.begun.is_set()
             stalled = sorted(one for one in unopened if expected and one not in self._occupied)
-            reading = self._assigned and not self._leaving.is_set()
+            reading = self._assigned and not self._leaving.begun.is_set()
             answers = dict.fromkeys(stalled, -1) | (self._reader.answers() if reading else {})
             if silent := watchdog.silent(asyncio.get_running_loop().time(), answers):
                 names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in silent)
-                self.leave(
+                self._leaving.begin(
                     CutOff(
                         f"no broker has responded for {names} in {SILENCE_SECONDS:g} s: this worker leaves the group"
                     )
@@ -574,7 +526,7 @@ class Membership:
                     runnable[name] = 0
             if wait := self._wait_of(partition, source) or (source and stalled.get(source.partition)):
                 found[name] = wait
-        is_joining = self._rebalancing or not (self.joined.is_set() or self._cluster.missing)
+        is_joining = self._rebalancing or not (self.joined.is_set() or self._clients.cluster.missing)
         without_partitions = {"this worker": self._outage() or waits.REBALANCE} if is_joining and not found else {}
         wait_log.note(found | without_partitions)
         await self._reporter.report(
@@ -586,7 +538,7 @@ class Membership:
                 if source.partition.subscription.breaker
             },
             ends=ends,
-            waiting=self._delays.waiting(),
+            waiting=self._clients.delays.waiting(),
             waits={name: wait.what for name, wait in found.items()},
             paused=self._why_paused(),
             not_ready=self._why_not_ready(),
@@ -599,17 +551,17 @@ class Membership:
     def _outage(self) -> waits.Wait | None:
         if not self._retrying.available.is_set():
             return waits.STORE
-        return waits.KAFKA if self._topics.unreachable else None
+        return waits.KAFKA if self._clients.topics.unreachable else None
 
     def _wait_of(self, partition: TopicPartition, source: Source | None) -> waits.Wait | None:
         """What a partition waits for outside of its own messages."""
-        if self._leaving.is_set():
+        if self._leaving.begun.is_set():
             return waits.STOP
         if wait := self._outage() or (waits.REBALANCE if self._rebalancing else None):
             return wait
         if source is None and (partition in self._occupied or partition in self._opener.leased):
             return waits.OWN_HANDLER if partition in self._occupied else waits.LAST_OWNER
-        if self._cluster.leader(partition).node < 0:
+        if self._clients.cluster.leader(partition).node < 0:
             return waits.LEADER
         if source is None or source.end is None or source.partition.revoked or source.partition.jobs.suspended:
             return waits.OPENING
@@ -617,11 +569,11 @@ class Membership:
         return None if pause is None else waits.Wait(f"Kafka: {pause.why}", None)
 
     def _why_not_ready(self) -> str | None:
-        if self._leaving.is_set():
+        if self._leaving.begun.is_set():
             return "it is leaving its group"
         if not self._retrying.available.is_set():
             return NO_STORE
-        if self._topics.unreachable:
+        if self._clients.topics.unreachable:
             return "Kafka is not responding"
         return None if self.joined.is_set() else NOT_JOINED
 
