@@ -16,7 +16,7 @@ from support.workers import Environment, running, until
 from tautolog.console import workers as console
 from tautolog.worker import Message, TestClient, Worker
 from tautolog.worker import running as runs_of_workers
-from tautolog.worker.group import membership
+from tautolog.worker.group import work
 from tautolog.worker.store import (
     DeadLetter,
     Known,
@@ -406,7 +406,7 @@ def test_deadlock_and_broken_connection_are_no_failures_of_a_message(shop, broke
 
 
 def test_messages_whose_transactions_the_database_has_lost_are_processed_again_in_order(shop, broker, monkeypatch):
-    monkeypatch.setattr(membership, "LOST_SECONDS", 0.01)
+    monkeypatch.setattr(work, "LOST_SECONDS", 0.01)
     monkeypatch.setattr(runs_of_workers, "REJOIN_SECONDS", 0.01)
     env, runs = Environment(broker.bootstrap), []
     worker = env.worker(guarantee="inbox", store=shop.schema.url + "&application_name=lost")

@@ -12,7 +12,7 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 
 from support.workers import Environment, running, until
 from tautolog.worker import running as worker_running
-from tautolog.worker.group import membership
+from tautolog.worker.group import work
 from tautolog.worker.handling.ids import key_of
 from tautolog.worker.store import Progress
 from tautolog.worker.store.sqlite import SqliteStore
@@ -257,7 +257,7 @@ def test_lost_lease_on_an_id_does_not_stop_the_partition(env, tmp_path):
 
 def test_worker_reads_a_partition_again_after_the_store_has_lost_its_lease(env, tmp_path, monkeypatch):
     """No other worker owns the partition, so there is no rebalance."""
-    monkeypatch.setattr(membership, "LOST_SECONDS", 0.1)
+    monkeypatch.setattr(work, "LOST_SECONDS", 0.1)
     monkeypatch.setattr(worker_running, "REJOIN_SECONDS", 0.1)
     env.partitions = 1
     path = f"{tmp_path}/state.db"

@@ -30,7 +30,7 @@ from tautolog.protocol.records.batch import LOG_APPEND_TIME
 from tautolog.protocol.records.codecs import Codec
 from tautolog.protocol.records.record import Record
 from tautolog.worker import Message, Worker, running
-from tautolog.worker.group import leases, membership
+from tautolog.worker.group import leases, work
 
 pytestmark = pytest.mark.slow
 
@@ -230,7 +230,7 @@ class Positions(Scenario):
 
     def _lost_lease(self) -> None:
         """No other worker has the partition, so no rebalance helps."""
-        self.shorten(membership, RENEW_SECONDS=0.3, LOST_SECONDS=0.3)
+        self.shorten(work, RENEW_SECONDS=0.3, LOST_SECONDS=0.3)
         self.shorten(leases, LEASE_SECONDS=0.5)
         self.shorten(running, REJOIN_SECONDS=0.1)
         self.settings["guarantee"] = self.draws.pick(["lease", "inbox"])

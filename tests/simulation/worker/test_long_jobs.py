@@ -24,7 +24,7 @@ from redis.asyncio import Redis
 from support.sizes import seeds, size, sweep
 from tautolog.testing import simulated
 from tautolog.worker import Worker
-from tautolog.worker.group import membership
+from tautolog.worker.group import membership, work
 from tautolog.worker.group.handovers import Handovers
 from tautolog.worker.group.leases import Leases
 from tautolog.worker.handling import hangs
@@ -247,7 +247,7 @@ async def test_thread_keeps_its_partition_if_the_group_expels_its_worker(world, 
 @pytest.mark.parametrize("guarantee", size(["inbox"], ["inbox", "lease"]))
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_thread_keeps_a_partition_whose_lease_the_store_has_lost(world, monkeypatch, guarantee):
-    monkeypatch.setattr(membership, "LOST_SECONDS", 1)
+    monkeypatch.setattr(work, "LOST_SECONDS", 1)
     jobs = await Jobs(world, guarantee, "plain").prepare(partitions=1)
     await jobs.send((0, b"k", 14))
     jobs.start("first")

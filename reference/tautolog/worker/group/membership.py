@@ -11,31 +11,23 @@ import contextlib
 import logging
 from collections.abc import Collection, Sequence
 from concurrent.futures import Executor
-from functools import partial
 
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
 from tautolog.client.watchdog import Watchdog
 from tautolog.history.operations import Operations
-from tautolog.worker.connections import kafka
 from tautolog.worker.connections.refusals import describe
 from tautolog.worker.delay.topics import Names
 from tautolog.worker.errors import CutOff, WorkerError
-from tautolog.worker.group.assigned import Assigned, Job
+from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.clients import FATAL, Clients
-from tautolog.worker.group.leases import RENEW_SECONDS, Leases
 from tautolog.worker.group.lifetime import Leaving, Routines
 from tautolog.worker.group.member import MemberIdentity
 from tautolog.worker.group.opening import Opener
-from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied, Owned
-from tautolog.worker.group.pauses import PauseChecks
-from tautolog.worker.group.saving import Saver
+from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied
 from tautolog.worker.group.unread import Unread
-from tautolog.worker.handling.dead_letters import DeadLetters
-from tautolog.worker.handling.ids import Ids
-from tautolog.worker.handling.processing import Processor
-from tautolog.worker.handling.runners import Runners
+from tautolog.worker.group.work import SAVE_SECONDS, Work
 from tautolog.worker.monitoring import waits
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.monitoring.health import NO_STORE, NOT_JOINED, Health
@@ -43,23 +35,15 @@ from tautolog.worker.monitoring.status import REPORT_SECONDS, Reporter
 from tautolog.worker.options import Options
 from tautolog.worker.reading.fetching import Fetcher, Reactions
 from tautolog.worker.reading.reading import Reader, Source
-from tautolog.worker.sending.transactions import Transactions
 from tautolog.worker.store import Store, StoreError
-from tautolog.worker.store.retrying import RetryingStore
 
 log = logging.getLogger("tautolog.worker")
 
-SAVE_SECONDS = 0.2
 RETRY_SECONDS = 0.5
 SILENCE_SECONDS = 60.0
 """The worker leaves the group if no broker answers its fetches of a partition for this time."""
-LOST_SECONDS = 10.0
-"""The worker joins the group again if it still has a partition this long after it lost the lease."""
 HANDOVER_SECONDS = 5.0
 """A rebalance waits this long for the store and for the commits. Then they go on beside it."""
-ASK_SECONDS, ANSWER_SECONDS = 1.0, 2.0
-"""How often a worker with a long job asks its coordinator, and how long it waits for the answer. The sum of the two
-times is shorter than a session."""
 
 
 class Membership:
@@ -95,22 +79,8 @@ class Membership:
         self._store = store
         self._history = history
         clients = self._clients = Clients(options, delayed, counters, history, identity, self._leaving)
-        retrying = self._retrying = RetryingStore(store)
-        self._leases = Leases(retrying, clients.owner)
-        self._transactions = (
-            Transactions(
-                options.group,
-                partial(clients.fencing.start, partial(kafka.producer, options.bootstrap, options.kafka)),
-                retrying,
-                self._fail,
-                self._refused,
-                unbatched,
-                PauseChecks(options.group, options.bootstrap, clients.settings, clients.admin),
-                clients.cluster,
-                clients.settings["max_request_size"],
-            )
-            if options.guarantee.in_kafka
-            else None
+        self._work = Work(
+            options, clients, store, threads, counters, history, unbatched, occupied, self._leaving, self._routines
         )
         self._opener = Opener(
             options.group,
@@ -119,30 +89,14 @@ class Membership:
             clients.cluster,
             clients.admin,
             clients.member,
-            retrying,
-            self._leases,
-            self._transactions,
+            self._work.store,
+            self._work.leases,
+            self._work.transactions,
         )
         self._fetcher = Fetcher(
             clients.cluster, counters, Reactions(self._leaving.begin, self._truncated, self._opener.refresh)
         )
-        saver = Saver(retrying, clients.member, self._transactions, history, self._lose)
-        self._runners = Runners(options.concurrency, retrying.available, options.subscriptions.values())
-        self._processor = Processor(
-            store=retrying,
-            ids=Ids(retrying, self._leases if options.guarantee.leases else None),
-            dead_letters=DeadLetters(clients.producer, options.group),
-            group=options.group,
-            outgoing=options.outgoing,
-            guarantee=options.guarantee,
-            threads=threads,
-            run=self._runners.put,
-            lost=self._lose,
-            counters=counters,
-            history=history,
-        )
-        self._reporter = Reporter(store, clients.name, counters, self._runners, health)
-        self._owned = Owned(options, self._runners, saver, self._leases, self._transactions, occupied)
+        self._reporter = Reporter(store, clients.name, counters, self._work.runners, health)
         self._assigned: list[TopicPartition] = []
         self._reported: list[TopicPartition] = []  # a rebalance does not take these away before its end
         self._unread = Unread(options.group, clients.cluster, clients.admin, store, self._not_read)
@@ -152,7 +106,6 @@ class Membership:
         self._rebalancing = False
         self._reassigned = False  # after it has begun to leave
         self._had_new_ids = False
-        self._outdated = asyncio.Event()
         self._lock = asyncio.Lock()
         self._stopping = stopping
 
@@ -162,7 +115,7 @@ class Membership:
             async with contextlib.AsyncExitStack() as resources:
                 await self._clients.start(resources, self._opener.note_partitions)
                 async with asyncio.TaskGroup() as self._routines.tasks:
-                    await self._work()
+                    await self._take_part()
         except CutOff as error:
             self._leaving.failure = error
         finally:
@@ -174,7 +127,7 @@ class Membership:
         """Prepare all partitions for any assignment."""
         self._assigned, self._rebalancing = [], True
         await self._hand_over()
-        busy = [one.topic_partition for one in self._owned.all if one.jobs.running or not one.lost]
+        busy = [one.topic_partition for one in self._work.owned.all if one.jobs.running or not one.lost]
         self._clients.handovers.busy = (
             busy if self._clients.handovers.agreed else ()
         )  # or else they have had their time
@@ -185,11 +138,11 @@ class Membership:
         if (
             self._had_new_ids and not self._clients.fencing.agreed
         ):  # a worker has joined that would not fence these producers
-            for one in self._owned.all if self._transactions else ():
+            for one in self._work.owned.all if self._work.transactions else ():
                 one.lose()
         self._had_new_ids = self._clients.fencing.agreed
         if self._clients.handovers.busy and not self._clients.handovers.agreed and self._routines:
-            for one in self._owned.all:
+            for one in self._work.owned.all:
                 one.commit.allowed = one.topic_partition in assigned
             self._routines.begin(self._join_again())
             return
@@ -204,53 +157,48 @@ class Membership:
         self._assigned = sorted(assigned)
         self._start_reading()
 
-    async def _work(self) -> None:
-        self._runners.start(self._routines.tasks, self._processor.process)
+    async def _take_part(self) -> None:
+        self._work.start()
         of_group = self._watch_partitions(), self._watch_topics(), self._open_again()
         of_lag = self._unread.follow_kafka(), self._unread.follow_store()
-        self._of_group = list(map(self._routines.begin, (*of_group, *of_lag, self._watch_coordinator())))
-        of_handlers = self._save(), self._renew_leases(), self._watch_handlers(), self._clients.delays.run()
+        self._of_group = list(map(self._routines.begin, (*of_group, *of_lag, self._work.watch_coordinator())))
+        of_handlers = (
+            self._work.keep_saving(),
+            self._work.renew_leases(),
+            self._work.watch_handlers(self._reporter.look_for_hangs),
+            self._clients.delays.run(),
+        )
         for routine in (*of_handlers, self._watch_stopping(), self._leave_early()):
             self._routines.begin(routine)
         try:
-            identified = self._routines.begin(self._clients.handovers.identify(self._retrying, self._options.store))
+            identified = self._routines.begin(self._clients.handovers.identify(self._work.store, self._options.store))
             await asyncio.wait([identified], timeout=HANDOVER_SECONDS)
             self._of_group.append(self._routines.begin(self._stay_in_group()))
             await self._leaving.begun.wait()
             if self._leaving.cut_off:  # the next membership begins while long handlers run on
                 await self._leave_group()
-                while self._owned.closing and not self._stopping.is_set():
+                while self._work.owned.closing and not self._stopping.is_set():
                     with contextlib.suppress(TimeoutError):
                         await asyncio.wait_for(self._stopping.wait(), SAVE_SECONDS)
         finally:
             self._leaving.begin()
             try:
-                await self._end_handlers()
+                await self._stop_reading()
+                await self._work.end()
             finally:
-                self._owned.forget_all()
-                self._runners.stop()
+                self._work.stop()
                 self._reporter.close()
                 self._routines.cancel()
-
-    async def _end_handlers(self) -> None:
-        """Give the handlers `stop_seconds`, and save and commit what they have finished."""
-        await self._stop_reading()
-        await self._owned.cancel_all()
-        with contextlib.suppress(TimeoutError):  # then the next owner processes the unsaved messages again
-            async with asyncio.timeout(self._options.stop_seconds):
-                await self._owned.release_all()
-        if self._transactions:
-            await self._transactions.close()
 
     async def _hand_over(self) -> None:
         """Prepare the partitions for another owner."""
         async with self._lock:
             await self._stop_reading()
-            if self._owned.all:
-                await (self._owned.suspend() if self._clients.handovers.agreed else self._owned.drain())
-            if self._owned.all:
-                await asyncio.wait([self._routines.begin(self._owned.hand_over())], timeout=HANDOVER_SECONDS)
-            for partition in self._owned.all:
+            if self._work.owned.all:
+                await (self._work.owned.suspend() if self._clients.handovers.agreed else self._work.owned.drain())
+            if self._work.owned.all:
+                await asyncio.wait([self._routines.begin(self._work.owned.hand_over())], timeout=HANDOVER_SECONDS)
+            for partition in self._work.owned.all:
                 partition.commit.allowed = False
 
     async def _join_again(self) -> None:
@@ -262,7 +210,7 @@ class Membership:
     async def _leave_group(self) -> None:
         """Let the other workers have the partitions. If they can wait for long handlers, this does not."""
         await self._hand_over()
-        self._owned.close(list(self._owned.open.values()))
+        self._work.owned.close(list(self._work.owned.open.values()))
         for routine in self._of_group:
             routine.cancel()
         self._reporter.leave()
@@ -278,7 +226,7 @@ class Membership:
     def _new_reader(self) -> Reader:
         options = self._options
         return Reader(
-            self._clients.cluster, self._fetcher, self._runners.put, options.in_flight, options.in_flight_bytes
+            self._clients.cluster, self._fetcher, self._work.runners.put, options.in_flight, options.in_flight_bytes
         )
 
     def _start_reading(self) -> None:
@@ -286,8 +234,8 @@ class Membership:
 
         An open partition continues where it is, and any other partition begins when it has been opened.
         """
-        self._outdated.clear()
-        owned, assigned = self._owned, set(self._assigned)
+        self._work.outdated.clear()
+        owned, assigned = self._work.owned, set(self._assigned)
         owned.close([one for name, one in owned.open.items() if one.revoked or name not in assigned])
         self._opener.keep_truncations(assigned)
         sources, self._reader = self._reader.sources, self._new_reader()
@@ -303,35 +251,6 @@ class Membership:
         if self._reading:
             await asyncio.wait(self._reading)
 
-    def _lose(self, partition: Assigned) -> None:
-        """Stop the work on a partition at once, because another worker has taken it over."""
-        if not partition.lost:
-            log.warning(
-                "%s was taken over by another worker, which continues the work; if this recurs, look for long pauses of this process",
-                partition,
-            )
-            partition.lose()
-            self._runners.cancel([partition])
-            asyncio.get_running_loop().call_later(LOST_SECONDS, self._leave_if_assigned, partition)
-
-    def _fail(self, partition: Assigned, reason: str) -> None:
-        """Join the group again after a failed transaction. Then the partition continues at its committed offset."""
-        partition.lose()
-        if partition.commit.allowed:  # or else the next owner may have fenced its producer, as it should
-            self._leaving.begin(CutOff(reason))
-        else:
-            self._outdated.set()
-
-    def _refused(self, partition: Assigned) -> None:
-        """Continue at the committed offsets after Kafka has refused a record. This worker is healthy, so it stays in the group."""
-        partition.lose()
-        self._outdated.set()
-
-    def _leave_if_assigned(self, partition: Assigned) -> None:
-        """Join the group again if there was no rebalance: the lease is lost, but no other worker reads the partition."""
-        if partition in self._owned.open.values():
-            self._leaving.begin(CutOff(f"the store has lost the lease on {partition}"))
-
     async def _open(self) -> None:
         """Open the assigned partitions, and give each to the reader."""
         waiting = list(self._assigned)
@@ -341,9 +260,9 @@ class Membership:
                 self.joined.set()  # with "latest", a message is sure to be read only when its partition is open
             try:
                 await self._resume()
-                free = [one for one in waiting if one not in self._owned.open and one not in self._occupied]
+                free = [one for one in waiting if one not in self._work.owned.open and one not in self._occupied]
                 for opened in await self._opener.open(free):
-                    self._owned.open[opened.partition.topic_partition] = opened.partition
+                    self._work.owned.open[opened.partition.topic_partition] = opened.partition
                     self._clients.delays.attach(opened.partition)
                     self._reader.add(*opened)
             except FATAL as error:
@@ -352,7 +271,7 @@ class Membership:
                 self._leaving.begin(error)
             except KafkaError as error:
                 self._clients.cluster.report(error)
-            if waiting := [one for one in waiting if not (its := self._owned.open.get(one)) or its.jobs.suspended]:
+            if waiting := [one for one in waiting if not (its := self._work.owned.open.get(one)) or its.jobs.suspended]:
                 positioned = self._opener.leased | self._opener.unvalidated
                 if all(one in positioned or one in self._occupied for one in waiting):
                     self.joined.set()  # the partitions have their positions, and a deployment must not wait for a long handler
@@ -361,19 +280,19 @@ class Membership:
 
     async def _resume(self) -> None:
         """Go on with the partitions that have come back after a rebalance, unless another worker has had them in between."""
-        if kept := [one for one in self._owned.open.values() if one.jobs.suspended and not one.revoked]:
+        if kept := [one for one in self._work.owned.open.values() if one.jobs.suspended and not one.revoked]:
             for partition in await self._opener.moved_meanwhile(kept):
                 log.warning(
                     "the offset of %s has changed while this worker was not in its group: it continues at the committed offset",
                     partition,
                 )
-                self._refused(partition)
-            await self._owned.resume([one for one in kept if not one.revoked])
+                self._work.reopen(partition)
+            await self._work.owned.resume([one for one in kept if not one.revoked])
 
     def _truncated(self, partition: Assigned, offset: int) -> None:
         self._opener.note_truncation(partition, offset)
         partition.revoke()
-        self._outdated.set()
+        self._work.outdated.set()
 
     def _look_for_new_topics(self) -> None:
         for partition, source in self._sources():
@@ -383,18 +302,20 @@ class Membership:
                     f"topic {partition.topic} was deleted and created again: the worker reads the new one"
                 )
                 source.partition.lose()  # its offsets must not be committed to the new topic
-                self._outdated.set()
+                self._work.outdated.set()
 
     def _sources(self) -> list[tuple[TopicPartition, Source]]:
         return [
-            (name, one) for name, one in self._reader.sources.items() if self._owned.open.get(name) is one.partition
+            (name, one)
+            for name, one in self._reader.sources.items()
+            if self._work.owned.open.get(name) is one.partition
         ]
 
     async def _open_again(self) -> None:
         """Open a partition again whose work cannot continue. The group needs no rebalance for this."""
         while True:
-            await self._outdated.wait()
-            self._outdated.clear()
+            await self._work.outdated.wait()
+            self._work.outdated.clear()
             if assigned := self._assigned:
                 await self._stop_reading()
                 if self._assigned is assigned and not self._leaving.begun.is_set():
@@ -415,7 +336,7 @@ class Membership:
         await self._leaving.begun.wait()
         while not self._leaving.cut_off and not self.left.is_set():
             await asyncio.sleep(PAUSE_SECONDS)
-            is_wanted = self._runners.running and (self._reassigned or await self._has_colleagues())
+            is_wanted = self._work.runners.running and (self._reassigned or await self._has_colleagues())
             if (
                 is_wanted and self._clients.handovers.agreed and not self._rebalancing
             ):  # a rebalance may bring any member
@@ -436,66 +357,14 @@ class Membership:
         except WorkerError as error:
             self._leaving.begin(error)
 
-    async def _watch_coordinator(self) -> None:
-        """Keep the partitions of long jobs while the group may expel this worker. It would learn of that too late."""
-        running: set[Job] = set()
-        while not self._options.guarantee.excludes_by_lease:
-            await asyncio.sleep(ASK_SECONDS)
-            before, running = running, set(self._runners.running)
-            if long := [job.partition.topic_partition for job in running & before]:
-                try:
-                    async with asyncio.timeout(ANSWER_SECONDS):
-                        await self._clients.admin.committed(self._options.group, [min(long)])
-                except (KafkaError, TimeoutError):
-                    await self._owned.keep_busy()
-
-    async def _save(self) -> None:
-        while True:
-            await asyncio.sleep(SAVE_SECONDS)
-            await self._owned.save()
-
-    async def _renew_leases(self) -> None:
-        while True:
-            await asyncio.sleep(RENEW_SECONDS)
-            lost = await self._leases.renew()
-            for partition in [one for one in self._owned.all if str(one.log) in lost]:
-                self._lose(partition)
-
-    async def _watch_handlers(self) -> None:
-        """Cancel the handlers whose time or whose lease is ending. This waits neither for the store nor for Kafka."""
-        now = asyncio.get_running_loop().time
-        while True:
-            began = now()
-            await asyncio.sleep(SAVE_SECONDS)
-            # The process stood still, or a handler has blocked the event loop. It is too late to be in time then, and
-            # cancelling such a handler would repeat it for ever. So the renewal, which is due as well, decides.
-            if now() - began > RENEW_SECONDS:
-                await asyncio.sleep(REPORT_SECONDS)
-            if self._options.guarantee.excludes_by_lease:
-                self._cancel_before_leases_end()
-            self._reporter.look_for_hangs()
-            if late := self._owned.enforce_deadlines():
-                self._routines.begin(self._owned.give_up(late))
-
-    def _cancel_before_leases_end(self) -> None:
-        for partition in self._owned.all:
-            if self._leases.ends_soon(str(partition.log)) and not partition.expiring:
-                log.warning(
-                    "the lease on %s could not be renewed: its handlers are cancelled; check the connection to the store",
-                    partition,
-                )
-                partition.expiring = True
-                self._runners.cancel([partition], spare_threads=True)
-                self._outdated.set()
-
     async def _watch_partitions(self) -> None:
         """Write reports, and leave the group when a partition cannot be read any more."""
         watchdog: Watchdog[TopicPartition] = Watchdog(SILENCE_SECONDS)
         stalls, wait_log = waits.Stalls(), waits.WaitLog()
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            unopened = set(self._assigned) - self._owned.open.keys() - self._opener.leased
-            expected = self._retrying.available.is_set() and not self._leaving.begun.is_set()
+            unopened = set(self._assigned) - self._work.owned.open.keys() - self._opener.leased
+            expected = self._work.store.available.is_set() and not self._leaving.begun.is_set()
             stalled = sorted(one for one in unopened if expected and one not in self._occupied)
             reading = self._assigned and not self._leaving.begun.is_set()
             answers = dict.fromkeys(stalled, -1) | (self._reader.answers() if reading else {})
@@ -510,8 +379,8 @@ class Membership:
 
     async def _report(self, stalls: waits.Stalls, wait_log: waits.WaitLog) -> None:
         """Report each assigned partition with its lag, and with what it waits for."""
-        sources, paused = dict(self._sources()), self._transactions.paused if self._transactions else {}
-        stalled = stalls.look(list(sources.values()), self._runners.running)
+        sources, paused = dict(self._sources()), self._work.transactions.paused if self._work.transactions else {}
+        stalled = stalls.look(list(sources.values()), self._work.runners.running)
         lag, ends, runnable, found = {}, {}, {}, {}
         for partition in dict.fromkeys([*sources, *self._reported]):
             name, source = f"{partition.topic}-{partition.partition}", sources.get(partition)
@@ -549,7 +418,7 @@ class Membership:
         return [partition for partition in self._reported if partition not in read]
 
     def _outage(self) -> waits.Wait | None:
-        if not self._retrying.available.is_set():
+        if not self._work.store.available.is_set():
             return waits.STORE
         return waits.KAFKA if self._clients.topics.unreachable else None
 
@@ -565,23 +434,23 @@ class Membership:
             return waits.LEADER
         if source is None or source.end is None or source.partition.revoked or source.partition.jobs.suspended:
             return waits.OPENING
-        pause = self._transactions.paused.get(source.partition) if self._transactions else None
+        pause = self._work.transactions.paused.get(source.partition) if self._work.transactions else None
         return None if pause is None else waits.Wait(f"Kafka: {pause.why}", None)
 
     def _why_not_ready(self) -> str | None:
         if self._leaving.begun.is_set():
             return "it is leaving its group"
-        if not self._retrying.available.is_set():
+        if not self._work.store.available.is_set():
             return NO_STORE
         if self._clients.topics.unreachable:
             return "Kafka is not responding"
         return None if self.joined.is_set() else NOT_JOINED
 
     def _why_paused(self) -> str | None:
-        reasons = [pause.why for pause in self._transactions.paused.values()] if self._transactions else []
+        reasons = [pause.why for pause in self._work.transactions.paused.values()] if self._work.transactions else []
         reasons += [
             f"{one} is paused until Kafka accepts its records"
-            for one in self._owned.open.values()
+            for one in self._work.owned.open.values()
             if one.jobs.slow_writes
         ]
         return next(iter(reasons), None)
