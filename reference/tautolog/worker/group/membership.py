@@ -20,11 +20,10 @@ from tautolog.history.operations import Operations
 from tautolog.worker.connections.refusals import describe
 from tautolog.worker.delay.topics import Names
 from tautolog.worker.errors import CutOff, WorkerError
-from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.clients import FATAL, Clients
+from tautolog.worker.group.intake import Assignment, Intake
 from tautolog.worker.group.lifetime import Leaving, Routines
 from tautolog.worker.group.member import MemberIdentity
-from tautolog.worker.group.opening import Opener
 from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied
 from tautolog.worker.group.unread import Unread
 from tautolog.worker.group.work import SAVE_SECONDS, Work
@@ -33,13 +32,11 @@ from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.monitoring.health import NO_STORE, NOT_JOINED, Health
 from tautolog.worker.monitoring.status import REPORT_SECONDS, Reporter
 from tautolog.worker.options import Options
-from tautolog.worker.reading.fetching import Fetcher, Reactions
-from tautolog.worker.reading.reading import Reader, Source
+from tautolog.worker.reading.reading import Source
 from tautolog.worker.store import Store, StoreError
 
 log = logging.getLogger("tautolog.worker")
 
-RETRY_SECONDS = 0.5
 SILENCE_SECONDS = 60.0
 """The worker leaves the group if no broker answers its fetches of a partition for this time."""
 HANDOVER_SECONDS = 5.0
@@ -70,7 +67,7 @@ class Membership:
         health: Health,
         identity: MemberIdentity,
     ) -> None:
-        self.joined, self.left = asyncio.Event(), asyncio.Event()
+        self.left = asyncio.Event()
         self.cut_off: CutOff | None = None
         self._leaving = Leaving()
         self._routines = Routines()
@@ -82,28 +79,14 @@ class Membership:
         self._work = Work(
             options, clients, store, threads, counters, history, unbatched, occupied, self._leaving, self._routines
         )
-        self._opener = Opener(
-            options.group,
-            options.guarantee,
-            clients.delays.subscriptions,
-            clients.cluster,
-            clients.admin,
-            clients.member,
-            self._work.store,
-            self._work.leases,
-            self._work.transactions,
+        self._assignment = Assignment()
+        self._intake = Intake(
+            options, clients, self._work, self._assignment, counters, occupied, self._leaving, self._routines
         )
-        self._fetcher = Fetcher(
-            clients.cluster, counters, Reactions(self._leaving.begin, self._truncated, self._opener.refresh)
-        )
+        self.joined = self._intake.joined
         self._reporter = Reporter(store, clients.name, counters, self._work.runners, health)
-        self._assigned: list[TopicPartition] = []
-        self._reported: list[TopicPartition] = []  # a rebalance does not take these away before its end
         self._unread = Unread(options.group, clients.cluster, clients.admin, store, self._not_read)
-        self._reader = self._new_reader()
-        self._reading: list[asyncio.Task[None]] = []
         self._of_group: list[asyncio.Task[None]] = []
-        self._rebalancing = False
         self._reassigned = False  # after it has begun to leave
         self._had_new_ids = False
         self._lock = asyncio.Lock()
@@ -113,7 +96,7 @@ class Membership:
         """Join the group, process messages until a part decides to leave, and leave. A cancelled `run` leaves in the same way."""
         try:
             async with contextlib.AsyncExitStack() as resources:
-                await self._clients.start(resources, self._opener.note_partitions)
+                await self._clients.start(resources, self._intake.opener.note_partitions)
                 async with asyncio.TaskGroup() as self._routines.tasks:
                     await self._take_part()
         except CutOff as error:
@@ -125,7 +108,8 @@ class Membership:
 
     async def before_join(self) -> None:
         """Prepare all partitions for any assignment."""
-        self._assigned, self._rebalancing = [], True
+        self._assignment.partitions = []
+        self._assignment.is_rebalancing = True
         await self._hand_over()
         busy = [one.topic_partition for one in self._work.owned.all if one.jobs.running or not one.lost]
         self._clients.handovers.busy = (
@@ -134,7 +118,7 @@ class Membership:
 
     def assigned(self, assigned: Collection[TopicPartition]) -> None:
         """Start reading."""
-        self._reported = sorted(assigned)
+        self._assignment.reported = sorted(assigned)
         if (
             self._had_new_ids and not self._clients.fencing.agreed
         ):  # a worker has joined that would not fence these producers
@@ -146,7 +130,7 @@ class Membership:
                 one.commit.allowed = one.topic_partition in assigned
             self._routines.begin(self._join_again())
             return
-        self._rebalancing = False
+        self._assignment.is_rebalancing = False
         if self._leaving.begun.is_set():
             self._reassigned = True
             return
@@ -154,12 +138,12 @@ class Membership:
             self._history.note(
                 "assigned", [f"{partition.topic}-{partition.partition}" for partition in sorted(assigned)]
             )
-        self._assigned = sorted(assigned)
-        self._start_reading()
+        self._assignment.partitions = sorted(assigned)
+        self._intake.start()
 
     async def _take_part(self) -> None:
         self._work.start()
-        of_group = self._watch_partitions(), self._watch_topics(), self._open_again()
+        of_group = self._watch_partitions(), self._intake.watch_topics(), self._intake.open_again()
         of_lag = self._unread.follow_kafka(), self._unread.follow_store()
         self._of_group = list(map(self._routines.begin, (*of_group, *of_lag, self._work.watch_coordinator())))
         of_handlers = (
@@ -183,7 +167,7 @@ class Membership:
         finally:
             self._leaving.begin()
             try:
-                await self._stop_reading()
+                await self._intake.stop()
                 await self._work.end()
             finally:
                 self._work.stop()
@@ -193,7 +177,7 @@ class Membership:
     async def _hand_over(self) -> None:
         """Prepare the partitions for another owner."""
         async with self._lock:
-            await self._stop_reading()
+            await self._intake.stop()
             if self._work.owned.all:
                 await (self._work.owned.suspend() if self._clients.handovers.agreed else self._work.owned.drain())
             if self._work.owned.all:
@@ -214,7 +198,7 @@ class Membership:
         for routine in self._of_group:
             routine.cancel()
         self._reporter.leave()
-        self._routines.begin(self._opener.release_unopened())
+        self._routines.begin(self._intake.opener.release_unopened())
         await asyncio.wait(self._of_group)
         await self._clients.member.leave()
         self._note_left()
@@ -222,110 +206,6 @@ class Membership:
     def _note_left(self) -> None:
         self.cut_off = self._leaving.cut_off
         self.left.set()
-
-    def _new_reader(self) -> Reader:
-        options = self._options
-        return Reader(
-            self._clients.cluster, self._fetcher, self._work.runners.put, options.in_flight, options.in_flight_bytes
-        )
-
-    def _start_reading(self) -> None:
-        """Read the assigned partitions.
-
-        An open partition continues where it is, and any other partition begins when it has been opened.
-        """
-        self._work.outdated.clear()
-        owned, assigned = self._work.owned, set(self._assigned)
-        owned.close([one for name, one in owned.open.items() if one.revoked or name not in assigned])
-        self._opener.keep_truncations(assigned)
-        sources, self._reader = self._reader.sources, self._new_reader()
-        for name, partition in owned.open.items():
-            self._clients.delays.attach(partition)
-            self._reader.keep(sources[name])
-        routines = self._open(), self._reader.run(), self._clients.delays.move(self._assigned, self._clients.fencing)
-        self._reading = [self._routines.tasks.create_task(routine) for routine in routines]
-
-    async def _stop_reading(self) -> None:
-        for task in self._reading:
-            task.cancel()
-        if self._reading:
-            await asyncio.wait(self._reading)
-
-    async def _open(self) -> None:
-        """Open the assigned partitions, and give each to the reader."""
-        waiting = list(self._assigned)
-        await self._opener.release_unopened()
-        while waiting:
-            if self._clients.cluster.settings["auto_offset_reset"] != "latest":
-                self.joined.set()  # with "latest", a message is sure to be read only when its partition is open
-            try:
-                await self._resume()
-                free = [one for one in waiting if one not in self._work.owned.open and one not in self._occupied]
-                for opened in await self._opener.open(free):
-                    self._work.owned.open[opened.partition.topic_partition] = opened.partition
-                    self._clients.delays.attach(opened.partition)
-                    self._reader.add(*opened)
-            except FATAL as error:
-                self._leaving.begin(WorkerError(f"the partitions cannot be opened: {describe(error)}"))
-            except WorkerError as error:
-                self._leaving.begin(error)
-            except KafkaError as error:
-                self._clients.cluster.report(error)
-            if waiting := [one for one in waiting if not (its := self._work.owned.open.get(one)) or its.jobs.suspended]:
-                positioned = self._opener.leased | self._opener.unvalidated
-                if all(one in positioned or one in self._occupied for one in waiting):
-                    self.joined.set()  # the partitions have their positions, and a deployment must not wait for a long handler
-                await asyncio.sleep(RETRY_SECONDS)
-        self.joined.set()
-
-    async def _resume(self) -> None:
-        """Go on with the partitions that have come back after a rebalance, unless another worker has had them in between."""
-        if kept := [one for one in self._work.owned.open.values() if one.jobs.suspended and not one.revoked]:
-            for partition in await self._opener.moved_meanwhile(kept):
-                log.warning(
-                    "the offset of %s has changed while this worker was not in its group: it continues at the committed offset",
-                    partition,
-                )
-                self._work.reopen(partition)
-            await self._work.owned.resume([one for one in kept if not one.revoked])
-
-    def _truncated(self, partition: Assigned, offset: int) -> None:
-        self._opener.note_truncation(partition, offset)
-        partition.revoke()
-        self._work.outdated.set()
-
-    def _look_for_new_topics(self) -> None:
-        for partition, source in self._sources():
-            topic = self._clients.cluster.topics.get(partition.topic)
-            if topic is not None and topic.uuid != source.uuid:
-                self._clients.cluster.warn(
-                    f"topic {partition.topic} was deleted and created again: the worker reads the new one"
-                )
-                source.partition.lose()  # its offsets must not be committed to the new topic
-                self._work.outdated.set()
-
-    def _sources(self) -> list[tuple[TopicPartition, Source]]:
-        return [
-            (name, one)
-            for name, one in self._reader.sources.items()
-            if self._work.owned.open.get(name) is one.partition
-        ]
-
-    async def _open_again(self) -> None:
-        """Open a partition again whose work cannot continue. The group needs no rebalance for this."""
-        while True:
-            await self._work.outdated.wait()
-            self._work.outdated.clear()
-            if assigned := self._assigned:
-                await self._stop_reading()
-                if self._assigned is assigned and not self._leaving.begun.is_set():
-                    self._start_reading()
-
-    async def _watch_topics(self) -> None:
-        try:
-            await self._clients.topics.follow(self._look_for_new_topics)
-        except WorkerError as error:
-            self._leaving.begin(error)
 
     async def _watch_stopping(self) -> None:
         await self._stopping.wait()
@@ -338,7 +218,7 @@ class Membership:
             await asyncio.sleep(PAUSE_SECONDS)
             is_wanted = self._work.runners.running and (self._reassigned or await self._has_colleagues())
             if (
-                is_wanted and self._clients.handovers.agreed and not self._rebalancing
+                is_wanted and self._clients.handovers.agreed and not self._assignment.is_rebalancing
             ):  # a rebalance may bring any member
                 await self._leave_group()
 
@@ -363,11 +243,11 @@ class Membership:
         stalls, wait_log = waits.Stalls(), waits.WaitLog()
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            unopened = set(self._assigned) - self._work.owned.open.keys() - self._opener.leased
+            unopened = set(self._assignment.partitions) - self._work.owned.open.keys() - self._intake.opener.leased
             expected = self._work.store.available.is_set() and not self._leaving.begun.is_set()
             stalled = sorted(one for one in unopened if expected and one not in self._occupied)
-            reading = self._assigned and not self._leaving.begun.is_set()
-            answers = dict.fromkeys(stalled, -1) | (self._reader.answers() if reading else {})
+            reading = self._assignment.partitions and not self._leaving.begun.is_set()
+            answers = dict.fromkeys(stalled, -1) | (self._intake.reader.answers() if reading else {})
             if silent := watchdog.silent(asyncio.get_running_loop().time(), answers):
                 names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in silent)
                 self._leaving.begin(
@@ -379,10 +259,13 @@ class Membership:
 
     async def _report(self, stalls: waits.Stalls, wait_log: waits.WaitLog) -> None:
         """Report each assigned partition with its lag, and with what it waits for."""
-        sources, paused = dict(self._sources()), self._work.transactions.paused if self._work.transactions else {}
+        sources, paused = (
+            dict(self._intake.sources()),
+            self._work.transactions.paused if self._work.transactions else {},
+        )
         stalled = stalls.look(list(sources.values()), self._work.runners.running)
         lag, ends, runnable, found = {}, {}, {}, {}
-        for partition in dict.fromkeys([*sources, *self._reported]):
+        for partition in dict.fromkeys([*sources, *self._assignment.reported]):
             name, source = f"{partition.topic}-{partition.partition}", sources.get(partition)
             if source and source.end is not None:
                 assigned = source.partition
@@ -395,7 +278,7 @@ class Membership:
                     runnable[name] = 0
             if wait := self._wait_of(partition, source) or (source and stalled.get(source.partition)):
                 found[name] = wait
-        is_joining = self._rebalancing or not (self.joined.is_set() or self._clients.cluster.missing)
+        is_joining = self._assignment.is_rebalancing or not (self.joined.is_set() or self._clients.cluster.missing)
         without_partitions = {"this worker": self._outage() or waits.REBALANCE} if is_joining and not found else {}
         wait_log.note(found | without_partitions)
         await self._reporter.report(
@@ -414,8 +297,8 @@ class Membership:
         )
 
     def _not_read(self) -> list[TopicPartition]:
-        read = {partition for partition, source in self._sources() if source.end is not None}
-        return [partition for partition in self._reported if partition not in read]
+        read = {partition for partition, source in self._intake.sources() if source.end is not None}
+        return [partition for partition in self._assignment.reported if partition not in read]
 
     def _outage(self) -> waits.Wait | None:
         if not self._work.store.available.is_set():
@@ -426,9 +309,9 @@ class Membership:
         """What a partition waits for outside of its own messages."""
         if self._leaving.begun.is_set():
             return waits.STOP
-        if wait := self._outage() or (waits.REBALANCE if self._rebalancing else None):
+        if wait := self._outage() or (waits.REBALANCE if self._assignment.is_rebalancing else None):
             return wait
-        if source is None and (partition in self._occupied or partition in self._opener.leased):
+        if source is None and (partition in self._occupied or partition in self._intake.opener.leased):
             return waits.OWN_HANDLER if partition in self._occupied else waits.LAST_OWNER
         if self._clients.cluster.leader(partition).node < 0:
             return waits.LEADER
