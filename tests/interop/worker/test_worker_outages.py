@@ -12,7 +12,7 @@ from support.wire.admin import Admin
 from support.workers import Environment, running, until
 from tautolog.worker import UsageError, Worker, WorkerError
 from tautolog.worker import running as worker_running
-from tautolog.worker.group import member, membership, saving
+from tautolog.worker.group import member, observer, saving
 from tautolog.worker.store import StoreError, StoreUnavailable
 from tautolog.worker.store.memory import MemoryStore
 
@@ -25,7 +25,7 @@ def env(broker):
 @pytest.mark.slow
 def test_worker_leaves_and_rejoins_the_group_if_the_broker_does_not_answer(serve, monkeypatch, caplog):
     """The broker is paused. As with a network partition, its connections stay open without data."""
-    monkeypatch.setattr(membership, "SILENCE_SECONDS", 2.0)
+    monkeypatch.setattr(observer, "SILENCE_SECONDS", 2.0)
     monkeypatch.setattr(member, "LEAVE_SECONDS", 0.5)
     monkeypatch.setattr(saving, "COMMIT_SECONDS", 0.5)
     monkeypatch.setattr(worker_running, "REJOIN_SECONDS", 0.5)

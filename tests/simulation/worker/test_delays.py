@@ -16,7 +16,7 @@ from tautolog.testing import simulated
 from tautolog.worker import Retry, Worker
 from tautolog.worker.connections import connection
 from tautolog.worker.delay import intake, topics
-from tautolog.worker.group import membership
+from tautolog.worker.group import observer
 
 LATEST = 0.8
 """The seconds that a message may be late: a tick, a transaction and a fetch."""
@@ -204,7 +204,7 @@ async def test_lease_lets_a_second_copy_not_run_either(world):
 @simulated(seeds=1, faults=())
 async def test_mover_that_cannot_reach_a_level_leaves_the_group(world):
     texts = warnings()
-    pytest.MonkeyPatch().setattr(membership, "SILENCE_SECONDS", 1000)  # that of the assigned partitions
+    pytest.MonkeyPatch().setattr(observer, "SILENCE_SECONDS", 1000)  # that of the assigned partitions
     shop = await Shop.create(world, "at-least-once", brokers=3)
     shop.start()
     await shop.send([YEAR])

@@ -24,7 +24,7 @@ from redis.asyncio import Redis
 from support.sizes import seeds, size, sweep
 from tautolog.testing import simulated
 from tautolog.worker import Worker
-from tautolog.worker.group import membership, work
+from tautolog.worker.group import observer, work
 from tautolog.worker.group.handovers import Handovers
 from tautolog.worker.group.leases import Leases
 from tautolog.worker.handling import hangs
@@ -213,7 +213,7 @@ async def test_outage_of_the_store_uses_up_no_retry_and_repeats_no_finished_thre
 
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_thread_keeps_its_partition_while_its_worker_leaves_the_group_and_joins_again(world, monkeypatch):
-    monkeypatch.setattr(membership, "SILENCE_SECONDS", 5)
+    monkeypatch.setattr(observer, "SILENCE_SECONDS", 5)
     jobs = await Jobs(world, "at-least-once", "plain").prepare()
     await jobs.send((0, b"k", 70), (0, b"k", 0))
     first = jobs.start("first")

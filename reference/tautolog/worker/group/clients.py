@@ -67,7 +67,7 @@ class Clients:
         self.producer = Producer(options.bootstrap, settings.of_producer(options, self.name))
 
     async def start(self, resources: contextlib.AsyncExitStack, note_partitions: Callable[[], Awaitable[None]]) -> None:
-        """Connect until `resources` is closed. `note_partitions` is called with the first metadata. Raises `WorkerError`."""
+        """Connect until `resources` is closed. `note_partitions` follows the first metadata. Raises `WorkerError`."""
         resources.callback(self.cluster.close)
         resources.callback(self.delays.close)
         resources.callback(self.admin.close)

@@ -167,7 +167,8 @@ class Intake:
             if waiting := [one for one in waiting if not (its := self._work.owned.open.get(one)) or its.jobs.suspended]:
                 positioned = self.opener.leased | self.opener.unvalidated
                 if all(one in positioned or one in self._occupied for one in waiting):
-                    self.joined.set()  # the partitions have their positions, and a deployment must not wait for a long handler
+                    # The partitions have their positions, and a deployment must not wait for a long handler.
+                    self.joined.set()
                 await asyncio.sleep(RETRY_SECONDS)
         self.joined.set()
 

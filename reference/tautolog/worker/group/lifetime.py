@@ -23,7 +23,7 @@ class Leaving:
         self.failure: WorkerError | None = None
 
     def begin(self, failure: WorkerError | None = None) -> None:
-        """End the work. The membership ends when the running handlers have, and raises `failure` unless that is a `CutOff`."""
+        """End the membership when its running handlers have ended. It raises `failure` unless that is a `CutOff`."""
         self.failure = self.failure or failure
         self.begun.set()
 
@@ -34,7 +34,7 @@ class Leaving:
 
 
 class Routines:
-    """The tasks in the group `tasks` that are cancelled at the end of the membership. It is true while one of them runs."""
+    """The tasks in the group `tasks` that the end of the membership cancels. It is true while one of them runs."""
 
     def __init__(self) -> None:
         self.tasks: asyncio.TaskGroup

@@ -1,4 +1,4 @@
-"""Runs the handlers of a membership, saves their progress, and stops them when a partition is no longer safe to work on.
+"""Runs the handlers of a membership, saves their progress, and stops them when their partition is lost.
 
 It depends neither on reading nor on the group, so it goes on through a rebalance, and after the worker has left.
 """
@@ -116,7 +116,7 @@ class Work:
         self.owned.forget_all()
         self.runners.stop()
 
-    async def end(self) -> None:
+    async def finish(self) -> None:
         """Give the handlers `stop_seconds`, and save and commit what they have finished."""
         await self.owned.cancel_all()
         with contextlib.suppress(TimeoutError):  # then the next owner processes the unsaved messages again
@@ -145,7 +145,7 @@ class Work:
             self.outdated.set()
 
     def reopen(self, partition: Assigned) -> None:
-        """Continue at the committed offset, as after Kafka has refused a record. The worker is healthy, so it stays in the group."""
+        """Continue at the committed offset, as after a refused record. The worker is healthy, and stays in its group."""
         partition.lose()
         self.outdated.set()
 
