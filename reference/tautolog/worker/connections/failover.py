@@ -5,6 +5,13 @@ broker may be slow. But the controller fences a broker that misses its heartbeat
 
 A fetch, a heartbeat, a rebalance and a commit are then repeated at the successor. So is a record, because its producer is idempotent. A
 transaction is repeated with a new producer, which fences the old one.
+
+A request that another broker can serve goes there after 0.5 seconds instead, as those of the commands do. With one of
+three brokers frozen, a worker had committed all messages after 13 to 19 simulated seconds, and after 17 to 27 under
+"transactional" (`tests/simulation/worker/test_silent_brokers.py`).
+
+The whole timeout still applies to a command's request for a particular broker. Some commands, such as `produce`, use
+kafka-python, which may wait ten seconds even for a broker that it does not need.
 """
 
 from __future__ import annotations

@@ -5,7 +5,24 @@ workers may have separate stores, or crash between the two writes. Progress with
 
 A cluster that was restored from a backup reuses its leader epochs, unless its operator has run `recover --restored`.
 One sign remains: a log never shrinks within an epoch, not even that of a deposed leader. Its high watermark may be
-behind, and so may its epoch, so neither of these proves a loss.
+behind, and so may its epoch, so neither of these proves a loss. The worker reprocesses that epoch, though nothing below
+the committed offset. It misses the restore if:
+
+- the log has already grown past the stored progress;
+- the partition has had a restart or an election since it got the new records, which looks like a truncation after them;
+- the new records have a lower epoch than the stored progress;
+- the partition was added after the backup, and again after the restore. Even `recover` cannot know its epochs.
+
+A truncation that is noticed still has the limits that `docs/explanation/workers.md` lists. In detail:
+
+- With "lease" and "inbox", a new record is skipped if it and the lost one were delayed, and have the same key, value
+  and timestamp.
+- With "transactional", a copy with the lost record's `tautolog.id` runs at the lost offset. At another offset it is
+  skipped if the lost record's handler had started, even if that transaction never committed.
+- The store ignores the finished offsets of an expelled worker only once the next owner has saved the new epoch. It
+  takes failed attempts and dead letters however late they arrive.
+- No dead letter reports a Django job that the lost record has left claimed. The new record may get the dead letter
+  "the job would be lost" instead, if it is retried and enters no `atomic(message)`. That one can be redriven.
 """
 
 from __future__ import annotations

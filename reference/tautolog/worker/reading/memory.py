@@ -3,6 +3,7 @@
 One limit for all would let a few partitions with failing messages take everything, and stop the others for hours. Equal
 parts would leave a busy partition too little among many idle ones. So half of the bytes go to any partition that asks.
 The other half is reserved: in equal parts for the topics, and within a topic in equal parts for its partitions.
+Each priority has a budget of its own, of equal size. Of 64 MiB, two topics of one priority can each rely on 16.
 
 A partition with any room may take one thing of any size, so no message is too large to make progress. Two rules keep
 that from stopping the others:

@@ -5,6 +5,12 @@ record only with or after the earlier ones of its key. So the first copies of th
 of their commits, whatever the leases do. A relay that was paused can only add later copies, which have the same ids.
 
 `relay_topic.py` does the work for one topic. The relay also works while Redis is full.
+
+If a relay fails, another takes over after 5 seconds. At shutdown, it relays for up to 5 seconds, and leaves the rest in
+the outbox. A refused record is retried every 5 seconds.
+
+While a transaction of PostgreSQL that has sent a record is open, the relay scans past all rows deleted since. That is
+slow if an old snapshot, such as that of `pg_dump`, keeps these rows.
 """
 
 from __future__ import annotations

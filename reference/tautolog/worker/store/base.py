@@ -460,6 +460,8 @@ def hash_of(one: str) -> int:
     """The 64-bit hash that a store keeps for an id.
 
     If the store has 10 million ids, the hash of one new id in 1,800,000,000,000 is equal to one of them.
+    A hash takes about 11 bytes in Redis and 8 in SQLite. With "lease" and "inbox", a delayed message without an id of
+    its own takes three.
     """
     return int.from_bytes(blake2b(one.encode(errors="surrogatepass"), digest_size=8).digest())
 

@@ -138,7 +138,8 @@ class RedisStore(Store):
         """Watch the holders of the leases. `EXEC` does nothing if one has changed.
 
         If one command fails, Redis does not undo the others. Then the message is rejected, not retried. A script cannot see this
-        failure, so the records are held back from the relays until the answer is here.
+        failure, so the records are held back from the relays until the answer is here. They are then dropped, unless
+        another message of the batch has succeeded. If the worker crashes or loses its connection first, they are sent.
         """
         ticket = self._key("transaction", uuid4().hex)
         client = await self._client()
