@@ -16,6 +16,7 @@ import psycopg
 import pytest
 from tools.releases import COMMITS
 
+from support.released import released_code
 from support.sizes import size
 from support.workers import QUICK, Environment, running, until
 from tautolog.local.process import ChildProcess
@@ -68,19 +69,6 @@ def schema(postgresql):
 async def opened(url):
     async with open_store(url, "shop") as store:
         return store
-
-
-def released_code(commit, folder):
-    """The environment variables with which Python imports the code of a release."""
-    code = folder / commit
-    if not code.exists():
-        parts = ["reference", "spec", "checkers", *["files"] * (commit in COMMITS[2:])]
-        archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], capture_output=True, check=False)
-        if archive.returncode:
-            pytest.skip("this clone lacks the commit of the release")
-        code.mkdir()
-        subprocess.run(["tar", "-x", "-C", code], input=archive.stdout, check=True)
-    return {"PYTHONPATH": os.pathsep.join(map(str, code.iterdir()))}
 
 
 @contextlib.contextmanager
