@@ -13,12 +13,13 @@ import json
 import math
 import re
 from abc import ABC, abstractmethod
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from contextvars import ContextVar
 from enum import IntEnum
 from hashlib import blake2b
+from operator import attrgetter
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
@@ -35,6 +36,7 @@ OF_ANOTHER_ATTEMPT = (
     "this is the transaction of another message, which a pool or a variable has kept: "
     "use message.transaction, or an engine of tautolog.worker.sqlalchemy"
 )
+_START = attrgetter("start")
 
 
 class StoreError(Exception):
@@ -272,7 +274,7 @@ class Known:
 
     def is_finished(self, offset: int) -> bool:
         """Whether the message at this offset needs no more work."""
-        after = bisect_right(self.finished, offset, key=lambda offsets: offsets.start)
+        after = bisect_right(self.finished, offset, key=_START)
         return after > 0 and offset < self.finished[after - 1].stop
 
     def add(self, progress: Progress, partition: Partition) -> None:
@@ -280,13 +282,8 @@ class Known:
         epoch = progress.epochs.get(partition, -1)
         if not (progress.unfenced and 0 <= epoch < self.epoch):
             self.finished = union(self.finished, progress.finished.get(partition, ()))
-        for offset in progress.reopened.get(partition, ()):
-            self.finished = [
-                part
-                for one in self.finished
-                for part in (range(one.start, min(one.stop, offset)), range(max(one.start, offset + 1), one.stop))
-                if part
-            ]
+        if reopened := progress.reopened.get(partition):
+            self.finished = _without(self.finished, sorted(reopened))
         attempts = self.attempts | progress.attempts.get(partition, {})
         dead = self.dead | progress.dead.get(partition, {})
         self.attempts = {offset: count for offset, count in attempts.items() if not self.is_finished(offset)}
@@ -448,12 +445,28 @@ def union(known: Iterable[range], more: Iterable[range]) -> list[range]:
     [range(0, 7), range(8, 9), range(20, 22)]
     """
     joined: list[range] = []
-    for offsets in sorted((*known, *more), key=lambda offsets: offsets.start):
+    for offsets in sorted((*known, *more), key=_START):
         if joined and offsets.start <= joined[-1].stop:
             joined[-1] = range(joined[-1].start, max(joined[-1].stop, offsets.stop))
         elif offsets:
             joined.append(offsets)
     return joined
+
+
+def _without(ranges: list[range], offsets: list[int]) -> list[range]:
+    """These ranges without these sorted offsets.
+
+    >>> _without([range(0, 5), range(8, 9)], [0, 2, 6, 8])
+    [range(1, 2), range(3, 5)]
+    """
+    parts = []
+    for whole in ranges:
+        start = whole.start
+        for offset in offsets[bisect_left(offsets, whole.start) : bisect_left(offsets, whole.stop)]:
+            parts.append(range(start, offset))
+            start = offset + 1
+        parts.append(range(start, whole.stop))
+    return [part for part in parts if part]
 
 
 def hash_of(one: str) -> int:

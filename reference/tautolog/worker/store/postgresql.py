@@ -65,7 +65,7 @@ from tautolog.worker.store.postgresql_text import literal, numbers, stored, text
 log = logging.getLogger("tautolog.worker")
 
 SCHEMA = Path(__file__).with_name("postgresql.sql")
-VERSION, REVISION = 1, 4
+VERSION, REVISION = 1, 5
 """The results of `tautolog_version()` and `tautolog_revision()` in `SCHEMA`. A worker refuses another version.
 
 A revision only adds to the tables, so workers of earlier releases can still run and start.

@@ -11,7 +11,7 @@ WHERE proname = 'tautolog_version' AND pg_function_is_visible(oid);
 
 -- A worker refuses a version that it does not know. The revision counts additions, which earlier workers ignore.
 CREATE OR REPLACE FUNCTION tautolog_version() RETURNS integer LANGUAGE sql AS 'SELECT 1';
-CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 4';
+CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 5';
 
 -- | table | one row for each | deleted |
 -- |---|---|---|
@@ -269,6 +269,8 @@ DECLARE
     change record;
     known tautolog_partitions;
     offsets int8range;
+    part int8range;
+    moved int8range[];
     stored int8multirange;
     merged int8multirange;
 BEGIN
@@ -288,7 +290,8 @@ BEGIN
         IF change.unfenced AND change.leader_epoch >= 0 AND change.leader_epoch < known.leader_epoch THEN
             change.finished := '{}';  -- an expelled worker may have read records that are lost
         END IF;
-        stored := known.finished;
+        -- A partition may have thousands of ranges, so they are joined once, after the loop. That also decompresses them once.
+        moved := '{}';
         -- Only new offsets are searched, because the deleted rows of earlier ones stay in the index until VACUUM.
         FOR offsets IN
             SELECT unnest(CASE
@@ -296,14 +299,16 @@ BEGIN
                 ELSE '{[0,9223372036854775807)}'
             END)
         LOOP
-            WITH moved AS (
+            FOR part IN
                 DELETE FROM tautolog_commits
                 WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number
                     AND start >= lower(offsets) AND start < upper(offsets)
-                RETURNING int8range(start, stop) AS part
-            )
-            SELECT stored + coalesce(range_agg(part), '{}') INTO stored FROM moved;
+                RETURNING int8range(start, stop)
+            LOOP
+                moved := array_append(moved, part);
+            END LOOP;
         END LOOP;
+        stored := known.finished + int8multirange(VARIADIC moved);
         IF NOT stored @> change.expected THEN
             RAISE 'the database has lost committed transactions of %:%', change.topic_id, change.number USING ERRCODE = 'TL002';
         END IF;

@@ -407,11 +407,11 @@ def _arguments(
     """The arguments of `save.lua`."""
     partitions = {
         str(partition): {
-            "finished": [(offsets.start, offsets.stop) for offsets in progress.finished.get(partition, ())],
+            "finished": sorted((offsets.start, offsets.stop) for offsets in progress.finished.get(partition, ())),
             "attempts": progress.attempts.get(partition, {}),
             "dead": {offset: letter.stored() for offset, letter in progress.dead.get(partition, {}).items()},
             "notes": progress.notes.get(partition, {}),
-            "reopened": progress.reopened.get(partition, []),
+            "reopened": sorted(progress.reopened.get(partition, ())),
             "epoch": progress.epochs.get(partition, -1),
             "replaced": partition in progress.replaced,
             "unfenced": progress.unfenced,

@@ -34,12 +34,20 @@ if progress.sent then
   end
 end
 
--- Join two lists of [start, stop): in order, without overlaps.
+-- Redis runs nothing else during a script, and a partition may have thousands of ranges and failed attempts. So no
+-- function here walks one list for each element of another. All lists of [start, stop) are sorted.
+
+-- Join two lists of [start, stop), without overlaps.
 local function union(known, more)
-  for _, offsets in ipairs(more) do known[#known + 1] = offsets end
-  table.sort(known, function(one, other) return one[1] < other[1] end)
-  local joined = {}
-  for _, offsets in ipairs(known) do
+  local joined, next_known, next_more = {}, 1, 1
+  for _ = 1, #known + #more do
+    local offsets = known[next_known]
+    if offsets and not (more[next_more] and more[next_more][1] < offsets[1]) then
+      next_known = next_known + 1
+    else
+      offsets = more[next_more]
+      next_more = next_more + 1
+    end
     local last = joined[#joined]
     if last and offsets[1] <= last[2] then
       last[2] = math.max(last[2], offsets[2])
@@ -50,14 +58,29 @@ local function union(known, more)
   return joined
 end
 
--- A list of [start, stop) without one offset.
-local function without(finished, offset)
-  local left = {}
+-- A list of [start, stop) without these sorted offsets.
+local function without(finished, reopened)
+  if not reopened[1] then return finished end
+  local left, index = {}, 1
   for _, offsets in ipairs(finished) do
-    if offsets[1] < offset then left[#left + 1] = {offsets[1], math.min(offsets[2], offset)} end
-    if offset + 1 < offsets[2] then left[#left + 1] = {math.max(offsets[1], offset + 1), offsets[2]} end
+    local start, stop = offsets[1], offsets[2]
+    while reopened[index] and reopened[index] < stop do
+      if start < reopened[index] then left[#left + 1] = {start, reopened[index]} end
+      start = math.max(start, reopened[index] + 1)
+      index = index + 1
+    end
+    if start < stop then left[#left + 1] = {start, stop} end
   end
   return left
+end
+
+local function contains(finished, offset)
+  local low, high = 1, #finished + 1
+  while low < high do -- find the first range that ends after the offset
+    local middle = (low + high - (low + high) % 2) / 2
+    if finished[middle][2] <= offset then low = middle + 1 else high = middle end
+  end
+  return finished[low] and finished[low][1] <= offset
 end
 
 -- What is known by offset, with what is new, without the offsets that are finished.
@@ -68,9 +91,7 @@ local function unfinished(known, more, finished)
     if empty then known[offset] = nil else known[offset] = value end
   end
   for offset in pairs(known) do
-    for _, offsets in ipairs(finished) do
-      if offsets[1] <= tonumber(offset) and tonumber(offset) < offsets[2] then known[offset] = nil end
-    end
+    if contains(finished, tonumber(offset)) then known[offset] = nil end
   end
   return cjson.encode(known)
 end
@@ -82,8 +103,7 @@ for partition, new in pairs(progress.partitions) do
   -- Workers before 0.8 store no epoch. So it has a copy of the finished offsets, and counts only while they are equal.
   local epoch = math.max(new.epoch, known[6] == known[1] and tonumber(known[5]) or -1)
   if new.unfenced and 0 <= new.epoch and new.epoch < epoch then new.finished = {} end -- these records may be lost
-  local finished = union(cjson.decode(known[1] or '[]'), new.finished)
-  for _, offset in ipairs(new.reopened) do finished = without(finished, offset) end
+  local finished = without(union(cjson.decode(known[1] or '[]'), new.finished), new.reopened)
   local texts = {} -- cjson would round large offsets
   for _, offsets in ipairs(finished) do texts[#texts + 1] = string.format('[%.0f,%.0f]', offsets[1], offsets[2]) end
   local text = '[' .. table.concat(texts, ',') .. ']'
