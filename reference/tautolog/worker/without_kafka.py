@@ -312,7 +312,8 @@ class WithoutKafka:
             self._partitions[topic] = _Partition(TopicPartition(topic, 0), log, watched, 0, Known(), held)
             self._partitions[topic].again = self._again
         subscriptions = [partition.subscription for partition in self._partitions.values()]
-        self._runners = Runners(options.concurrency, store.available, subscriptions)
+        # The clock stands still, because the order of a test's messages must not depend on the speed of its machine.
+        self._runners = Runners(options.concurrency, store.available, subscriptions, clock=lambda: 0.0)
         self._processor = Processor(
             store=store,
             ids=Ids(store, Leases(store, owner) if leased else None),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from itertools import groupby
 from types import SimpleNamespace
 
 import attrs
@@ -14,6 +15,7 @@ from support.sizes import size
 from tautolog.worker.handling import limits
 from tautolog.worker.handling.limits import ConcurrencyLimit, RateLimit
 from tautolog.worker.handling.scheduler import Scheduler
+from tautolog.worker.handling.waiting import TURN_SECONDS
 
 
 @attrs.define(eq=False)
@@ -71,8 +73,8 @@ def job_of(topic, ready=0.0):
     return Job(Partition(topic), ready)
 
 
-def filled(topics, tasks, jobs=200):
-    scheduler = Scheduler(topics, tasks, lambda: None)
+def filled(topics, tasks, jobs=200, clock=lambda: 0.0):
+    scheduler = Scheduler(topics, tasks, lambda: None, clock)
     for topic in topics:
         for _ in range(jobs):
             scheduler.append(job_of(topic))
@@ -81,7 +83,7 @@ def filled(topics, tasks, jobs=200):
 
 def started(scheduler):
     jobs = []
-    while scheduler:
+    while scheduler.has_next:
         jobs.append(scheduler.popleft())
     return jobs
 
@@ -120,7 +122,7 @@ def test_attempts_of_an_earlier_membership_count_against_the_limit():
     earlier = filled([topic], tasks=4, jobs=1)
     (job,) = started(earlier)
     later = filled([topic], tasks=4)
-    assert not later
+    assert not later.has_next
     earlier.ended(job)
     assert len(started(later)) == 1
 
@@ -128,16 +130,29 @@ def test_attempts_of_an_earlier_membership_count_against_the_limit():
 def test_partitions_and_their_retries_take_turns_at_the_rate(monkeypatch):
     clock, topic = Clock(monkeypatch), Topic("texts", rate_limit=RateLimit(1))
     first, second, revoked = Partition(topic, pending={0, 1}), Partition(topic), Partition(topic, revoked=True)
-    scheduler, offsets = filled([topic], tasks=4, jobs=0), []
+    scheduler, offsets = filled([topic], tasks=4, jobs=0, clock=lambda: clock.now), []
     for partition, numbers in ((first, [5, 6, 7, 2, 1, 0]), (revoked, [30]), (second, [20, 21])):
         for offset in numbers:
             scheduler.append(Job(partition, offset=offset))
     scheduler.drop_revoked()
-    while scheduler:
+    while scheduler.has_next:
         topic.rate_limit.use(job := scheduler.popleft())
         offsets.append(job.offset)
         clock.advance(1)
     assert offsets == [2, 1, 20, 5, 0, 21, 6, 7]
+
+
+def test_quick_jobs_of_a_partition_share_its_turn():
+    """With "transactional", each partition that has advanced costs a transaction at the next save."""
+    topic, now = Topic("clicks"), 0.0
+    scheduler, order = filled([topic], tasks=1, jobs=0, clock=lambda: now), []
+    for partition in (Partition(topic), Partition(topic)):
+        for offset in range(100):
+            scheduler.append(Job(partition, offset=offset))
+    while scheduler.has_next:
+        order.append(scheduler.popleft().partition)
+        now += TURN_SECONDS / 24.5
+    assert [len(list(turn)) for _, turn in groupby(order)] == [25] * 8
 
 
 class Model:
@@ -153,7 +168,7 @@ class Model:
         self.running = []
         self.called = set()
         self.is_woken = False
-        self.scheduler = Scheduler(self.topics, self.tasks, self._wake)
+        self.scheduler = Scheduler(self.topics, self.tasks, self._wake, lambda: clock.now)
 
     def _topic(self, name):
         count = self.draws.choose("concurrency", [None, 1, 2])
@@ -193,7 +208,7 @@ class Model:
         self.scheduler.drop_revoked()
 
     def start_jobs(self):
-        while self.is_woken and len(self.running) < self.tasks and self.scheduler:
+        while self.is_woken and len(self.running) < self.tasks and self.scheduler.has_next:
             job = self.scheduler.popleft()
             topic, running = job.topic, self._running()
             rivals = [other for other in self._surely_ready() if other.priority == topic.priority]

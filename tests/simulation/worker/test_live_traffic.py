@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import random
+from collections import Counter
 
 import pytest
+from aiokafka import AIOKafkaConsumer
 
 from support.unruly.scenario import BROKER
 from support.workers import running
@@ -39,3 +42,69 @@ async def test_messages_that_fail_again_and_again_leave_half_of_the_rate_to_good
     async with running(worker):
         await world.until(lambda: len(calls) >= 2 * 50)
     assert calls.count(b"up") == 30
+
+
+@pytest.mark.parametrize(("tasks", "limit"), [(1, None), (4, None), (16, 2)])
+@calm
+async def test_retries_that_run_into_a_timeout_leave_time_to_good_messages(world, tasks, limit):
+    """If each good message had to take turns with one retry, they would need 50 s or more."""
+    worker = await worker_with(world, {"hooks": 1}, concurrency=tasks, stop_seconds=0)
+    attempts, good = Counter(), []
+
+    @worker.on("hooks", concurrency=limit, timeout=2, retries=1000, first_delay=0.1, longest_delay=0.1)
+    async def call(hook):
+        if hook.value == b"down":
+            attempts[hook.attempt] += 1
+            await asyncio.Event().wait()
+        await asyncio.sleep(0.03)
+        good.append(hook.offset)
+
+    await fill(worker, "hooks", [b"down"] * 8)
+    async with running(worker):
+        await world.until(lambda: attempts[1] == 8 and attempts[2])
+        await fill(worker, "hooks", [b"up"] * 100)
+        assert await world.until(lambda: len(good) == 100, 10)
+
+
+@pytest.mark.parametrize("other_topics", [0, 1])
+@calm
+async def test_retry_waits_for_no_backlog_of_any_partition(world, other_topics):
+    worker = await worker_with(world, {"orders": 2, "idle": 1}, concurrency=2)
+    failed, delays = {}, []
+
+    @worker.on("orders")
+    async def bill(order):
+        if order.attempt > 1:
+            delays.append(world.now - failed[order.place])
+        elif order.offset == 0:
+            failed[order.place] = world.now
+            raise Retry(after=1)
+        await asyncio.sleep(0.1)
+
+    if other_topics:
+        worker.on("idle")(print)
+    for partition in range(2):
+        await fill(worker, "orders", range(100), partition=partition)
+    async with running(worker):
+        await world.until(lambda: len(delays) == 2)
+    assert max(delays) < 1.5
+
+
+@calm
+async def test_transactional_worker_writes_its_records_during_a_backlog_with_repeated_keys(world):
+    worker = await worker_with(world, {"orders": 1, "invoices": 1}, guarantee="transactional")
+    chance, handled = random.Random(1), []
+
+    @worker.on("orders")
+    async def bill(order):
+        await asyncio.sleep(0.1)
+        await worker.send("invoices", order.value)
+        handled.append(order.offset)
+
+    await asyncio.gather(*(worker.send("orders", number, key=str(chance.randrange(400))) for number in range(1200)))
+    async with running(worker):
+        await world.until(lambda: len(handled) >= 300)
+    settings = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
+    async with AIOKafkaConsumer("invoices", bootstrap_servers=worker.bootstrap, **settings) as consumer:
+        (invoices,) = (await consumer.getmany(timeout_ms=2000)).values()
+    assert 0.9 * len(handled) <= len(invoices) < 600

@@ -7,11 +7,21 @@ import types
 
 import pytest
 
+from tautolog.worker.group.assigned import Job
 from tautolog.worker.group.assigned_parts import ActiveJobs, CrashMarks
 from tautolog.worker.handling.limits import ConcurrencyLimit
 from tautolog.worker.handling.runners import Runners
 
 COUNT = 4
+
+
+class Partition:
+    def __init__(self, subscription):
+        self.subscription = subscription
+        self.jobs = ActiveJobs()
+        self.marks = CrashMarks(crashed=False)
+        self.revoked = False
+        self.pending = {}
 
 
 def busy_seconds(jobs, monkeypatch, limit=None):
@@ -27,11 +37,9 @@ def busy_seconds(jobs, monkeypatch, limit=None):
         runners = Runners(COUNT, allowed, [subscription])
         async with asyncio.TaskGroup() as tasks:
             runners.start(tasks, lambda _: asyncio.Event().wait())
-            partition = types.SimpleNamespace(
-                jobs=ActiveJobs(), marks=CrashMarks(crashed=False), revoked=False, subscription=subscription
-            )
-            for _ in range(jobs):
-                runners.put(types.SimpleNamespace(partition=partition))
+            partition = Partition(subscription)
+            for offset in range(jobs):
+                runners.put(Job(partition, None, [types.SimpleNamespace(offset=offset)]))
             for _ in range(3):  # the tasks take the jobs
                 await asyncio.sleep(0)
             passed = 10.0
@@ -69,11 +77,9 @@ def test_handler_that_never_waits_leaves_half_of_the_tasks_to_another_topic():
         )
         runners = Runners(COUNT, allowed, [clicks, calls])
         for subscription in (clicks, calls):
-            partition = types.SimpleNamespace(
-                jobs=ActiveJobs(), marks=CrashMarks(crashed=False), revoked=False, subscription=subscription
-            )
-            for _ in range(500):
-                runners.put(types.SimpleNamespace(partition=partition))
+            partition = Partition(subscription)
+            for offset in range(500):
+                runners.put(Job(partition, None, [types.SimpleNamespace(offset=offset)]))
         async with asyncio.TaskGroup() as tasks:
             runners.start(tasks, process)
             for _ in range(10):

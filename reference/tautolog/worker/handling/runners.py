@@ -12,6 +12,7 @@ from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.scheduler import Scheduler
+from tautolog.worker.handling.waiting import WaitingJobs
 from tautolog.worker.subscription import Subscription
 
 SLOW_WRITE_SECONDS = 1.0
@@ -67,15 +68,25 @@ class Runner(HandlerTask):
 
 
 class Runners:
-    """Runs at most `count` jobs at a time, in the order of `scheduler.py`. No job starts while `allowed` is not set."""
+    """Runs at most `count` jobs at a time, in the order of `scheduler.py`. No job starts while `allowed` is not set.
 
-    def __init__(self, count: int, allowed: asyncio.Event, subscriptions: Collection[Subscription] = ()) -> None:
+    `clock` measures the turns of `waiting.py`.
+    """
+
+    def __init__(
+        self,
+        count: int,
+        allowed: asyncio.Event,
+        subscriptions: Collection[Subscription] = (),
+        clock: Callable[[], float] | None = None,
+    ) -> None:
         self.count = count
         self._allowed = allowed
+        clock = clock or monotonic
         is_needed = Scheduler.is_needed(subscriptions)
-        self._scheduler = Scheduler(subscriptions, count, self._wake_one) if is_needed else None
+        self._scheduler = Scheduler(subscriptions, count, self._wake_one, clock) if is_needed else None
         # An `asyncio.Queue` would cost a twentieth of the worker's time for a message.
-        self._jobs = deque[Job]() if self._scheduler is None else self._scheduler
+        self._jobs = self._scheduler or WaitingJobs(count, clock)
         self._idle: deque[asyncio.Future[None]] = deque()
         self._runners: dict[asyncio.Task[None], Runner] = {}
         self._private_task: asyncio.Task[object]
@@ -103,12 +114,11 @@ class Runners:
             self._wake_one()
 
     def drop_revoked(self) -> None:
-        """Forget the waiting jobs of revoked partitions. Without a scheduler, the next free task does that."""
-        if self._scheduler is not None:
-            self._scheduler.drop_revoked()
+        """Forget the waiting jobs of revoked partitions."""
+        self._jobs.drop_revoked()
 
     def _wake_one(self) -> None:
-        while self._idle and self._jobs:
+        while self._idle and self._jobs.has_next:
             if not (idle := self._idle.popleft()).done():
                 idle.set_result(None)
                 return
@@ -186,10 +196,10 @@ class Runners:
             raise WorkerError("a task of the worker was cancelled: a handler must not cancel it after its own end")
 
     async def _run_jobs(self, runner: Runner) -> None:
-        jobs, scheduler, allowed = self._jobs, self._scheduler, self._allowed
+        jobs, allowed = self._jobs, self._allowed
         done = 0
         while not runner.replaced:
-            job = jobs.popleft() if jobs else await self._next_job()
+            job = jobs.popleft() if jobs.has_next else await self._next_job()
             try:
                 if not allowed.is_set():
                     await allowed.wait()
@@ -217,14 +227,13 @@ class Runners:
                     # the fewest running jobs, and get all tasks but one.
                     await asyncio.sleep(0)
             finally:
-                if scheduler is not None:
-                    scheduler.ended(job)
+                jobs.ended(job)
 
     async def _next_job(self) -> Job:
         """Wait for the next job. A task is busy except while it waits here."""
         self._count_time(-1)
         try:
-            while not self._jobs:
+            while not self._jobs.has_next:
                 self._idle.append(idle := asyncio.get_running_loop().create_future())
                 await idle
             return self._jobs.popleft()

@@ -4,21 +4,19 @@
 2. The highest priority comes first, but the lower ones get their `SHARE`.
 3. Within a priority, the topic with the fewest running jobs comes first, and among those the one that has waited
    longest. Equal turns would not do: the jobs of a slow handler would soon occupy all tasks.
-4. The jobs of a topic start in the order of their arrival, except with `rate=` (`_OldestFirst`).
+4. Within a topic, `waiting.py` decides.
 
 A job arrives only when the one before it with its key is finished (`keys.py`), so no rule here can reorder a key.
 """
 
 from __future__ import annotations
 
-import heapq
-import itertools
-from collections import deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from functools import partial
 
-from tautolog.worker.group.assigned import Assigned, Job
+from tautolog.worker.group.assigned import Job
 from tautolog.worker.handling.limits import HandlerLimit
+from tautolog.worker.handling.waiting import WaitingJobs
 from tautolog.worker.subscription import Subscription
 
 SHARE = 10
@@ -37,69 +35,33 @@ class _Priority:
         self.last_start = 0
 
 
-class _OldestFirst:
-    """The waiting jobs of a handler with `rate=`, whose fetched messages can last for hours.
-
-    In the order of arrival, a retry or the next job of a key would wait for them all, and so would the commit of its
-    partition. So each partition has a queue of first attempts, with the lowest offset first, and a queue of retries.
-    The queues take turns, because messages that fail again and again could otherwise use the whole rate.
-    """
-
-    def __init__(self) -> None:
-        self._queues: dict[tuple[Assigned, bool], list[tuple[int, int, Job]]] = {}
-        self._arrivals = itertools.count()
-        self._length = 0
-
-    def __len__(self) -> int:
-        return self._length
-
-    def __iter__(self) -> Iterator[Job]:
-        return (job for queue in self._queues.values() for _, _, job in sorted(queue))
-
-    def append(self, job: Job) -> None:
-        offset = job.messages[0].offset
-        is_retry = offset in job.partition.pending
-        queue = self._queues.setdefault((job.partition, is_retry), [])
-        heapq.heappush(queue, (0 if is_retry else offset, next(self._arrivals), job))
-        self._length += 1
-
-    def popleft(self) -> Job:
-        turn = next(iter(self._queues))
-        queue = self._queues.pop(turn)
-        _, _, job = heapq.heappop(queue)
-        if queue:
-            self._queues[turn] = queue
-        self._length -= 1
-        return job
-
-    def clear(self) -> None:
-        self._queues.clear()
-        self._length = 0
-
-
 class _Topic:
     """The waiting jobs of one handler, and the number of its running ones."""
 
-    def __init__(self, subscription: Subscription, priority: _Priority) -> None:
+    def __init__(self, subscription: Subscription, priority: _Priority, tasks: int, clock: Callable[[], float]) -> None:
         self.priority = priority
         limits = (subscription.concurrency_limit, subscription.rate_limit)
         self.limits: list[HandlerLimit] = [limit for limit in limits if limit]
-        self.jobs = _OldestFirst() if subscription.rate_limit else deque[Job]()
+        if subscription.concurrency_limit:
+            tasks = min(tasks, subscription.concurrency_limit.count)
+        self.jobs = WaitingJobs(tasks, clock)
         self.running = 0
 
 
 class Scheduler:
-    """The waiting jobs for `tasks` tasks. It is true if one may start. Call `ended` for each job that it has given out.
+    """The waiting jobs for `tasks` tasks. Call `ended` for each job that it has given out.
 
     It calls `wake` when a limit lets a job start.
     """
 
-    def __init__(self, subscriptions: Collection[Subscription], tasks: int, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, subscriptions: Collection[Subscription], tasks: int, wake: Callable[[], None], clock: Callable[[], float]
+    ) -> None:
         numbers = sorted({subscription.priority for subscription in subscriptions}, reverse=True)
         priorities = {number: _Priority() for number in numbers}
         self._priorities = list(priorities.values())
         self._topics = {
-            subscription.topic: _Topic(subscription, priorities[subscription.priority])
+            subscription.topic: _Topic(subscription, priorities[subscription.priority], tasks, clock)
             for subscription in subscriptions
         }
         self._concurrency_limits = [
@@ -115,11 +77,13 @@ class Scheduler:
 
     @staticmethod
     def is_needed(subscriptions: Collection[Subscription]) -> bool:
-        """Whether the order differs from that of a `deque`, which is quicker."""
+        """Whether the order differs from that of one `WaitingJobs`, which is quicker."""
         has_limit = any(subscription.concurrency_limit or subscription.rate_limit for subscription in subscriptions)
         return has_limit or len(subscriptions) > 1
 
-    def __bool__(self) -> bool:
+    @property
+    def has_next(self) -> bool:
+        """Whether a job may start."""
         for priority in self._priorities:  # noqa: SIM110  # a generator would cost each message three times as much
             if priority.ready:
                 return True
@@ -132,8 +96,9 @@ class Scheduler:
 
     def append(self, job: Job) -> None:
         topic = self._topics[job.partition.subscription.topic]
+        is_first = not topic.jobs.has_next
         topic.jobs.append(job)
-        if len(topic.jobs) == 1:
+        if is_first:
             if topic.limits:
                 self._check_limits(topic)
             else:
@@ -157,25 +122,23 @@ class Scheduler:
             for limit in topic.limits:
                 limit.begin(job)
             self._check_limits(topic)
-        elif topic.jobs:
+        elif topic.jobs.has_next:
             priority.ready[topic] = None
         return job
 
     def ended(self, job: Job) -> None:
         """Record that the job does not occupy its task any more."""
         topic = self._topics[job.partition.subscription.topic]
+        topic.jobs.ended(job)
         topic.running -= 1
         topic.priority.running -= 1
         for limit in topic.limits:
             limit.end(job)
 
     def drop_revoked(self) -> None:
-        """Forget the jobs of revoked partitions. Behind a limit they could keep their memory for hours."""
+        """Forget the jobs of revoked partitions."""
         for topic in self._topics.values():
-            kept = [job for job in topic.jobs if not job.partition.revoked]
-            topic.jobs.clear()
-            for job in kept:
-                topic.jobs.append(job)
+            topic.jobs.drop_revoked()
             self._check_limits(topic)
 
     def _next_priority(self) -> _Priority:
@@ -192,7 +155,7 @@ class Scheduler:
         return chosen
 
     def _check_limits(self, topic: _Topic) -> None:
-        if topic.jobs and all(limit.allows_start() for limit in topic.limits):
+        if topic.jobs.has_next and all(limit.allows_start() for limit in topic.limits):
             topic.priority.ready[topic] = None
             self._wake()
         else:

@@ -1,0 +1,122 @@
+"""The order in which the waiting jobs of one handler start.
+
+In the order of arrival, a retry or the next job of a key would wait for everything that was fetched. So would the
+commit of its partition, and with "transactional" all records that later messages have sent. Therefore each partition
+has two queues: its first attempts, with the lowest offset first, and its due retries, in the order of their arrival.
+
+All queues take turns, because messages that fail again and again have the lowest offsets, and would starve the others.
+
+Equal turns are not enough if retries are slow, as they are when they run into a timeout: they would soon occupy all
+tasks. So the retries also pause for as long as they have used the tasks, but only while a first attempt waits.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections import deque
+from collections.abc import Callable
+from heapq import heappop, heappush
+
+from tautolog.worker.group.assigned import Assigned, Job
+
+TURN_SECONDS = 0.02
+"""A queue keeps its turn for this time. With one job in a turn, a quick handler would advance all its partitions
+between two saves, and each of them may cost a transaction."""
+
+
+class _Queue:
+    """A heap of the first attempts or of the retries of a partition. No two jobs have the same number."""
+
+    __slots__ = ("has_retries", "jobs", "partition")
+
+    def __init__(self, partition: Assigned, *, has_retries: bool) -> None:
+        self.partition = partition
+        self.has_retries = has_retries
+        self.jobs: list[tuple[int, Job]] = []
+
+
+class WaitingJobs:
+    """The jobs that wait for one of `tasks` tasks. Call `ended` for each job that it has given out.
+
+    Attributes:
+        has_next: Whether a job waits.
+
+    """
+
+    def __init__(self, tasks: int, clock: Callable[[], float]) -> None:
+        self.has_next = False
+        self._tasks = tasks
+        self._clock = clock
+        self._first_attempts: dict[Assigned, _Queue] = {}
+        self._retries: dict[Assigned, _Queue] = {}
+        self._arrivals = itertools.count()
+        self._current: _Queue | None = None
+        self._next: deque[_Queue] = deque()
+        self._turn_ends = -math.inf
+        self._running_retries: dict[Job, float] = {}  # with the time of their start
+        self._pause_ends = -math.inf
+
+    def append(self, job: Job) -> None:
+        partition = job.partition
+        number = job.messages[0].offset
+        queues = self._first_attempts
+        if number in partition.pending:
+            number = next(self._arrivals)
+            queues = self._retries
+        queue = queues.get(partition)
+        if queue is None:
+            queue = queues[partition] = _Queue(partition, has_retries=queues is self._retries)
+            self._next.append(queue)
+            if not self.has_next:  # no job has waited for the earlier retries
+                self._pause_ends = -math.inf
+            self.has_next = True
+        heappush(queue.jobs, (number, job))
+
+    def popleft(self) -> Job:
+        """Take the job that starts next."""
+        now = self._clock()
+        queue = self._current
+        if queue is None or now >= self._turn_ends:
+            queue = self._begin_turn(now)
+        _, job = heappop(queue.jobs)
+        if queue.has_retries:
+            self._running_retries[job] = now
+        if not queue.jobs:
+            self._forget(queue)
+            self._current = None
+        return job
+
+    def ended(self, job: Job) -> None:
+        """Record that the job does not occupy its task any more."""
+        if job in self._running_retries:
+            now = self._clock()
+            used_seconds = now - self._running_retries.pop(job)
+            self._pause_ends = max(self._pause_ends, now) + used_seconds / self._tasks
+
+    def drop_revoked(self) -> None:
+        """Forget the jobs of revoked partitions. Behind a limit they could keep their memory for hours."""
+        self._end_turn()
+        for queue in self._next:
+            if queue.partition.revoked:
+                self._forget(queue)
+        self._next = deque(queue for queue in self._next if not queue.partition.revoked)
+
+    def _begin_turn(self, now: float) -> _Queue:
+        self._end_turn()
+        if self._first_attempts and now < self._pause_ends:
+            while self._next[0].has_retries:
+                self._next.rotate(-1)
+        self._current = self._next.popleft()
+        self._turn_ends = now + TURN_SECONDS
+        return self._current
+
+    def _end_turn(self) -> None:
+        if self._current is not None:
+            self._next.append(self._current)
+            self._current = None
+
+    def _forget(self, queue: _Queue) -> None:
+        queues = self._retries if queue.has_retries else self._first_attempts
+        del queues[queue.partition]
+        self.has_next = bool(self._first_attempts or self._retries)
