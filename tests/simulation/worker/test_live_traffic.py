@@ -108,3 +108,49 @@ async def test_transactional_worker_writes_its_records_during_a_backlog_with_rep
     async with AIOKafkaConsumer("invoices", bootstrap_servers=worker.bootstrap, **settings) as consumer:
         (invoices,) = (await consumer.getmany(timeout_ms=2000)).values()
     assert 0.9 * len(handled) <= len(invoices) < 600
+
+
+@pytest.mark.parametrize("rate", [None, 1])
+@calm
+async def test_batch_takes_the_messages_that_have_arrived_while_it_waited(world, rate):
+    worker = await worker_with(world, {"events": 1})
+    batches = []
+
+    @worker.on("events", batch=30, rate=rate)
+    async def insert(events):
+        batches.append([event.data for event in events])
+        await asyncio.sleep(0 if rate else 1)
+
+    async with running(worker):
+        await worker.send("events", 0)
+        await world.until(lambda: batches)
+        for number in range(1, 100):
+            await worker.send("events", number)
+            await asyncio.sleep(0.015)
+        assert await world.until(lambda: sum(map(len, batches)) == 100, 4)
+    assert [number for batch in batches for number in batch] == list(range(100))
+    assert list(map(len, batches)) == [1, 30, 30, 30, 9]
+
+
+@calm
+async def test_batch_waits_for_no_further_message_and_its_retry_takes_none(world):
+    """A later message would use up retries for a failure that it has had no part in."""
+    worker = await worker_with(world, {"events": 1})
+    calls = []
+
+    @worker.on("events", batch=30)
+    async def insert(events):
+        calls.append([(event.data, event.attempt) for event in events])
+        if len(calls) == 2:
+            raise Retry(after=1)
+
+    async with running(worker):
+        await worker.send("events", 0)
+        await world.until(lambda: calls)
+        await worker.send("events", 1)
+        assert await world.until(lambda: len(calls) == 2, 0.2)
+        for number in (2, 3):
+            await worker.send("events", number)
+            await asyncio.sleep(0.1)
+        await world.until(lambda: len(calls) == 4)
+    assert calls == [[(0, 1)], [(1, 1)], [(1, 2)], [(2, 1), (3, 1)]]

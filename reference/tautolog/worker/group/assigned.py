@@ -45,12 +45,13 @@ class Job:
         key: Jobs of a partition with the same key run one after another.
         messages: The unfinished messages.
         together: Whether the handler gets a batch as a whole, or its messages one by one.
+        is_new: No attempt has begun, so a batch may still grow.
         ready: The `time.monotonic()` since which it waits for nothing but a free task.
         runner: The task that runs it.
 
     """
 
-    __slots__ = ("key", "messages", "partition", "ready", "runner", "together")
+    __slots__ = ("is_new", "key", "messages", "partition", "ready", "runner", "together")
     ready: float
     runner: HandlerTask
 
@@ -59,6 +60,7 @@ class Job:
         self.key = key
         self.messages = messages
         self.together = True
+        self.is_new = True
 
     def __str__(self) -> str:
         return names(self.messages)
@@ -231,6 +233,21 @@ class Assigned:
     def finish(self, job: Job) -> Job | None:
         """Record that the job needs no more attempts. Return the next job with its key, if one waits."""
         return self._keys.finish(job.key)
+
+    def fill(self, job: Job, size: int) -> None:
+        """Before the first attempt of a batch: add the untried messages that wait right behind it, up to this size.
+
+        Batches are cut when a fetch returns. With live traffic that is after each message, however many wait.
+        """
+        job.is_new = False
+        while job.together and (room := size - len(job.messages)):
+            later = next(iter(self._keys.behind(job.key)), None)
+            if later is None or not later.together:  # an earlier worker has begun its messages
+                return
+            job.messages += later.messages[:room]
+            del later.messages[:room]
+            if not later.messages:
+                self._keys.drop_next(BATCH_KEY)
 
     def _jobs(self, messages: list[Message]) -> list[Job]:
         batch = self.subscription.batch

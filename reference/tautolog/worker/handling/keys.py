@@ -40,6 +40,11 @@ class KeyOrder(Generic[Job]):
         """The jobs that wait for the running job with this key."""
         return (None if key is None else self._behind.get(key)) or ()
 
+    def drop_next(self, key: bytes) -> None:
+        """Forget the first job of `behind`, because the running job has taken over its messages."""
+        if waiting := self._behind[key]:
+            waiting.popleft()
+
     def finish(self, key: bytes | None) -> Job | None:
         """Record that the running job with this key is finished. Return the next job with this key, which may run now."""
         if key is None:

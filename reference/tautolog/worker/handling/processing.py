@@ -117,6 +117,8 @@ class Processor:
         breaker = partition.subscription.breaker
         if breaker and breaker.holds_back(job, self._longest_hold, self._run):
             return
+        if (size := partition.subscription.batch) and job.is_new:
+            partition.fill(job, size)
         try:
             left = await (self._attempt(job, job.messages) if job.together else self._one_by_one(job))
         except LeaseLost:
