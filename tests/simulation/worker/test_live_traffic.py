@@ -12,7 +12,9 @@ from aiokafka import AIOKafkaConsumer
 from support.unruly.scenario import BROKER
 from support.workers import running
 from tautolog.testing import simulated
-from tautolog.worker import Retry, Worker
+from tautolog.worker import Reject, Retry, Worker
+from tautolog.worker.handling.dead_letters import DeadLetters
+from tautolog.worker.store.memory import MemoryStore
 
 pytestmark = pytest.mark.slow
 calm = simulated(seeds=1, faults=())
@@ -154,3 +156,35 @@ async def test_batch_waits_for_no_further_message_and_its_retry_takes_none(world
             await asyncio.sleep(0.1)
         await world.until(lambda: len(calls) == 4)
     assert calls == [[(0, 1)], [(1, 1)], [(1, 2)], [(2, 1), (3, 1)]]
+
+
+@pytest.mark.parametrize("expired", [False, True])
+@calm
+async def test_dead_letters_share_saves_and_each_is_saved_before_it_is_written(world, monkeypatch, expired):
+    worker = await worker_with(world, {"hooks": 2, "hooks.dead": 2})
+    saves, saved, written = [], set(), []
+    save, send = MemoryStore.save, DeadLetters.send
+
+    async def save_slowly(store, progress, held):
+        await asyncio.sleep(0.01)
+        await save(store, progress, held)
+        if letters := {(log.number, offset) for log, dead in progress.dead.items() for offset in dead}:
+            saves.append(letters)
+            saved.update(letters)
+
+    async def send_if_saved(dead_letters, message, letter):
+        assert (message.partition, message.offset) in saved
+        await send(dead_letters, message, letter)
+        written.append(message.place)
+
+    monkeypatch.setattr(MemoryStore, "save", save_slowly)
+    monkeypatch.setattr(DeadLetters, "send", send_if_saved)
+
+    @worker.on("hooks", expires_after=0.001 if expired else None)
+    async def call(_hook):
+        raise Reject
+
+    await fill(worker, "hooks", range(160))
+    async with running(worker):
+        await world.until(lambda: len(written) == 160)
+    assert len(saves) <= 160 / 4

@@ -214,7 +214,7 @@ class Processor:
         _give_back_rate(job)
         topic = partition.subscription.dead_letter
         letters = {one.offset: DeadLetter(topic, attempt, one_line(why)) for one, why in reasons.items()}
-        await self._store.save(partition.with_epoch(Progress(dead={partition.log: letters})), partition.held)
+        await self._save_letters(partition, letters)
         left = []
         for message in messages:
             if letter := letters.get(message.offset):
@@ -285,7 +285,7 @@ class Processor:
         for message in failed:
             log.error("%s is a dead letter after attempt %d: %s", names([message]), attempt, letter.reason)
             partition.pending[message.offset] = Pending(letter=letter)
-            left += await self._write_dead_letter(job, message)
+            left += await self._write_dead_letter(job, message, saved=True)
         return left
 
     async def _handle(self, job: Job, messages: list[Message], attempt: int, repeats: int = 0) -> None:
@@ -327,6 +327,10 @@ class Processor:
             found = identify(partition, messages) if _may_have_ids(partition, messages) else None
             await self._effects.run(job, messages, found)
 
+    async def _save_letters(self, partition: Assigned, letters: dict[int, DeadLetter]) -> None:
+        """Concurrent dead letters share a save, because each save rewrites all failed attempts of the partition."""
+        await self._store.save_joined(partition.with_epoch(Progress(dead={partition.log: letters})), partition.held)
+
     async def _write_dead_letter(self, job: Job, message: Message, *, saved: bool = False) -> list[Message]:
         """Write the dead letter that is pending. If Kafka does not take it now, return the message, so that no task waits."""
         partition = job.partition
@@ -339,10 +343,8 @@ class Processor:
         if partition.subscription.expires_after is not None:  # here, because another worker may have decided the letter
             with suppress(ValueError):  # the letter keeps a wrong header
                 message.first_timestamp = first_timestamp(message)
-        if not saved:
-            await self._store.save(
-                partition.with_epoch(Progress(dead={partition.log: {message.offset: letter}})), partition.held
-            )
+        if not saved and pending.attempt == 1:
+            await self._save_letters(partition, {message.offset: letter})
         try:
             with job.runner.writing(pause=False):
                 await self._effects.write_dead_letter(partition, message, letter)

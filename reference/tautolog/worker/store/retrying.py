@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager
 from functools import cache, partial
 from itertools import chain
 from typing import Any, TypeVar
@@ -53,10 +53,15 @@ class RetryingStore:
 
     async def save_ids(self, ids: Collection[str], held: Mapping[str, int], *, join: bool) -> None:
         """Save the ids of finished messages, as `save` does."""
-        if join:
-            with suppress(LeaseLost):  # it may be the lease of another caller
-                return await self._repeat(lambda: self._joined_save((ids, held)))
-        return await self.save(Progress(ids=list(ids)), held)
+        save = self.save_joined if join else self.save
+        await save(Progress(ids=list(ids)), held)
+
+    async def save_joined(self, progress: Progress, held: Mapping[str, int]) -> None:
+        """Like `save` with `join`, for progress that has only ids, dead letters and epochs."""
+        try:
+            await self._repeat(lambda: self._joined_save((progress, held)))
+        except LeaseLost:  # it may be the lease of another caller
+            await self.save(progress, held)
 
     async def save(self, progress: Progress, held: Mapping[str, int]) -> None:
         """Save progress. Raises `LeaseLost` if another worker has taken over one of the leases `held`."""
@@ -110,10 +115,14 @@ class RetryingStore:
     async def _seen_all(self, requests: list[Collection[str]]) -> set[str]:
         return await self._store.seen([*chain(*requests)])
 
-    async def _save_all(self, requests: list[tuple[Collection[str], Mapping[str, int]]]) -> None:
+    async def _save_all(self, requests: list[tuple[Progress, Mapping[str, int]]]) -> None:
         progress, tokens = Progress(), dict[str, int]()
-        for ids, held in requests:
-            progress.ids += ids
+        for part, held in requests:
+            progress.ids += part.ids
+            for partition, letters in part.dead.items():
+                progress.dead.setdefault(partition, {}).update(letters)
+            for partition, epoch in part.epochs.items():
+                progress.epochs[partition] = max(epoch, progress.epochs.get(partition, -1))
             for name, token in held.items():
                 if tokens.setdefault(name, token) != token:
                     raise LeaseLost(f"the lease on {name} was lost and acquired again")
