@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import math
 import re
 from collections import Counter
@@ -194,6 +195,26 @@ async def test_records_that_a_gateway_refuses_share_one_wait(world, monkeypatch,
         service.throttle(3)
         await service.order([b"later"])
         assert (await service.values("invoices", count + 1))[-1] == b"later"
+
+
+@pytest.mark.parametrize("guarantee", WRITERS[:2])
+@calm
+async def test_passing_refusals_after_one_long_throttle_reject_no_record(world, monkeypatch, guarantee):
+    """The namespace stays busy, and refuses two requests in a row out of five. At last it has a short throttle."""
+    service = await Service(world, monkeypatch).start()
+    turns = itertools.cycle([True, True, False, False, False])
+    async with running(service.biller(guarantee)):
+        service.violates = lambda request: request.body.topic_data[0].name == "invoices"
+        await service.order([b"during"])
+        await service.read("orders.dead", 1)
+        service.violates = lambda _request: next(turns)
+        for value in numbered(0, 16):
+            await service.order([value])
+            await asyncio.sleep(2)
+        service.throttle(3)
+        await service.order([b"16"])
+        assert await service.values("invoices", 17) == numbered(0, 17)
+    assert await service.values("orders.dead", 1) == [b"during"]
 
 
 @calm

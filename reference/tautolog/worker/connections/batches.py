@@ -13,6 +13,7 @@ would acknowledge the batches of one as repetitions of the other's, without writ
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
@@ -84,6 +85,7 @@ class PartitionQueue:
         is_busy: A request has its batch, or it waits for new metadata.
         failures: The number of failed requests since the last acknowledgement or refusal.
         unknown_errors: How often Kafka has answered the current batch with UNKNOWN_SERVER_ERROR.
+        violates_since: The time of the first POLICY_VIOLATION for the current batch.
 
     """
 
@@ -91,6 +93,7 @@ class PartitionQueue:
         self.topic, self.number = topic, number
         self.is_busy = False
         self.failures = self.unknown_errors = 0
+        self.violates_since = math.inf
         self._room = batch_bytes - batch.HEADER_SIZE
         self._waiting: deque[QueuedRecord] = deque()
         self._waiting_bytes = 0
@@ -100,6 +103,11 @@ class PartitionQueue:
         self._producer: ProducerId | None = None
         self._retired: ProducerId | None = None
         self._epoch = self._sequence = 0
+
+    @property
+    def can_split(self) -> bool:
+        """Whether `refuse` would only halve the current batch, and give up no record."""
+        return len(self._sent) > 1
 
     def has_retired(self, producer: ProducerId | None) -> bool:
         """Whether this partition needs a new producer id, and cannot take this one."""
@@ -163,7 +171,7 @@ class PartitionQueue:
     def refuse(self, why: str) -> None:
         """Kafka refuses a batch as a whole, so it is halved until the record that is the cause is alone."""
         self.failures = 0
-        if len(self._sent) > 1:
+        if self.can_split:
             self._most_records = len(self._sent) // 2
             self._put_back(self._give_up_batch())
         else:
@@ -194,6 +202,7 @@ class PartitionQueue:
 
     def _end_batch(self) -> list[QueuedRecord]:
         sent, self._sent, self._encoded, self.unknown_errors = self._sent, [], b"", 0
+        self.violates_since = math.inf
         return sent
 
 

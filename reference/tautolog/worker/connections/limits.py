@@ -33,6 +33,8 @@ from tautolog.worker.connections.refusals import NoAnswerError
 
 RETRY_SECONDS = 30.0
 """How long a writer repeats a record whose refusal may pass."""
+MIN_RETRY_SECONDS = 0.5
+"""How long a writer repeats each such record, even if its topic is known to refuse records for good."""
 SMALL_BYTES = 16 << 10
 """No broker closes a connection because of the size of such a request."""
 LIMIT_SECONDS = 300.0
@@ -48,10 +50,13 @@ class _Streak(NamedTuple):
 
 
 class LastingRefusals:
-    """Decides when a refusal that may pass is final. A `writer` has one write under way, as a partition's queue does.
+    """Decides when a refusal that may pass has lasted. A `writer` has one write under way, as a partition's queue does.
 
-    The first refusal is final after `RETRY_SECONDS` without an accepted write. The topic is then known to refuse
-    records for good, so further refusals are final at once, until there has been none for `RETRY_SECONDS`.
+    The first refusal has lasted after `RETRY_SECONDS` without an accepted write. The topic is then known to refuse
+    records for good, so its further refusals share that wait, until none has been final for `RETRY_SECONDS`.
+
+    That belief is wrong after a long throttle. So a writer still repeats each record for `MIN_RETRY_SECONDS`, and only
+    a record that it then gives up renews the belief.
     """
 
     def __init__(self) -> None:
@@ -61,7 +66,10 @@ class LastingRefusals:
     def note_accepted(self, writer: Hashable) -> None:
         self._streaks.pop(writer, None)
 
-    def is_final(self, writer: Hashable, topic: str, asked_at: float) -> bool:
+    def note_final(self, topic: str) -> None:
+        self._last_final[topic] = asyncio.get_running_loop().time()
+
+    def has_lasted(self, writer: Hashable, topic: str, asked_at: float) -> bool:
         """Note a refusal. A pause ends with the request, at `asked_at`, because a throttled response can be late."""
         now = asyncio.get_running_loop().time()
         streaks = self._streaks.setdefault(writer, {})
@@ -69,11 +77,9 @@ class LastingRefusals:
         if streak is None or asked_at - streak.last > RETRY_SECONDS:
             streak = _Streak(now, now)
         streaks[topic] = streak._replace(last=now)
-        is_known = asked_at - self._last_final.get(topic, -math.inf) <= RETRY_SECONDS
-        if is_known or now - streak.first >= RETRY_SECONDS:
-            self._last_final[topic] = now
-            return True
-        return False
+        if now - streak.first >= RETRY_SECONDS:
+            self.note_final(topic)
+        return asked_at - self._last_final.get(topic, -math.inf) <= RETRY_SECONDS
 
 
 class RequestLimit:

@@ -44,7 +44,13 @@ from tautolog.worker.connections.batches import (
     size_in_batch,
 )
 from tautolog.worker.connections.cluster import GRACE_SECONDS, WARN_SECONDS, KnownCluster
-from tautolog.worker.connections.limits import TOO_LARGE, LastingRefusals, RequestLimit, may_be_too_large
+from tautolog.worker.connections.limits import (
+    MIN_RETRY_SECONDS,
+    TOO_LARGE,
+    LastingRefusals,
+    RequestLimit,
+    may_be_too_large,
+)
 from tautolog.worker.connections.partitioners import partition_of_key
 from tautolog.worker.connections.refusals import (
     DENIED,
@@ -388,7 +394,7 @@ class Producer:
         if code in {ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER}:
             queue.acknowledge(base_offset)
             self._violations.note_accepted(queue)
-        elif code == ErrorCode.POLICY_VIOLATION and not self._violations.is_final(queue, queue.topic, asked_at):
+        elif code == ErrorCode.POLICY_VIOLATION and not self._is_final(queue, asked_at):
             self.problem = f"{describe(topic_error(code, queue.topic))}, and may be throttling"
             return False
         elif code in OF_RECORD or code == ErrorCode.INVALID_TOPIC_EXCEPTION or queue.unknown_errors >= UNKNOWN_TRIES:
@@ -403,6 +409,18 @@ class Producer:
                 queue.retire_producer_id()
                 self._id = None  # even if it is another one, it may come from the same earlier cluster
             return False
+        return True
+
+    def _is_final(self, queue: PartitionQueue, asked_at: float) -> bool:
+        """Note a POLICY_VIOLATION, and decide whether it is like any other refusal of the batch."""
+        queue.violates_since = min(queue.violates_since, self._loop.time())
+        if not self._violations.has_lasted(queue, queue.topic, asked_at):
+            return False
+        if queue.can_split:
+            return True
+        if asked_at - queue.violates_since < MIN_RETRY_SECONDS:
+            return False
+        self._violations.note_final(queue.topic)
         return True
 
     async def _recover(self, queue: PartitionQueue) -> None:

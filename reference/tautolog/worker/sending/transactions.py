@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from itertools import chain, repeat
 
@@ -38,7 +39,7 @@ from tautolog.worker.connections import kafka
 from tautolog.worker.connections.batches import RECORD_BYTES
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.failover import until_fenced
-from tautolog.worker.connections.limits import LastingRefusals, RequestLimit
+from tautolog.worker.connections.limits import MIN_RETRY_SECONDS, LastingRefusals, RequestLimit
 from tautolog.worker.connections.refusals import DENIED, OF_RECORD, DisconnectedError, describe
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.pauses import FIRST_DELAY, LONGEST_DELAY, Pause, PauseChecks
@@ -61,6 +62,8 @@ ANSWER_SECONDS = 2.0
 """How long a failed transaction waits for the answers to its other records."""
 UNKNOWN_TRIES, UNKNOWN_SECONDS = 3, 0.3
 """aiokafka raises `UnknownError` for INVALID_RECORD, and also for a passing failure of a broker. Only the first one repeats."""
+VIOLATION_SECONDS = 0.15
+"""The pause before a single record is repeated after POLICY_VIOLATION."""
 REFUSALS = {*OF_RECORD, ErrorCode.INVALID_TOPIC_EXCEPTION, ErrorCode.UNKNOWN_SERVER_ERROR}
 
 Records = Sequence[tuple[int, Record]]
@@ -299,19 +302,10 @@ class Transactions:
             if offset in decided or (outcome and not _may_be_refusal(outcome) and size <= largest.get(kind, -1)):
                 continue
             error = None
-            asked_at = asyncio.get_running_loop().time()
-            for tries in range(1, UNKNOWN_TRIES + 1 if outcome else 0):
-                producer = producer or await self._begin_anew(partition.topic_partition)
-                if not (error := await _refusal(producer, record)):
-                    break
-                producer = None  # its sequence numbers have a gap
-                if not isinstance(error, UnknownError) or tries == UNKNOWN_TRIES:
-                    break
-                await asyncio.sleep(UNKNOWN_SECONDS)
+            if outcome:
+                producer, error = await self._send_alone(partition.topic_partition, producer, record)
             if error is None:
                 largest[kind] = max(size, largest.get(kind, -1))
-            elif not self._is_final(partition, record, error, asked_at):
-                raise error
             elif record.letter and record.letter.form == Form.PLACE_ONLY:
                 raise error  # it has no smaller form
             else:
@@ -320,10 +314,32 @@ class Transactions:
                 )
                 decided.add(offset)
 
-    def _is_final(self, partition: Assigned, record: Record, error: KafkaError, asked_at: float) -> bool:
-        if isinstance(error, PolicyViolationError):
-            return self._violations.is_final(partition.topic_partition, record.topic, asked_at)
-        return True
+    async def _send_alone(
+        self, partition: TopicPartition, producer: AIOKafkaProducer | None, record: Record
+    ) -> tuple[AIOKafkaProducer | None, KafkaError | None]:
+        """Return the producer if Kafka takes the record, or else its final refusal. Raises a refusal that may pass."""
+        now = asyncio.get_running_loop().time
+        unknown_errors = 0
+        violates_since = math.inf
+        while True:
+            asked_at = now()
+            producer = producer or await self._begin_anew(partition)
+            if not (error := await _refusal(producer, record)):
+                return producer, None
+            producer = None  # its sequence numbers have a gap
+            if isinstance(error, PolicyViolationError):
+                violates_since = min(violates_since, now())
+                if not self._violations.has_lasted(partition, record.topic, asked_at):
+                    raise error
+                if asked_at - violates_since >= MIN_RETRY_SECONDS:
+                    self._violations.note_final(record.topic)
+                    return None, error
+                await asyncio.sleep(VIOLATION_SECONDS)
+                continue
+            unknown_errors += 1
+            if not isinstance(error, UnknownError) or unknown_errors == UNKNOWN_TRIES:
+                return None, error
+            await asyncio.sleep(UNKNOWN_SECONDS)
 
     async def _take_new_epoch(self, partition: Assigned) -> None:
         """Fence all earlier requests for a partition on which the work continues. Raises one of `FAILED` if it must not continue."""
