@@ -11,15 +11,28 @@ Run it with `--only outbox --messages 30000`.
 
 In the rows with `id=` and with `SET NX`, every fifth message is a duplicate with another key. They count all messages, and check that each id is
 handled once.
+
+Three loads have topics of their own. Their sizes grow with `--messages`, and these are the sizes for 100,000:
+
+* `live`: 1,000 messages arrive within 20 s, and a handler with `batch=500` needs 0.2 s for a call. It keeps up if the
+  row shows about the rate of their arrival.
+* `keys`: a transactional worker has 10,000 messages with a third as many keys, and needs 10 ms for each. It is stopped
+  after a fifth of them. The row counts only those whose records are committed.
+* `retries`, `rejects`: every second of 16,000 messages waits for a retry, or becomes a dead letter.
+
+The event loop is that of asyncio, as in `tautolog work`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gc
+import logging
+import math
+import random
 import tempfile
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import ExitStack
 from functools import partial
 from importlib.util import find_spec
@@ -28,13 +41,12 @@ from typing import Any
 import attrs
 import psycopg
 import redis.asyncio
-import uvloop
-from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
 from benchmarks.framework import CommandLine, Row, Table, positive, profile, scratch
 from support.servers import postgresql_server
 from tautolog.local.served import Served
-from tautolog.worker import Worker
+from tautolog.worker import Reject, Retry, Worker
 from tautolog.worker.routes.copying import COLLECT_AFTER, worker_for
 from tautolog.worker.routes.file import parse
 from tautolog.worker.store import open_store
@@ -294,6 +306,103 @@ async def bare_copies(bootstrap: str, topic: str, group: str, messages: int) -> 
         return watch.speed()
 
 
+def create(bootstrap: str, topic: str, partitions: int, records: Iterable[tuple[bytes | None, bytes]] = ()) -> None:
+    """Create a topic with these keys and values. The partitions take turns with two of them each."""
+    from confluent_kafka import Producer
+    from confluent_kafka.admin import AdminClient, NewTopic
+
+    admin = AdminClient({"bootstrap.servers": bootstrap})
+    admin.create_topics([NewTopic(topic, partitions)])[topic].result()
+    producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 20, "queue.buffering.max.messages": 0})
+    for number, (key, value) in enumerate(records):
+        producer.produce(topic, value, key, number // 2 % partitions)
+    producer.flush()
+
+
+async def live(bootstrap: str, _: str, group: str, messages: int) -> Speed:
+    """Messages arrive one by one while a slow handler of batches runs."""
+    watch, ready = Watch(max(1, messages // 100)), asyncio.Event()
+    interval = min(1 / 50, 20 / watch.messages)
+    create(bootstrap, group, 1)
+    worker = Worker(group, bootstrap=bootstrap, store="memory:")
+
+    @worker.on(group, batch=500)
+    async def insert(batch: Any) -> None:
+        await asyncio.sleep(0.2)
+        if watch.count(len(batch)):
+            worker.stop()
+
+    async with AIOKafkaProducer(bootstrap_servers=bootstrap) as producer, asyncio.TaskGroup() as tasks:
+        tasks.create_task(worker.run(lambda _: ready.set()))
+        await ready.wait()
+        watch.count(0)
+        began = time.perf_counter()
+        for number in range(watch.messages):
+            await asyncio.sleep(began + number * interval - time.perf_counter())
+            await producer.send(group, b"x" * 100)
+    return watch.speed()
+
+
+async def repeated_keys(bootstrap: str, _: str, group: str, messages: int) -> Speed:
+    """A deployment stops a transactional worker in the middle of a backlog."""
+    count, chance = max(5, messages // 10), random.Random(1)
+    create(bootstrap, group, 1, ((b"%d" % chance.randrange(count // 3), b"x" * 100) for _ in range(count)))
+    worker, watch = Worker(group, bootstrap=bootstrap, store="memory:", guarantee="transactional"), Watch(count // 5)
+
+    @worker.on(group)
+    async def bill(order: Any) -> None:
+        await asyncio.sleep(0.01)
+        await worker.send("copies", order.value)
+        if watch.count(1):
+            worker.stop()
+
+    await worker.run(lambda _: None)
+    real, busy = watch.speed()
+    async with AIOKafkaConsumer(bootstrap_servers=bootstrap, group_id=group, enable_auto_commit=False) as consumer:
+        committed_share = await consumer.committed(TopicPartition(group, 0)) / watch.messages
+    return real * committed_share, busy * committed_share
+
+
+def half_failing(store: Callable[[], str], error: type[Exception]) -> Callable[..., Coroutine[Any, Any, Speed]]:
+    """Return the load in which every second message raises this error. No retry becomes due."""
+
+    async def measure(bootstrap: str, _: str, group: str, messages: int) -> Speed:
+        count = max(2, messages * 16 // 100)
+        partitions = max(2, math.ceil(count / 80_000))  # a partition pauses 100,000 messages after one that waits
+        create(bootstrap, group, partitions, ((None, b"up" if number % 2 else b"down") for number in range(count)))
+        create(bootstrap, f"{group}.dead", partitions)
+        with tempfile.TemporaryDirectory() as folder:
+            room = {"in_flight": count, "in_flight_bytes": 2**30}
+            worker, watch = (
+                Worker(group, bootstrap=bootstrap, store=store().format(folder=folder), **room),
+                Watch(count),
+            )
+
+            @worker.on(group, first_delay=7200, longest_delay=7200)
+            async def call(hook: Any) -> None:
+                if watch.count(1):
+                    worker.stop()
+                if hook.value == b"down":
+                    raise error
+
+            logging.disable(logging.ERROR)  # each failure has a line
+            try:
+                await worker.run(lambda _: None)
+            finally:
+                logging.disable(logging.NOTSET)
+            return watch.speed()
+
+    return measure
+
+
+def rows_of_traffic(stores: dict[str, Callable[[], str]]) -> list[Row]:
+    loads = {("live", "live traffic, slow batches"): live, ("keys", "repeated keys, transactional"): repeated_keys}
+    for name, store in stores.items():
+        loads[f"retries-{name.lower()}", f"half wait for a retry, {name}"] = half_failing(store, Retry)
+        loads[f"rejects-{name.lower()}", f"half become dead letters, {name}"] = half_failing(store, Reject)
+    return [Row({key: title}, partial(run, load)) for (key, title), load in loads.items()]
+
+
 def faststream(bootstrap: str, topic: str, group: str, messages: int) -> Coroutine[Any, Any, Speed]:
     """FastStream, which commits after each message."""
     from faststream import AckPolicy
@@ -325,7 +434,9 @@ def rows(redis: str | None, postgresql: postgresql_server.PostgresqlServer | Non
         found.append(Row({f"single-{name.lower()}": f"single handler, {name}"}, partial(run, ours(url))))
         found.append(Row({f"batches-{name.lower()}": f"batches of 500, {name}"}, partial(run, ours(url, 500))))
     urls: dict[str, Callable[[], str]] = {name: partial(str, url) for name, url in stores.items()}
-    found += rows_with_ids(urls | ({"PostgreSQL": lambda: postgresql.schema().url} if postgresql else {}))
+    if postgresql:
+        urls["PostgreSQL"] = lambda: postgresql.schema().url
+    found += rows_with_ids(urls) + rows_of_traffic(urls)
     kinds = {
         "single": "single handler",
         "ids": "single handler, messages with ids",
@@ -346,7 +457,7 @@ def rows(redis: str | None, postgresql: postgresql_server.PostgresqlServer | Non
 
 def run(load: Callable[..., Coroutine[Any, Any, Speed]], bootstrap: str, messages: int) -> Speed:
     """Read all messages with a new group. A Redis keeps the groups of earlier runs."""
-    return uvloop.run(load(bootstrap, "bench", f"bench-{time.time_ns()}", messages))
+    return asyncio.run(load(bootstrap, "bench", f"bench-{time.time_ns()}", messages))
 
 
 def main() -> None:
@@ -359,9 +470,8 @@ def main() -> None:
     chosen = parser.choose(rows(options.redis, postgresql), options.only)
     with scratch() as folder, ExitStack() as servers:
         broker = servers.enter_context(Served(folder, {"group.initial.rebalance.delay.ms": 0}, fsync="never"))
-        if postgresql and any(
-            key.startswith(("inbox", "outbox", "dedup-postgresql")) for row in chosen for key in row.titles
-        ):
+        names = [name for row in chosen for name in row.titles]
+        if postgresql and any(name.startswith(("inbox", "outbox")) or name.endswith("postgresql") for name in names):
             servers.enter_context(postgresql)
         fill(broker.bootstrap, options.messages)
         Table(options, ["messages/s", "per CPU second"]).describe(chosen, broker.bootstrap, options.messages)
@@ -372,11 +482,9 @@ def main() -> None:
 def fill(bootstrap: str, messages: int) -> None:
     """Write the messages."""
     from confluent_kafka import Producer
-    from confluent_kafka.admin import AdminClient, NewTopic
 
-    admin = AdminClient({"bootstrap.servers": bootstrap})
     for name in ("bench", TENTH, WITH_IDS, WITH_COPIES, "copies", "idle"):
-        admin.create_topics([NewTopic(name, PARTITIONS)])[name].result()
+        create(bootstrap, name, PARTITIONS)
     producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 20, "queue.buffering.max.messages": messages})
     for number in range(messages):
         producer.produce("bench", b"x" * 100, b"%d" % (number % KEYS))
