@@ -1,0 +1,75 @@
+"""Joins the two phases for one target. Several threads may use one `Comparison`."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Container, Iterable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from tautolog.testing.compare import script as scripts
+from tautolog.testing.compare.cleaning import Cleaning
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.drawing.choices import Choices, Chooser
+from tautolog.testing.compare.drawing.draw import Step
+from tautolog.testing.compare.drawing.themes import APIS
+from tautolog.testing.compare.playing import Pace, Played, Player
+from tautolog.testing.compare.requests import Request
+from tautolog.testing.compare.script import LONGEST_SECONDS, Script
+from tautolog.testing.compare.sides.brokers import Brokers
+from tautolog.testing.compare.sides.client import Client
+from tautolog.testing.compare.sides.offer import discover, require_life
+
+QUICK: Final = Pace(pause=0, retries=1.5, response=5)
+_REFERENCE: Final = threading.Lock()
+"""The simulator was not made for threads, and one at a time loses nothing under Python's own lock."""
+
+
+class Comparison:
+    """Asks the target what it offers. `max_versions` is that of `ExternalKafka`. Raises `UnusableKafkaError`."""
+
+    def __init__(self, brokers: Brokers, max_versions: Mapping[str, int | None] | None = None) -> None:
+        self._brokers = brokers
+        self.offer, self._layout = discover(brokers, APIS, max_versions or {})
+        self.stopping = threading.Event()
+        """If it is set, each example ends at once, and still cleans up."""
+        self.left: list[str] = []
+        """The topics and groups that were not deleted."""
+        self._used_ids: list[str] = []
+        """The prefixes of transactional ids that no example has now. A broker keeps such an id for a week."""
+
+    def draw(self, chooser: Chooser) -> Script:
+        """A new example, with the reference's responses."""
+        with _REFERENCE:
+            return scripts.draw(self.offer, chooser)
+
+    def rehearse(self, steps: Iterable[Step | Request], traits: Choices | None = None) -> Script:
+        """The example with these steps, with the reference's responses."""
+        with _REFERENCE:
+            return scripts.rehearse(self.offer, steps, traits)
+
+    def play(self, script: Script, pace: Pace = QUICK, known: Container[str] = (), *, keep: bool = False) -> Played:
+        """Play a script on the target under new names, and delete them unless `keep`. Raises `UnusableKafkaError`."""
+        requests = script.requests()
+        has_used_ids = any(request.api == "init_producer_id" and request.purpose == "setup" for request in requests)
+        used_prefix = None
+        if has_used_ids:
+            with suppress(IndexError):
+                used_prefix = self._used_ids.pop()
+        client = Client(self._brokers, self._layout, used_prefix)
+        end_ms = self._brokers.wall_ms() + 1000 * LONGEST_SECONDS
+        player = Player(script, client, pace, known, lambda: self.stopping.is_set() or self._brokers.wall_ms() > end_ms)
+        played = player.played
+        try:
+            player.run()
+            client.close()
+            if any(seen.difference.kind == Kind.NO_RESPONSE for seen in played.observations):
+                require_life(self._brokers)
+            cleaning = Cleaning(client, self.offer, [exchange.request for exchange in script.exchanges[: played.sent]])
+            if cleaning.end_transactions() and has_used_ids:
+                self._used_ids.append(client.symbols.transactional_prefix)
+            if not keep:
+                self.left += cleaning.delete()
+        finally:
+            client.close()
+        return played

@@ -1,0 +1,229 @@
+"""Finds the differences between two responses in their normal form, and decides which of them fail a run."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+from enum import StrEnum
+from typing import Any, Final
+
+import attrs
+
+from tautolog.testing.compare.requests import ERROR_FIELDS, FAILURE, Request, Values, errors_of
+from tautolog.testing.compare.sides.normal import identity
+
+
+class Kind(StrEnum):
+    """From the worst to the mildest. All but `MINOR` fail a run."""
+
+    NO_RESPONSE = "no-response"
+    WRONG_DATA = "wrong-data"
+    REFUSED = "refused"
+    ACCEPTED = "accepted"
+    OTHER_ERROR = "other-error"
+    MINOR = "minor"
+
+
+_REACTIONS: Final = {
+    error: reaction
+    for reaction, errors in {
+        "refresh the metadata and retry": "UNKNOWN_TOPIC_OR_PARTITION UNKNOWN_TOPIC_ID INCONSISTENT_TOPIC_ID "
+        "LEADER_NOT_AVAILABLE NOT_LEADER_OR_FOLLOWER FENCED_LEADER_EPOCH REPLICA_NOT_AVAILABLE KAFKA_STORAGE_ERROR",
+        "retry": "CORRUPT_MESSAGE REQUEST_TIMED_OUT NOT_ENOUGH_REPLICAS NOT_ENOUGH_REPLICAS_AFTER_APPEND "
+        "UNKNOWN_LEADER_EPOCH OFFSET_NOT_AVAILABLE COORDINATOR_LOAD_IN_PROGRESS CONCURRENT_TRANSACTIONS "
+        "UNSTABLE_OFFSET_COMMIT NETWORK_EXCEPTION NOT_CONTROLLER THROTTLING_QUOTA_EXCEEDED",
+        "find the coordinator again": "COORDINATOR_NOT_AVAILABLE NOT_COORDINATOR",
+        "begin a new session": "FETCH_SESSION_ID_NOT_FOUND INVALID_FETCH_SESSION_EPOCH FETCH_SESSION_TOPIC_ID_ERROR "
+        "SHARE_SESSION_NOT_FOUND INVALID_SHARE_SESSION_EPOCH",
+        "reset the position": "OFFSET_OUT_OF_RANGE",
+        "split the batch": "MESSAGE_TOO_LARGE",
+        "take the write as done": "DUPLICATE_SEQUENCE_NUMBER",
+        "begin new sequence numbers": "OUT_OF_ORDER_SEQUENCE_NUMBER UNKNOWN_PRODUCER_ID",
+        "abort the transaction": "TRANSACTION_ABORTABLE",
+        "abort, or stop as a fenced producer": "INVALID_PRODUCER_EPOCH",
+        "stop as a fenced producer": "PRODUCER_FENCED",
+        "join again": "REBALANCE_IN_PROGRESS",
+        "give up the partitions, and join again": "ILLEGAL_GENERATION FENCED_MEMBER_EPOCH",
+        "join as a new member": "UNKNOWN_MEMBER_ID",
+        "join with the given id": "MEMBER_ID_REQUIRED",
+        "retry with the next epoch": "STALE_MEMBER_EPOCH",
+        "stop as a fenced member": "FENCED_INSTANCE_ID UNRELEASED_INSTANCE_ID",
+        "take the change as done": "TOPIC_ALREADY_EXISTS ELECTION_NOT_NEEDED",
+        "take the group as gone": "GROUP_ID_NOT_FOUND",
+        "use another version": "UNSUPPORTED_VERSION",
+    }.items()
+    for error in errors.split()
+}
+"""What clients do after an error. They report each other error to the application."""
+_DESCRIPTIVE: Final = re.compile(
+    r"message|documentation|authorized_operations|synonyms|read_only|config_type|other_configs|eligible|last_known"
+    r"|heartbeat_interval|lock_timeout|\.batch$|\.codec$|client_host|rack_id|member_type|assignor_name|record_errors"
+    r"|start_time|last_timestamp|zk_migration|is_cordoned|partition_size|current_leader|unknown_state_filters"
+)
+"""No client acts on these fields, or it can do without them."""
+_STATE: Final = re.compile(
+    r"(epoch|generation_id|_id|leader|base_offset|low_watermark|\.offset|protocol_name|members|partitions|topics)$"
+    r"|assignment|acquired_records"
+)
+"""If a change returns another value here, the two sides are no longer in the same state."""
+_EMPTY: Final[tuple[object, ...]] = (None, "", [])
+EARLY: Final = "responds while the reference waits"
+
+
+@attrs.frozen
+class Difference:
+    """`path` leads to a field, and `how` says what is wrong there, without the values of this example."""
+
+    kind: Kind
+    request: Request
+    path: str
+    how: str
+    expected: Any = None
+    actual: Any = None
+    expected_entry: Values = attrs.field(factory=dict)
+    """The structure that has the field."""
+    actual_entry: Values = attrs.field(factory=dict)
+
+    @property
+    def name(self) -> str:
+        """It is the same wherever this difference shows."""
+        return f"{self.request.title} {self.path}".rstrip() + f": {self.how}"
+
+    @property
+    def parts_states(self) -> bool:
+        """Whether later responses would differ only because of this one."""
+        request = self.request
+        if self.how == EARLY:
+            return request.is_change
+        if request.purpose == "barrier" and request.api not in {"metadata", "list_offsets"}:
+            return False
+        if self.kind == Kind.MINOR or not (request.is_change or request.purpose == "barrier"):
+            return False
+        if self.kind == Kind.WRONG_DATA:
+            is_about_log = request.purpose == "barrier" and self.path.endswith("epoch")
+            return not is_about_log and ".records" not in self.path and _STATE.search(self.path) is not None
+        return self.kind != Kind.OTHER_ERROR
+
+
+def differences(request: Request, expected: Values | None, actual: Values) -> list[Difference]:
+    """All differences between two responses to a request. `expected` is None if the reference waits."""
+    if expected == actual:
+        return []
+    if FAILURE in actual:
+        return [Difference(Kind.NO_RESPONSE, request, "", actual[FAILURE], expected, actual)]
+    if expected is None:
+        errors = ", ".join(sorted(errors_of(actual)))
+        if errors:
+            return [Difference(Kind.REFUSED, request, "", f"{errors} while the reference waits", None, actual)]
+        return [Difference(Kind.MINOR if request.api == "fetch" else Kind.WRONG_DATA, request, "", EARLY, None, actual)]
+    if FAILURE in expected:
+        kind = Kind.MINOR if errors_of(actual) else Kind.ACCEPTED
+        return [Difference(kind, request, "", f"goes on where the reference {expected[FAILURE]}", expected, actual)]
+    return list(_of_entries(request, "", expected, actual, has_failed=False))
+
+
+def _of_entries(
+    request: Request, path: str, expected: Values, actual: Values, *, has_failed: bool
+) -> Iterator[Difference]:
+    """`has_failed` says that both sides have the same error here. Clients then ignore the other fields."""
+    for field in ERROR_FIELDS:
+        ours, theirs = expected.get(field, "NONE"), actual.get(field, "NONE")
+        if ours != theirs:
+            kind = _kind_of_errors(request, errors_of(expected), errors_of(actual), ours, theirs)
+            how = f"{theirs} instead of {ours}"
+            yield Difference(kind, request, f"{path}{field}", how, ours, theirs, expected, actual)
+            return
+        has_failed |= field != "acknowledge_error_code" and ours not in {"NONE", "MEMBER_ID_REQUIRED"}
+    for field, ours in expected.items():
+        theirs = actual.get(field)
+        if ours == theirs:
+            continue
+        inner = f"{path}{field}"
+        if type(ours) is type(theirs) is dict:
+            yield from _of_entries(request, f"{inner}.", ours, theirs, has_failed=has_failed)
+            continue
+        if type(ours) is list and ours and theirs is None:
+            theirs = []
+        elif type(theirs) is list and theirs and ours is None:
+            ours = []  # noqa: PLW2901  # null and empty mean the same
+        is_minor = has_failed or _DESCRIPTIVE.search(inner) or (ours in _EMPTY and theirs in _EMPTY and not _is_stored(inner))
+        kind = Kind.MINOR if is_minor else Kind.WRONG_DATA
+        if type(ours) is type(theirs) is list:
+            if how := _how_lists_differ(field, ours, theirs):
+                yield Difference(kind, request, inner, how, ours, theirs, expected, actual)
+            for our_item, their_item in _pairs(ours, theirs):
+                yield from _of_entries(request, f"{inner}.", our_item, their_item, has_failed=has_failed)
+        else:
+            yield Difference(kind, request, inner, _how(field, ours, theirs), ours, theirs, expected, actual)
+
+
+def _is_stored(path: str) -> bool:
+    """Null and empty are different contents of a record."""
+    return path.endswith(("records.key", "records.value"))
+
+
+def _kind_of_errors(request: Request, expected: set[str], actual: set[str], ours: str, theirs: str) -> Kind:
+    """One side may have an error for the whole request where the other has it for each item."""
+    if not actual:
+        return Kind.ACCEPTED
+    if not expected:
+        return Kind.REFUSED
+    if "NONE" not in {ours, theirs}:
+        expected, actual = {ours}, {theirs}
+    is_alike = {_REACTIONS.get(error) for error in expected} == {_REACTIONS.get(error) for error in actual}
+    return Kind.MINOR if is_alike or len(request.unusual) > 1 else Kind.OTHER_ERROR
+
+
+def _how_lists_differ(field: str, expected: list[Any], actual: list[Any]) -> str:
+    ours, theirs = list(map(identity, expected)), list(map(identity, actual))
+    if ours == theirs or _is_one_structure(expected, actual):
+        return ""
+    missing, extra = Counter(ours) - Counter(theirs), Counter(theirs) - Counter(ours)
+    if missing:
+        return "has other items" if extra else "lacks items"
+    if extra:
+        return "repeats items" if set(ours) == set(theirs) else "has more items"
+    return "has another order" if field == "records" else ""
+
+
+def _is_one_structure(expected: list[Any], actual: list[Any]) -> bool:
+    """Two single items belong together, whatever their names are. Their fields then say more than the list."""
+    return len(expected) == len(actual) == 1 and type(expected[0]) is dict and "batch" not in expected[0]
+
+
+def _pairs(expected: list[Any], actual: list[Any]) -> Iterator[tuple[Values, Values]]:
+    if _is_one_structure(expected, actual):
+        yield expected[0], actual[0]
+        return
+    ours, theirs = _by_identity(expected), _by_identity(actual)
+    for name, items in ours.items():
+        if len(items) == len(theirs.get(name, ())) and items != theirs[name]:
+            yield from zip(sorted(items, key=str), sorted(theirs[name], key=str), strict=True)
+
+
+def _by_identity(items: list[Any]) -> dict[str, list[Values]]:
+    grouped: dict[str, list[Values]] = {}
+    for item in items:
+        if type(item) is dict:
+            grouped.setdefault(identity(item), []).append(item)
+    return grouped
+
+
+def _how(field: str, expected: Any, actual: Any) -> str:
+    if type(expected) is type(actual) is int and -1 not in {expected, actual}:
+        return "is too high" if actual > expected else "is too low"
+    ours, theirs = _word(field, expected), _word(field, actual)
+    return "has another value" if ours == theirs else f"{theirs} instead of {ours}"
+
+
+def _word(field: str, value: Any) -> str:
+    if value is None:
+        return "null"
+    if type(value) is bool:
+        return str(value).lower()
+    if value in _EMPTY:
+        return "empty"
+    if value == -1 or (field.endswith("state") and str(value).isalpha()):
+        return str(value)
+    return "a value"

@@ -1,0 +1,157 @@
+"""Chooses the next step. An example has few themes, so that its requests meet each other (swarm testing)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from tautolog.testing.compare.drawing.draw import Setting, Step
+from tautolog.testing.compare.drawing.knowledge import JOINS
+from tautolog.testing.compare.requests import role_of
+
+
+class Line(NamedTuple):
+    """Some clients and their APIs. A word that stands twice is drawn twice as often."""
+
+    weight: int
+    clients: str
+    apis: str
+
+
+_WRITER: Final = Line(2, "plain", "produce")
+_OFFSETS: Final = "offset_fetch offset_fetch offset_commit offset_delete delete_groups list_groups describe_groups"
+THEMES: Final = {
+    "records": [
+        Line(3, "plain", "produce"),
+        Line(4, "reader", "fetch fetch list_offsets list_offsets list_offsets"),
+        Line(1, "admin", "delete_records " * 4 + "offset_for_leader_epoch offset_for_leader_epoch describe_log_dirs"),
+    ],
+    "sessions": [
+        _WRITER,
+        Line(4, "session", "fetch " * 9 + "again"),
+        Line(1, "waiter admin", "fetch"),
+    ],
+    "idempotence": [
+        Line(5, "idempotent-1 idempotent-1 idempotent-2", "produce " * 9 + "again again again init_producer_id"),
+        Line(1, "reader", "fetch describe_producers"),
+    ],
+    "transactions": [
+        Line(
+            6,
+            "transactional-1 transactional-1 transactional-2 " * 4 + "transactional-3",
+            "produce produce produce end_txn end_txn txn_offset_commit again " * 3
+            + "add_partitions_to_txn add_partitions_to_txn add_offsets_to_txn init_producer_id init_producer_id",
+        ),
+        Line(3, "reader", "fetch fetch fetch list_offsets list_offsets offset_fetch offset_fetch"),
+        Line(1, "admin", "describe_producers describe_transactions list_transactions delete_records"),
+    ],
+    "topics": [
+        Line(2, "admin", "create_topics create_topics delete_topics create_partitions again"),
+        Line(1, "admin", "metadata metadata describe_topic_partitions"),
+    ],
+    "configs": [Line(3, "admin", "alter_configs incremental_alter_configs incremental_alter_configs describe_configs")],
+    "offsets": [Line(4, "admin", f"offset_commit offset_commit offset_fetch {_OFFSETS}")],
+    "classic groups": [
+        Line(
+            7,
+            "classic-1 classic-1 classic-1 classic-2 classic-2 classic-3",
+            "join_group join_group sync_group heartbeat heartbeat heartbeat offset_commit offset_commit leave_group again",
+        ),
+        Line(2, "admin", f"describe_groups describe_groups leave_group {_OFFSETS}"),
+    ],
+    "consumer groups": [
+        Line(
+            6,
+            "consumer-1 consumer-1 consumer-1 consumer-2 consumer-2 consumer-3",
+            "consumer_group_heartbeat " * 6 + "offset_commit offset_commit offset_fetch again",
+        ),
+        Line(2, "admin", f"consumer_group_describe consumer_group_describe consumer_group_describe {_OFFSETS}"),
+    ],
+    "share groups": [
+        _WRITER,
+        Line(5, "share-1 share-1 share-2", "share_fetch " * 4 + "share_acknowledge " * 2 + "share_group_heartbeat"),
+        Line(
+            1,
+            "admin",
+            "share_group_describe describe_share_group_offsets describe_share_group_offsets "
+            "alter_share_group_offsets delete_share_group_offsets delete_groups list_groups",
+        ),
+    ],
+    "cluster": [
+        Line(
+            2,
+            "admin",
+            "api_versions describe_cluster find_coordinator find_coordinator metadata elect_leaders "
+            "list_config_resources alter_partition_reassignments list_partition_reassignments "
+            "alter_client_quotas alter_client_quotas describe_client_quotas describe_client_quotas",
+        )
+    ],
+}
+APIS: Final = sorted({api for lines in THEMES.values() for line in lines for api in line.apis.split()} - {"again"})
+_NEEDS: Final = {
+    "idempotence": "init_producer_id",
+    "transactions": "end_txn",
+    "classic groups": "join_group",
+    "consumer groups": "consumer_group_heartbeat",
+    "share groups": "share_fetch",
+}
+_FREQUENT: Final = ("records", "transactions", "transactions", "classic groups")
+_EFFECTS: Final = {
+    api: reads.split()
+    for apis, reads in {
+        "produce delete_records": "fetch list_offsets",
+        "end_txn init_producer_id": "fetch offset_fetch describe_producers",
+        "offset_commit txn_offset_commit offset_delete": "offset_fetch",
+        "delete_groups": "offset_fetch list_groups",
+        "create_topics": "describe_configs offset_fetch",
+        "create_partitions": "describe_configs fetch",
+        "delete_topics": "offset_fetch fetch describe_configs",
+        "sync_group leave_group": "describe_groups list_groups",
+        "consumer_group_heartbeat": "consumer_group_describe",
+        "share_acknowledge alter_share_group_offsets delete_share_group_offsets": "describe_share_group_offsets",
+    }.items()
+    for api in apis.split()
+}
+"""The reads in which the effect of a request shows."""
+_FIRST: Final = {"idempotent": "init_producer_id", "transactional": "init_producer_id", **JOINS}
+_LENGTHS: Final = (40, 70, 70, 110)
+
+
+def steps(setting: Setting) -> Iterator[Step]:
+    """The steps of a new example. Each depends on what the clients have learned from the steps before it."""
+    chooser = setting.chooser
+    assert chooser is not None
+    chance = chooser.chance
+    offered = setting.offer.versions
+    lines = [line for theme in _themes(setting) for line in THEMES[theme] for _ in range(line.weight)]
+    options = [(line, api) for line in lines for api in chance.choices(line.apis.split(), k=40)]
+    options = [(line, api) for line, api in options if api in offered or api == "again"]
+    audits: set[str] = set()
+    yield Step("create_topics", "founder")
+    for _ in range(chance.choice(_LENGTHS) if options else 0):
+        rivals = [(api, chance.choice(line.clients.split())) for line, api in chance.sample(options, min(2, len(options)))]
+        if chance.random() < 0.5:  # otherwise the weights would not count
+            del rivals[1:]
+        weighted = [((api, role_of(client)), 1) for api, client in rivals]
+        api, client = rivals[chooser.rarest(weighted, [setting.knowledge.last_change])]
+        actor = setting.knowledge.actors[client]
+        if not actor.sent and chance.random() < 0.97:
+            api = _FIRST.get(role_of(client), api)
+        elif actor.due is not None and chance.random() < 0.7:
+            api = actor.due
+        yield Step(api, client)
+        audits.update(_EFFECTS.get(api, ()))
+        if api in _EFFECTS and chance.random() < 0.25:
+            yield Step(chance.choice(_EFFECTS[api]), chance.choice(["reader", "auditor"]))
+    yield from (Step(api, "auditor") for api in sorted(audits))
+
+
+def _themes(setting: Setting) -> list[str]:
+    chooser = setting.chooser
+    assert chooser is not None
+    offered = [name for name in (*THEMES, *_FREQUENT) if _NEEDS.get(name, "metadata") in setting.offer.versions]
+    chosen: list[str] = []
+    for _ in range(chooser.chance.choice([1, 2, 2, 3, 3, 4])):
+        weighted = [(("theme", name), offered.count(name)) for name in dict.fromkeys(offered) if name not in chosen]
+        chosen.append(weighted[chooser.rarest(weighted, chosen or [""])][0][1])
+    return chosen

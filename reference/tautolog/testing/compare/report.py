@@ -1,0 +1,142 @@
+"""The text of a finding, and the file with which `--replay` repeats it."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import attrs
+
+from tautolog.common.text import escaped
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.drawing.themes import APIS
+from tautolog.testing.compare.findings import Finding
+from tautolog.testing.compare.requests import OWN, Request, Values, find
+from tautolog.testing.compare.script import outcome_of
+from tautolog.testing.compare.sides import wire
+from tautolog.testing.compare.sides.normal import identity
+from tautolog.testing.compare.sides.symbols import Symbols
+
+FORMAT: Final = "tautolog-comparison-1"
+MEANING_OF_KINDS: Final = {
+    Kind.NO_RESPONSE: "the broker sends no usable response",
+    Kind.WRONG_DATA: "a record, an offset or another value that clients act on is wrong",
+    Kind.REFUSED: "the broker refuses a valid request",
+    Kind.ACCEPTED: "the broker accepts a stale or invalid request",
+    Kind.OTHER_ERROR: "clients act differently on this error",
+    Kind.MINOR: "clients do not act on this",
+}
+_LONGEST_LIST: Final = 8
+_LONGEST_TEXT: Final = 60
+_UNSET: Final[tuple[object, ...]] = (None, "", [], -1)
+_DULL: Final[Values] = {"timeout_ms": 20_000, "copies": 1, "codec": "uncompressed"}
+
+
+def shown(value: Any, *, is_request: bool = False) -> str:
+    """A value in one line. A request is shown without its unset fields.
+
+    >>> shown({"topics": [{"name": "~a", "cursor": None}], "validate_only": False}, is_request=True)
+    '{topics=[{name=~a}]}'
+    """
+    if type(value) is dict:
+        items = [(name, inner) for name, inner in value.items() if not (is_request and _is_unset(name, inner))]
+        return "{" + ", ".join(f"{name}={shown(inner, is_request=is_request)}" for name, inner in items) + "}"
+    if type(value) is list:
+        rest = [f"… {len(value) - _LONGEST_LIST} more"] if len(value) > _LONGEST_LIST else []
+        return "[" + ", ".join([*(shown(item, is_request=is_request) for item in value[:_LONGEST_LIST]), *rest]) + "]"
+    if type(value) is str and value:
+        return escaped(value if len(value) <= _LONGEST_TEXT else f"{value[:20]}… ({len(value)} characters)")
+    return json.dumps(value)
+
+
+def _is_unset(name: str, value: Any) -> bool:
+    if name in {"key", "value", "topics", "acks", "timestamp", "committed", "member_epoch"} or "offset" in name:
+        return False
+    return value is False or value in _UNSET or _DULL.get(name) == value
+
+
+def values_of(finding: Finding) -> str:
+    """The two values that differ."""
+    difference = finding.seen.difference
+    expected, actual = difference.expected, difference.actual
+    if not difference.path:
+        return f"the reference: {outcome_of(expected)}; the broker: {outcome_of(actual)}"
+    if type(expected) is type(actual) is list:
+        expected, actual = list(map(identity, expected)), list(map(identity, actual))
+    return f"the reference: {shown(expected)}; the broker: {shown(actual)}"
+
+
+def steps_of(finding: Finding) -> list[str]:
+    """One line for each request that leads to the difference, with the broker's outcome."""
+    seen = finding.seen
+    lines = []
+    for index, exchange in enumerate(finding.played.script.until(seen.exchange).exchanges[: finding.played.sent]):
+        request = exchange.request
+        if request.purpose == "step" or index == seen.exchange:
+            mark = ">" if index == seen.exchange else " "
+            place = " to a broker that is not responsible" if request.route == "wrong" else ""
+            values = shown(request.values, is_request=True)
+            outcome = outcome_of(finding.played.responses.get(index))
+            lines.append(f"{mark} {request.client}: {request.title} v{request.version}{place} {values} -> {outcome}")
+    return lines
+
+
+def text_of(finding: Finding, repeat: str) -> str:
+    """The report for a bug tracker."""
+    played = finding.played
+    seen = finding.seen
+    exchange = played.script.exchanges[seen.exchange]
+    began = datetime.fromtimestamp(played.began_ms / 1000, UTC).isoformat(timespec="milliseconds")
+    lines = [
+        f"{finding.kind}: {finding.name}",
+        f"meaning: {MEANING_OF_KINDS[finding.kind]}",
+        f"values: {values_of(finding)}",
+        *(f"also shows as: {other.name}" for other in finding.others),
+        *([f"unusual in the request: {', '.join(exchange.request.unusual)}"] if exchange.request.unusual else []),
+        "requests:" if finding.is_shrunk else "requests (not shrunk):",
+        *steps_of(finding),
+        f"response of the reference: {shown(exchange.expected)}",
+        f"response of the broker:    {shown(played.responses[seen.exchange])}",
+        f"repeat: {repeat}",
+        "",
+        f"The run began at {began}. In its names, {OWN} stands for {played.prefix}",
+        "NAME#2 is the second id that NAME has got, and #0 is an id that nobody has. t+10 is a timestamp 10 ms after a",
+        "zero that lies 50 minutes before the run. A number in the place of a key or a value stands for so many bytes.",
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def file_of(finding: Finding) -> str:
+    """The requests of a finding as JSON, one in each line."""
+    requests = finding.played.script.until(finding.seen.exchange).requests()
+    lines = ",\n".join(json.dumps(attrs.asdict(request)) for request in requests)
+    return f'{{"format": "{FORMAT}", "difference": {json.dumps(finding.name)}, "requests": [\n{lines}\n]}}\n'
+
+
+def read(text: str) -> tuple[str, list[Request]]:
+    """The name of the difference and the requests in such a file. Raises `ValueError`."""
+    try:
+        content = json.loads(text)
+        requests = [Request(**entry | {"unusual": tuple(entry["unusual"])}) for entry in content["requests"]]
+        for request in requests:
+            _check(request)
+        return str(content["difference"]), requests
+    except (LookupError, TypeError, AttributeError, ProtocolError, RecordsError) as error:
+        raise ValueError(f"it is not the file of a difference ({error!r})") from None
+
+
+def _check(request: Request) -> None:
+    """An edited file must not make the run touch what belongs to others."""
+    if request.api not in APIS:
+        raise ValueError(f"the comparison does not send {request.api!r}")
+    fields = ("name", "topic", "topic_name", "topic_names", "group_id", "groups_names", "transactional_id")
+    names = list(find(request.values, *fields, "resource_name", "entity_name")) if request.is_change else []
+    protocols = list(find(request.values.get("protocols"), "name"))
+    for name in [item for value in names for item in (value if type(value) is list else [value])]:
+        if name is not None and name not in protocols and not name.startswith(OWN):
+            raise ValueError(f"the name {name!r} does not begin with {OWN}, so it is not the run's own")
+    values = Symbols("", "", 0, [0]).resolve(request.values)
+    wire.encode(request.api, request.version, 0, request.client, values)

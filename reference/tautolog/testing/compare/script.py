@@ -1,0 +1,158 @@
+"""The first phase of an example: its steps go to a new reference, which says what each response is, and when it comes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import attrs
+
+from tautolog.testing.compare import barriers
+from tautolog.testing.compare.drawing import themes
+from tautolog.testing.compare.drawing.choices import Choices, Chooser
+from tautolog.testing.compare.drawing.draw import Draw, Setting, Step
+from tautolog.testing.compare.drawing.filling import requests_of, situation_of
+from tautolog.testing.compare.requests import Request, Values, errors_of, role_of
+from tautolog.testing.compare.sides.client import Client, Pending
+from tautolog.testing.compare.sides.offer import Offer, layout_of, start_coordinators
+from tautolog.testing.compare.sides.reference import Reference
+
+LONGEST_SECONDS: Final = 25
+"""No example lasts longer on either side, because a share group's lock on a record ends after 30 seconds."""
+_RESPONSE_SECONDS: Final = 0.3
+"""A request without a response after this time waits for another one."""
+_SETTLING_SECONDS: Final = 0.04
+_RETRY_SECONDS: Final = 1
+
+
+@attrs.define
+class Exchange:
+    """A request, and the reference's response in its normal form."""
+
+    request: Request
+    step: int
+    """The index of the step that it belongs to."""
+    expected: Values | None = None
+    """None if the request still waits at the end."""
+    ends_after: int | None = None
+    """The index of the last request that was sent before the response came."""
+
+
+@attrs.frozen
+class Script:
+    """An example. Its steps are drawn ones with their choices, or requests from a file."""
+
+    steps: list[Step | Request]
+    traits: Choices
+    exchanges: list[Exchange]
+    situations: list[Choices]
+    """For each step, what had happened just before it."""
+
+    def requests(self) -> list[Request]:
+        """All that `rehearse` needs to write this script again, without the generator."""
+        return [exchange.request for exchange in self.exchanges if exchange.request.purpose != "barrier"]
+
+    def until(self, index: int) -> Script:
+        """The part up to the step that ends the request with this index."""
+        exchange = self.exchanges[index]
+        last = len(self.exchanges) - 1 if exchange.ends_after is None else exchange.ends_after
+        steps = self.exchanges[last].step + 1
+        exchanges = [exchange for exchange in self.exchanges if exchange.step < steps]
+        return Script(self.steps[:steps], self.traits, exchanges, self.situations[:steps])
+
+
+def draw(offer: Offer, chooser: Chooser) -> Script:
+    """A new example."""
+    return _Rehearsal(Setting(offer, chooser, {})).run(themes.steps)
+
+
+def rehearse(offer: Offer, steps: Iterable[Step | Request], traits: Choices | None = None) -> Script:
+    """The example with these steps. One in a version that the target lacks is left out."""
+    return _Rehearsal(Setting(offer, None, traits or {})).run(lambda _: steps)
+
+
+class _Rehearsal:
+    def __init__(self, setting: Setting) -> None:
+        offer = setting.offer
+        self._setting = setting
+        self._reference = Reference(offer.brokers, offer.settings, offer.prefix_length)
+        self._client = Client(self._reference, layout_of(self._reference, offer.versions))
+        self._script = Script([], setting.traits, [], [])
+        self._waiting: list[tuple[Exchange, Pending]] = []
+        self._has_coordinators = False
+
+    def run(self, steps: Callable[[Setting], Iterable[Step | Request]]) -> Script:
+        end_ms = self._reference.now_ms + 1000 * LONGEST_SECONDS
+        for step in steps(self._setting):
+            if self._can_take(step) and self._reference.now_ms < end_ms:
+                self._take(step)
+        return self._script
+
+    def _can_take(self, step: Step | Request) -> bool:
+        offer = self._setting.offer
+        versions = offer.versions.get(step.api, ())
+        if isinstance(step, Request):
+            return step.version in versions
+        if any(exchange.request.client == step.client for exchange, _ in self._waiting):
+            return False
+        if offer.brokers > 1 and role_of(step.client) in {"session", "share"}:
+            # A new topic of the same name may have the same leader on one side only.
+            return not self._setting.knowledge.has_deleted_topics and (bool(versions) or step.api == "again")
+        return bool(versions) or step.api == "again"
+
+    def _take(self, step: Step | Request) -> None:
+        situation = {}
+        if isinstance(step, Request):
+            requests = [step]
+        else:
+            situation = situation_of(Draw(self._setting, step, {}, None))
+            requests, step = requests_of(self._setting, step)
+        if not requests:
+            return
+        self._script.steps.append(step)
+        self._script.situations.append(situation)
+        for request in requests:
+            exchange = self._exchange(request)
+            for barrier in barriers.after(request, exchange.expected, self._setting.offer, self._setting.knowledge):
+                self._exchange(barrier)
+
+    def _exchange(self, request: Request) -> Exchange:
+        if not self._has_coordinators and _needs_coordinator(request):
+            self._has_coordinators = True
+            start_coordinators(self._client, self._setting.offer)
+        exchange = Exchange(request, len(self._script.steps) - 1)
+        self._script.exchanges.append(exchange)
+        pending = self._client.send(request)
+        raw = self._client.receive(pending, _RESPONSE_SECONDS)
+        ended = []
+        if raw is None:
+            self._waiting.append((exchange, pending))
+        else:
+            ended.append((exchange, self._client.settle(pending, raw, _RETRY_SECONDS)))
+        if request.is_change:
+            self._reference.pause(_SETTLING_SECONDS)
+        for waiting in list(self._waiting):
+            if (raw := self._client.receive(waiting[1], 0)) is not None:
+                self._waiting.remove(waiting)
+                ended.append((waiting[0], raw))
+        for other, raw in ended:
+            self._client.learn(other.request, raw)
+        for other, raw in ended:
+            other.expected = self._client.normal(other.request, raw)
+            other.ends_after = len(self._script.exchanges) - 1
+            self._setting.knowledge.learn(other.request, other.expected)
+        return exchange
+
+
+def _needs_coordinator(request: Request) -> bool:
+    """Many examples need none, and its start costs as much as dozens of requests."""
+    return any(word in request.api for word in ("group", "txn", "transaction", "coordinator", "heartbeat", "share")) or (
+        request.api in {"init_producer_id", "offset_commit", "offset_fetch", "offset_delete"}
+    )
+
+
+def outcome_of(response: Values | None) -> str:
+    """A response in a few words."""
+    if response is None:
+        return "waits"
+    return str(response.get("failure") or ", ".join(sorted(errors_of(response))) or "ok")

@@ -1,0 +1,173 @@
+"""Draws examples for some time, repeats each new difference, and shrinks it.
+
+One thread draws, so a seed gives the same examples until a difference parts the states. Other threads play them,
+because an example mostly waits for the target.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from functools import partial
+from typing import Any, Final
+
+from tautolog.testing.compare.allowed import Allowed
+from tautolog.testing.compare.comparison import QUICK, Comparison
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.drawing.choices import Chooser, by_site
+from tautolog.testing.compare.drawing.draw import Step
+from tautolog.testing.compare.findings import Finding
+from tautolog.testing.compare.playing import Pace, Played
+from tautolog.testing.compare.script import Script
+from tautolog.testing.compare.shrinking import Shrinker
+
+AT_ONCE: Final = 10
+REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=3, response=8))
+"""A difference counts only if it returns at each of these paces, so that a race with the test is none."""
+_SHRINKERS: Final = 3
+_MIN_SHRINKING_SECONDS: Final = 30
+_TURN_SECONDS: Final = 0.1
+
+
+class Search:
+    """One run. Its attributes are valid at any time, also after an exception."""
+
+    def __init__(self, comparison: Comparison, seed: int, is_known: Callable[[str], bool] = lambda _: False) -> None:
+        self.comparison = comparison
+        self.findings: dict[str, Finding] = {}
+        self.allowed: Counter[Allowed] = Counter()
+        """The number of examples in which each entry was needed."""
+        self.sightings: Counter[str] = Counter()
+        """The number of examples with each difference, also if it has not returned."""
+        self.counts = Counter({"examples": 0, "requests": 0, "ended early": 0})
+        self.exercised: set[tuple[str, int]] = set()
+        self.playing: list[Script] = []
+        """The examples that have begun and not ended."""
+        self._is_known = is_known
+        self._chooser = Chooser(seed)
+        self._pool = ThreadPoolExecutor(2 * AT_ONCE + _SHRINKERS, "tautolog-compare")
+        self._tasks: dict[Future[Any], Callable[[Any], None]] = {}
+        self._repeating: set[str] = set()
+        self._repeats = 0
+        self._shrinkers: dict[Finding, Shrinker] = {}
+
+    def run(self, seconds: float, on_turn: Callable[[], None], max_examples: int | None = None) -> None:
+        """Search for this time, and shrink for up to half as long again. Raises `UnusableKafkaError`.
+
+        `on_turn` is called several times a second, and may raise. The examples then still clean up.
+        """
+        end = time.monotonic() + seconds
+        drawn = 0
+        try:
+            while time.monotonic() < end and drawn != max_examples:
+                has_room = len(self.playing) < AT_ONCE and self._repeats < AT_ONCE
+                if has_room:
+                    self._begin(self.comparison.draw(self._chooser))
+                    drawn += 1
+                self._turn(0 if has_room else _TURN_SECONDS, on_turn)
+            while self.playing or self._repeats:
+                self._turn(_TURN_SECONDS, on_turn)
+            end = time.monotonic() + max(_MIN_SHRINKING_SECONDS, seconds / 2)
+            while self._tasks and time.monotonic() < end:
+                self._turn(_TURN_SECONDS, on_turn)
+        finally:
+            self.comparison.stopping.set()
+            self._pool.shutdown()
+            self.comparison.stopping.clear()
+            for finding, shrinker in self._shrinkers.items():
+                finding.played = shrinker.best
+
+    def _submit(self, task: Callable[[], Any], then: Callable[[Any], None]) -> None:
+        self._tasks[self._pool.submit(task)] = then
+
+    def _turn(self, seconds: float, on_turn: Callable[[], None]) -> None:
+        on_turn()
+        for future in wait(self._tasks, seconds, FIRST_COMPLETED).done:
+            self._tasks.pop(future)(future.result())
+        waiting = [finding for finding in self.findings.values() if self._needs_shrinking(finding)]
+        waiting.sort(key=lambda finding: (not finding.seen.difference.parts_states, -finding.examples))
+        for finding in waiting[: _SHRINKERS - len(self._shrinkers)]:
+            shrinker = self._shrinkers[finding] = Shrinker(self.comparison, finding.played, finding.name, self.findings)
+            self._submit(shrinker.run, partial(self._shrunk, finding))
+
+    def _needs_shrinking(self, finding: Finding) -> bool:
+        """A known one is shrunk only to learn what to avoid."""
+        if finding.is_shrunk or finding in self._shrinkers or finding.kind == Kind.MINOR:
+            return False
+        return not self._is_known(finding.name) or finding.seen.difference.parts_states
+
+    def _begin(self, script: Script) -> None:
+        self.playing.append(script)
+        self._submit(partial(self.comparison.play, script, QUICK, self.findings), self._played)
+
+    def _played(self, played: Played) -> None:
+        self.playing = [script for script in self.playing if script is not played.script]
+        self.counts.update({"examples": 1, "requests": len(played.responses)})
+        sent = played.script.exchanges[: played.sent]
+        self.exercised |= {(exchange.request.api, exchange.request.version) for exchange in sent}
+        self.allowed.update({seen.allowed for seen in played.observations if seen.allowed})
+        if played.parted_by is not None:
+            self.counts["ended early"] += 1
+            self._avoid(played, played.parted_by.difference.name)
+        new = []
+        for name in dict.fromkeys(seen.difference.name for seen in played.observations if not seen.allowed):
+            self.sightings[name] += 1
+            if name in self.findings:
+                self.findings[name].examples += 1
+            # One that has not returned gets fewer and fewer new chances.
+            is_due = self.sightings[name] < 5 or self.sightings[name].bit_count() == 1
+            if is_due and name not in self._repeating and self._is_news(played, name):
+                new.append(name)
+        if new:
+            self._repeating.update(new)
+            self._repeats += 1
+            self._submit(partial(self._repeat, played, new), partial(self._repeated, new))
+
+    def _is_news(self, played: Played, name: str) -> bool:
+        """A difference beside an error is minor, and the same one can still fail the run elsewhere."""
+        seen = played.first(name)
+        assert seen is not None
+        return name not in self.findings or self.findings[name].kind == Kind.MINOR != seen.difference.kind
+
+    def _repeat(self, played: Played, names: list[str]) -> tuple[Played, list[str]]:
+        for pace in REPEATS:
+            if names:
+                last = max(seen.exchange for name in names if (seen := played.first(name)))
+                played = self.comparison.play(played.script.until(last), pace, self.findings)
+                names = [name for name in names if played.first(name)]
+        return played, names
+
+    def _repeated(self, tried: list[str], result: tuple[Played, list[str]]) -> None:
+        self._repeats -= 1
+        self._repeating.difference_update(tried)
+        played, names = result
+        for name in names:
+            self.findings[name] = Finding(name, played, self.sightings[name])
+
+    def _shrunk(self, finding: Finding, _: None) -> None:
+        finding.played = self._shrinkers.pop(finding).best
+        finding.is_shrunk = True
+        for other in self.findings.values():  # the same few requests often show several differences
+            if self._needs_shrinking(other) and finding.played.first(other.name):
+                other.played = finding.played
+                other.is_shrunk = True
+        if finding.played.parted_by is not None:
+            self._avoid(finding.played, finding.played.parted_by.difference.name)
+
+    def _avoid(self, played: Played, name: str) -> None:
+        """Stop drawing what has parted the states here. The shrunk run says which choices of the step matter."""
+        finding = self.findings.get(name)
+        seen = played.first(name)
+        if finding is None or not finding.is_shrunk or seen is None:
+            return
+        number = played.script.exchanges[seen.exchange].step
+        step = played.script.steps[number]
+        shrunk = finding.played.script.steps[finding.played.script.exchanges[finding.seen.exchange].step]
+        assert isinstance(step, Step)
+        assert isinstance(shrunk, Step)
+        sites = {site for site, _ in by_site(shrunk.choices or {})}
+        choices = {choice for choice in by_site(step.choices or {}) if choice[0] in sites}
+        if choices or step.client != "founder":
+            self._chooser.avoid(step.api, choices or played.script.situations[number].items())

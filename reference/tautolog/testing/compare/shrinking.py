@@ -1,0 +1,116 @@
+"""Makes an example as small as possible while it still shows its difference: fewer steps, and then plainer ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Sequence
+from typing import Final, TypeVar
+
+from tautolog.testing.compare.comparison import Comparison
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.drawing.choices import Choices
+from tautolog.testing.compare.drawing.draw import Step
+from tautolog.testing.compare.playing import Observation, Pace, Played
+from tautolog.testing.compare.requests import Request, errors_of, is_read
+
+_Item = TypeVar("_Item")
+_PACE: Final = Pace(pause=0.002, retries=0.5, response=1.5)
+_MAX_TRIES: Final = 150
+
+
+def remove_parts(items: Sequence[_Item], works: Callable[[list[_Item]], bool]) -> list[_Item]:
+    """Leave out all items, then halves, and so on down to single ones, as long as the rest `works`.
+
+    >>> remove_parts(range(9), lambda rest: {2, 7} <= set(rest))
+    [2, 7]
+    """
+    kept = list(items)
+    size = len(kept)
+    while size:
+        for end in range(len(kept), 0, -size):
+            if works(rest := kept[: max(0, end - size)] + kept[end:]):
+                kept = rest
+        size = min(size // 2, len(kept))
+    return kept
+
+
+class Shrinker:
+    """`best` is the smallest run so far that shows the difference with this `name`."""
+
+    def __init__(self, comparison: Comparison, played: Played, name: str, known: Container[str]) -> None:
+        self.best = played
+        self._comparison = comparison
+        self._name = name
+        self._known = known
+        self._tries = 0
+
+    @property
+    def _seen(self) -> Observation:
+        seen = self.best.first(self._name)
+        assert seen is not None
+        return seen
+
+    @property
+    def _steps(self) -> list[Step | Request]:
+        return self.best.script.until(self._seen.exchange).steps
+
+    def run(self) -> None:
+        """Shrink until nothing more can go, or until the comparison stops."""
+        steps = self._steps
+        self._try([step for step in steps[:-1] if not is_read(step.api) or step.client == "session"] + steps[-1:])
+        self._try([*map(_plain, self._steps[:-1]), self._steps[-1]])
+        for client in dict.fromkeys(step.client for step in self._steps[1:-1]):
+            steps = self._steps
+            self._try([step for step in steps[:-1] if step.client != client] + steps[-1:])
+        self._remove_steps()
+        before = self._steps
+        self._remove_choices()
+        if self._steps != before:
+            self._remove_steps()
+        remove_parts(list(self.best.script.traits.items()), lambda traits: self._try(self._steps, dict(traits)))
+
+    def _remove_steps(self) -> None:
+        first, *others = self._steps
+        if others:
+            kept = remove_parts(others[:-1], lambda rest: self._try([first, *rest, others[-1]]))
+            self._try([*kept, others[-1]])
+
+    def _remove_choices(self) -> None:
+        steps = self._steps
+        choices = [
+            (number, path, index)
+            for number, step in enumerate(steps)
+            if isinstance(step, Step)
+            for path, index in (step.choices or {}).items()
+        ]
+
+        def works(kept: list[tuple[int, str, int]]) -> bool:
+            plain = list(map(_plain, steps))
+            for number, path, index in kept:
+                plain[number].choices[path] = index  # type: ignore[union-attr,index]  # only a drawn step has choices
+            return self._try(plain)
+
+        remove_parts(choices, works)
+
+    def _try(self, steps: list[Step | Request], traits: Choices | None = None) -> bool:
+        traits = self.best.script.traits if traits is None else traits
+        if steps == self._steps and traits == self.best.script.traits:
+            return True
+        if self._tries >= _MAX_TRIES or self._comparison.stopping.is_set():
+            return False
+        self._tries += 1
+        script = self._comparison.rehearse(steps, traits)
+        wanted = self._seen.difference
+        error = wanted.expected if wanted.kind in {Kind.ACCEPTED, Kind.OTHER_ERROR} and wanted.path else "NONE"
+        candidates = [exchange.expected for exchange in script.exchanges if exchange.request.api == wanted.request.api]
+        if not any(error == "NONE" or error in errors_of(expected) for expected in candidates):
+            return False  # the target need not be asked
+        played = self._comparison.play(script, _PACE, self._known)
+        seen = played.first(self._name)
+        if seen is None or (seen.difference.kind == Kind.MINOR and wanted.kind != Kind.MINOR):
+            return False
+        self.best = played
+        return True
+
+
+def _plain(step: Step | Request) -> Step | Request:
+    return step._replace(choices={}) if isinstance(step, Step) else step

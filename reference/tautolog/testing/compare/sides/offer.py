@@ -1,0 +1,153 @@
+"""What the target offers: its brokers, the versions that it shares with the reference, and its settings."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from tautolog.core import api as handlers
+from tautolog.core.configs import definitions
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.protocol import schema
+from tautolog.protocol.errors import ErrorCode
+from tautolog.testing.compare.requests import FAILURE, Request, Values, find
+from tautolog.testing.compare.sides.brokers import Brokers
+from tautolog.testing.compare.sides.client import Client, Layout
+from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaError
+
+SECONDS: Final = 20
+"""How long a request may take that prepares the comparison, or cleans up after it."""
+_ESSENTIAL: Final = ("metadata", "create_topics")
+_LAST_OF_CLIENTS: Final = {"add_partitions_to_txn": 3}
+"""The later versions are for brokers."""
+_BEFORE_TRANSACTIONS_2: Final = {"end_txn": 4, "txn_offset_commit": 4}
+_SWITCHED: Final = {"consumer_group_describe": "consumer_group", "share_group_describe": "share"}
+"""A broker can advertise the APIs with these words although they are switched off. Each key shows that."""
+_COPIED: Final = re.compile(
+    r"num\.partitions|default\.replication\.factor|min\.insync\.replicas|(auto\.create\.topics|delete\.topic)\.enable"
+    r"|(message|fetch|offset\.metadata)\.max\.bytes|compression\.type|transaction\.max\.timeout\.ms"
+    r"|log\.(retention\.(ms|minutes|hours|bytes)|cleanup\.policy|message\.timestamp\..*|segment\.bytes|roll\..*)"
+    r"|log\.cleaner\.(delete\.retention\.ms|min\.cleanable\.ratio|m..\.compaction\.lag\.ms)|log\.index\.interval\.bytes"
+    r"|group\.(m..\.session\.timeout\.ms|max\.size|consumer\.(assignors|migration\.policy|max\.size))"
+    r"|group\.(consumer|share)\.(m..\.)?heartbeat\.interval\.ms|group\.share\.(m..\.)?(delivery|record|partition)\..*"
+)
+"""The broker configs that decide a response."""
+
+
+@attrs.frozen
+class Offer:
+    """The reference is built from this, so it is all that an example knows about the target."""
+
+    brokers: int
+    versions: Mapping[str, Sequence[int]]
+    """The common versions of each API that both have, in ascending order."""
+    settings: Mapping[str, str]
+    prefix_length: int
+
+    def request(self, api: str, values: Values, client: str = "admin") -> Request:
+        """A request in the newest version. `values` may also have the fields of other versions."""
+        return Request(api, self.versions[api][-1], client, values)
+
+
+def layout_of(brokers: Brokers, versions: Mapping[str, Sequence[int]]) -> Layout:
+    """Ask for the brokers. Raises `UnusableKafkaError`."""
+    request = Request("metadata", versions["metadata"][-1], "admin", {"topics": []})
+    metadata = _required(brokers, request)
+    addresses = {broker["node_id"]: (broker["host"], broker["port"]) for broker in metadata["brokers"]}
+    if not addresses:
+        raise UnusableKafkaError("the response to Metadata has no broker")
+    return Layout(addresses, metadata.get("controller_id", -1), versions.get("find_coordinator", [0])[-1])
+
+
+def require_life(brokers: Brokers) -> None:
+    """Raise `UnusableKafkaError` if the brokers no longer respond at all."""
+    _required(brokers, Request("api_versions", 0, "admin", {}))
+
+
+def discover(brokers: Brokers, apis: Collection[str], max_versions: Mapping[str, int | None]) -> tuple[Offer, Layout]:
+    """Ask the target about these APIs. `max_versions` is that of `ExternalKafka`. Raises `UnusableKafkaError`."""
+    versions = _common_versions(brokers, apis, max_versions)
+    for api in _ESSENTIAL:
+        if api not in versions:
+            raise MissingApiError(f"the comparison needs {Request(api, 0, '', {}).title}, which this Kafka lacks")
+    layout = layout_of(brokers, versions)
+    client = Client(brokers, layout)
+    offer = Offer(len(layout.addresses), versions, {}, len(client.symbols.prefix))
+    try:
+        start_coordinators(client, offer)
+        for api, word in _SWITCHED.items():
+            if api in versions and _is_unsupported(client, offer.request(api, {"group_ids": ["~unused"]})):
+                versions = {name: common for name, common in versions.items() if word not in name}
+        return attrs.evolve(offer, versions=versions, settings=_settings(client, offer)), layout
+    finally:
+        client.close()
+
+
+def start_coordinators(client: Client, offer: Offer) -> None:
+    """The first search for a coordinator creates its topic, which can take seconds."""
+    for key_type, api in enumerate(("offset_commit", "end_txn")):
+        if api in offer.versions and "find_coordinator" in offer.versions:
+            values = {"key": "~unused", "coordinator_keys": ["~unused"], "key_type": key_type}
+            client.ask(offer.request("find_coordinator", values), SECONDS)
+
+
+def _required(brokers: Brokers, request: Request) -> Values:
+    client = Client(brokers, Layout())
+    try:
+        response = client.ask(request, SECONDS)
+    finally:
+        client.close()
+    if FAILURE in response:
+        raise UnusableKafkaError(f"the broker {response[FAILURE]} at {request.title} v{request.version}")
+    return response
+
+
+def _common_versions(
+    brokers: Brokers, apis: Collection[str], max_versions: Mapping[str, int | None]
+) -> dict[str, list[int]]:
+    advertised = _required(brokers, Request("api_versions", 0, "admin", {}))["api_keys"]
+    theirs = {entry["api_key"]: range(entry["min_version"], entry["max_version"] + 1) for entry in advertised}
+    ours = handlers.handlers()
+    versions = {}
+    for api in apis:
+        described = schema.load(api)
+        limit = max_versions.get(described.request.name.removesuffix("Request"), schema.MAX_VERSION)
+        last = min(ours[described.key].last, _LAST_OF_CLIENTS.get(api, schema.MAX_VERSION))
+        common = [version for version in theirs.get(described.key, ()) if version in described.request.versions]
+        versions[api] = [version for version in common if limit is not None and version <= min(last, limit)]
+    if not _has_transactions_2(brokers, versions.get("api_versions", [])):
+        for api, last in _BEFORE_TRANSACTIONS_2.items():
+            versions[api] = [version for version in versions.get(api, ()) if version <= last]
+    return {api: common for api, common in versions.items() if common}
+
+
+def _has_transactions_2(brokers: Brokers, versions: Sequence[int]) -> bool:
+    """Clients use the versions of KIP-890 only if the cluster has finalized that feature."""
+    if 3 not in versions:
+        return False
+    values = {"client_software_name": "tautolog", "client_software_version": "1"}
+    features = _required(brokers, Request("api_versions", 3, "admin", values)).get("finalized_features", ())
+    return any(entry["name"] == "transaction.version" and entry["max_version_level"] >= 2 for entry in features)
+
+
+def _is_unsupported(client: Client, request: Request) -> bool:
+    response = client.ask(request, SECONDS)
+    return FAILURE in response or ErrorCode.UNSUPPORTED_VERSION in find(response, "error_code")
+
+
+def _settings(client: Client, offer: Offer) -> dict[str, str]:
+    """A broker that does not describe its configs is expected to have Kafka's defaults."""
+    if "describe_configs" not in offer.versions:
+        return {}
+    resource = {"resource_type": definitions.Resource.BROKER, "resource_name": "broker#0", "configuration_keys": None}
+    response = client.ask(offer.request("describe_configs", {"resources": [resource]}), SECONDS)
+    defaults = definitions.broker_defaults()
+    settings = {config["name"]: config["value"] for configs in find(response, "configs") for config in configs}
+    return {
+        name: value
+        for name, value in settings.items()
+        if _COPIED.fullmatch(name) and value not in {None, defaults.get(name)} and not BrokerConfig.check({name: value})
+    }
