@@ -20,5 +20,5 @@ played again under new names, and its requests need neither the generator nor th
 | `allowed.py` | the differences that fail no broker, each with its reason |
 | `comparison.py` | joins the two phases for one target |
 | `shrinking.py`, `findings.py`, `search.py` | repeat and shrink each difference, and report each cause once |
-| `report.py` | the text and the file of a finding |
+| `report.py`, `replaying.py` | the text and the file of a finding, and the replay of that file |
 """

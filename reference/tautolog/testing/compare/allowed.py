@@ -184,7 +184,9 @@ def _choice_of_the_assignor(case: Case) -> bool:
     is_about_assignment = "assignment" in difference.path or difference.path.endswith(("member_epoch", "group_state"))
     if difference.kind != Kind.WRONG_DATA or not is_about_assignment:
         return False
-    joins = [exchange.request for exchange in case.earlier("consumer_group_heartbeat", "share_group_heartbeat", "join_group")]
+    joins = [
+        exchange.request for exchange in case.earlier("consumer_group_heartbeat", "share_group_heartbeat", "join_group")
+    ]
     is_share = "share" in case.request.api
     joins = [request for request in joins if (role_of(request.client) == "share") == is_share]
     groups = {request.values["group_id"] for request in joins if request.api != "join_group"}

@@ -70,18 +70,25 @@ class Cleaning:
 
     def _remove_members(self, group: str, join: str, describe: str) -> None:
         described = self._ask(describe, {"groups": [group], "group_ids": [group]})
-        for member_id in find(described, "member_id"):
-            values = {"group_id": group, "member_id": member_id}
-            if join == "join_group":
-                self._ask("leave_group", values | {"members": [{"member_id": member_id}]})
-            else:
-                self._ask(join, values | {"member_epoch": -1})
+        member_ids = list(find(described, "member_id"))
+        if join != "join_group":
+            for member_id in member_ids:
+                self._ask(join, {"group_id": group, "member_id": member_id, "member_epoch": -1})
+            return
+        # A rebalance also waits for a member that has only got its id, and no description lists that one.
+        member_ids += self._client.symbols.members("classic")
+        is_batched = self._offer.versions.get("leave_group", [0])[-1] >= 3
+        for some in [member_ids] if is_batched and member_ids else [[member_id] for member_id in member_ids]:
+            members = [{"member_id": member_id} for member_id in some]
+            self._ask("leave_group", {"group_id": group, "member_id": some[0], "members": members})
 
     def _delete(self, api: str, names: list[str], *, is_together: bool) -> list[str]:
         left = []
         for some in [names] if is_together and names else [[name] for name in names]:
             topics = [{"name": name} for name in some]
-            response = self._ask(api, {"groups_names": some, "topic_names": some, "topics": topics, "timeout_ms": 20_000})
+            response = self._ask(
+                api, {"groups_names": some, "topic_names": some, "topics": topics, "timeout_ms": 20_000}
+            )
             results = response.get("results") or response.get("responses") or ()
             gone = [result.get("name") or result.get("group_id") for result in results if result["error_code"] in _GONE]
             left += [name for name in some if self._client.symbols.resolve(name) not in gone]

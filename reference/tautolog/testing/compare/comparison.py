@@ -21,6 +21,8 @@ from tautolog.testing.compare.sides.client import Client
 from tautolog.testing.compare.sides.offer import discover, require_life
 
 QUICK: Final = Pace(pause=0, retries=1.5, response=5)
+REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=3, response=8))
+"""A difference counts only if it returns at each of these paces, so that a race with the test is none."""
 _REFERENCE: Final = threading.Lock()
 """The simulator was not made for threads, and one at a time loses nothing under Python's own lock."""
 

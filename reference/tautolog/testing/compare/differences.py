@@ -147,7 +147,9 @@ def _of_entries(
             theirs = []
         elif type(theirs) is list and theirs and ours is None:
             ours = []  # noqa: PLW2901  # null and empty mean the same
-        is_minor = has_failed or _DESCRIPTIVE.search(inner) or (ours in _EMPTY and theirs in _EMPTY and not _is_stored(inner))
+        is_minor = (
+            has_failed or _DESCRIPTIVE.search(inner) or (ours in _EMPTY and theirs in _EMPTY and not _is_stored(inner))
+        )
         kind = Kind.MINOR if is_minor else Kind.WRONG_DATA
         if type(ours) is type(theirs) is list:
             if how := _how_lists_differ(field, ours, theirs):

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 import attrs
 
+from tautolog.testing.compare.comparison import REPEATS, Comparison
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import by_site
 from tautolog.testing.compare.drawing.draw import Step
@@ -40,12 +41,20 @@ class Finding:
         """The names of all differences with this cause."""
         return [self.name, *(other.name for other in self.others)]
 
+    def keep(self, comparison: Comparison) -> None:
+        """Play it once more, and leave its topics and groups. The report then has their names."""
+        played = comparison.play(self.played.script.until(self.seen.exchange), REPEATS[0], {self.name}, keep=True)
+        if played.first(self.name) is not None:
+            self.played = played
+
 
 def causes(findings: Iterable[Finding]) -> list[Finding]:
     """One finding for each cause, the worst first. Of those with one cause, the shortest stands for the others."""
     kinds = list(Kind)
     distinct: list[Finding] = []
-    for finding in sorted(findings, key=lambda finding: (finding.kind == Kind.MINOR, finding.seen.exchange, finding.name)):
+    for finding in sorted(
+        findings, key=lambda finding: (finding.kind == Kind.MINOR, finding.seen.exchange, finding.name)
+    ):
         first = next((other for other in distinct if _have_one_cause(other, finding)), None)
         if first is None:
             distinct.append(attrs.evolve(finding, others=[]))

@@ -150,7 +150,9 @@ class Player:
                 self.played.parted_by = self.played.parted_by or seen
 
     def _time_to_poll(self, observations: list[Observation]) -> float:
-        names = [seen.difference.name for seen in observations if seen.difference.kind != Kind.MINOR and not seen.allowed]
+        names = [
+            seen.difference.name for seen in observations if seen.difference.kind != Kind.MINOR and not seen.allowed
+        ]
         if not names or any(seen.difference.kind == Kind.NO_RESPONSE for seen in observations):
             return 0
         return _POLL_OF_KNOWN_SECONDS if all(name in self._known for name in names) else self._pace.retries
@@ -160,6 +162,8 @@ class Player:
         actual = self.played.responses[index] = self._client.normal(exchange.request, raw)
         expected = exchange.expected if exchange.ends_after == last else None
         return [
-            Observation(index, difference, entry_for(Case(difference, expected or {}, actual, self._exchanges[: last + 1])))
+            Observation(
+                index, difference, entry_for(Case(difference, expected or {}, actual, self._exchanges[: last + 1]))
+            )
             for difference in differences(exchange.request, expected, actual)
         ]

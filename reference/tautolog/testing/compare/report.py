@@ -15,7 +15,7 @@ from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.themes import APIS
 from tautolog.testing.compare.findings import Finding
 from tautolog.testing.compare.requests import OWN, Request, Values, find
-from tautolog.testing.compare.script import outcome_of
+from tautolog.testing.compare.script import Script, outcome_of
 from tautolog.testing.compare.sides import wire
 from tautolog.testing.compare.sides.normal import identity
 from tautolog.testing.compare.sides.symbols import Symbols
@@ -109,11 +109,10 @@ def text_of(finding: Finding, repeat: str) -> str:
     return "\n".join(lines) + "\n"
 
 
-def file_of(finding: Finding) -> str:
-    """The requests of a finding as JSON, one in each line."""
-    requests = finding.played.script.until(finding.seen.exchange).requests()
-    lines = ",\n".join(json.dumps(attrs.asdict(request)) for request in requests)
-    return f'{{"format": "{FORMAT}", "difference": {json.dumps(finding.name)}, "requests": [\n{lines}\n]}}\n'
+def file_of(name: str, script: Script) -> str:
+    """The requests that show the difference with this name, as JSON with one request in each line."""
+    lines = ",\n".join(json.dumps(attrs.asdict(request)) for request in script.requests())
+    return f'{{"format": "{FORMAT}", "difference": {json.dumps(name)}, "requests": [\n{lines}\n]}}\n'
 
 
 def read(text: str) -> tuple[str, list[Request]]:

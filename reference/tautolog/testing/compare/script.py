@@ -146,9 +146,9 @@ class _Rehearsal:
 
 def _needs_coordinator(request: Request) -> bool:
     """Many examples need none, and its start costs as much as dozens of requests."""
-    return any(word in request.api for word in ("group", "txn", "transaction", "coordinator", "heartbeat", "share")) or (
-        request.api in {"init_producer_id", "offset_commit", "offset_fetch", "offset_delete"}
-    )
+    return any(
+        word in request.api for word in ("group", "txn", "transaction", "coordinator", "heartbeat", "share")
+    ) or (request.api in {"init_producer_id", "offset_commit", "offset_fetch", "offset_delete"})
 
 
 def outcome_of(response: Values | None) -> str:

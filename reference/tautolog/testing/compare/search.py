@@ -14,18 +14,16 @@ from functools import partial
 from typing import Any, Final
 
 from tautolog.testing.compare.allowed import Allowed
-from tautolog.testing.compare.comparison import QUICK, Comparison
+from tautolog.testing.compare.comparison import QUICK, REPEATS, Comparison
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import Chooser, by_site
 from tautolog.testing.compare.drawing.draw import Step
 from tautolog.testing.compare.findings import Finding
-from tautolog.testing.compare.playing import Pace, Played
+from tautolog.testing.compare.playing import Played
 from tautolog.testing.compare.script import Script
 from tautolog.testing.compare.shrinking import Shrinker
 
 AT_ONCE: Final = 10
-REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=3, response=8))
-"""A difference counts only if it returns at each of these paces, so that a race with the test is none."""
 _SHRINKERS: Final = 3
 _MIN_SHRINKING_SECONDS: Final = 30
 _TURN_SECONDS: Final = 0.1
@@ -45,6 +43,7 @@ class Search:
         self.exercised: set[tuple[str, int]] = set()
         self.playing: list[Script] = []
         """The examples that have begun and not ended."""
+        self.phase = "comparing"
         self._is_known = is_known
         self._chooser = Chooser(seed)
         self._pool = ThreadPoolExecutor(2 * AT_ONCE + _SHRINKERS, "tautolog-compare")
@@ -69,6 +68,7 @@ class Search:
                 self._turn(0 if has_room else _TURN_SECONDS, on_turn)
             while self.playing or self._repeats:
                 self._turn(_TURN_SECONDS, on_turn)
+            self.phase = "shrinking"
             end = time.monotonic() + max(_MIN_SHRINKING_SECONDS, seconds / 2)
             while self._tasks and time.monotonic() < end:
                 self._turn(_TURN_SECONDS, on_turn)
@@ -78,6 +78,12 @@ class Search:
             self.comparison.stopping.clear()
             for finding, shrinker in self._shrinkers.items():
                 finding.played = shrinker.best
+
+    def keep_topics(self) -> None:
+        """Play each new failure once more, and leave its topics and groups for a look."""
+        for finding in self.findings.values():
+            if finding.kind != Kind.MINOR and not self._is_known(finding.name):
+                finding.keep(self.comparison)
 
     def _submit(self, task: Callable[[], Any], then: Callable[[Any], None]) -> None:
         self._tasks[self._pool.submit(task)] = then

@@ -1,1 +1,4 @@
-"""`tautolog test-broker`: `command.py` reads the options, `running.py` searches or repeats, and `results.py` prints the end of a search."""
+"""`tautolog test-broker`: `command.py` reads the options, and `running.py` searches, compares or repeats.
+
+`results.py` prints the end of a run, and `compared.py` its part about `--compare`.
+"""

@@ -40,8 +40,14 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
     type=option_types.Amount("minutes", 0, 100_000),
     default=5,
     show_default=True,
-    help="How long to search after the fixed tests, or to shrink with --replay. With 0, only the fixed tests run. "
+    help="How long to search or compare after the fixed tests, or to shrink with --replay. With 0, only the fixed tests run. "
     "The last example still checks its result and cleans up.",
+)
+@click.option(
+    "--compare",
+    is_flag=True,
+    help="In place of the search, send generated requests to the broker and to a built-in Tautolog, and compare the "
+    "responses. Shrinking the differences can take half as long again as --minutes, or 30 seconds.",
 )
 @click.option("--list-tests", is_flag=True, help="Print the fixed tests and what each expects, and run nothing.")
 @click.option(
@@ -72,12 +78,13 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
     metavar="FILE",
     type=_FILE,
     help="Failures that do not fail the run. A line has the name of a guarantee, and optionally a text from its "
-    "finding. Or it has the expected verdict of a fixed test, as in 'test seek: violated'.",
+    "finding. Or it has the expected verdict of a fixed test, as in 'test seek: violated', or a part of "
+    "the name of a difference, as in 'difference Fetch session_id'.",
 )
 @click.option("--update-known", is_flag=True, help="Write the verdicts of the fixed tests into the file of --known.")
 @click.option("--junit-xml", metavar="FILE", type=_FILE, help="Write a JUnit XML report for CI.")
 @click.option("--markdown", metavar="FILE", type=_FILE, help="Write a page with each fixed test and each API.")
-@click.option("--seed", type=click.IntRange(0), help="Seed from which the search draws its steps.  [default: random]")
+@click.option("--seed", type=click.IntRange(0), help="Seed of the search or the comparison.  [default: random]")
 @click.option("--replay", metavar="FILE", type=_FILE, help="Run the saved steps of a failure again, and shrink them.")
 @click.option(
     "--tries",
@@ -126,7 +133,7 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
 
     Short fixed tests come first, and take about a minute. Then a state machine searches: producers, consumer groups and
     transactions work while requests are delayed and connections fail. Shell lines add faults of the brokers. Use a
-    disposable cluster. Without an address, only the search runs, on Tautolog's own brokers in the simulator.
+    disposable cluster. --compare finds more wrong responses than the search, but has no faults. Without an address, only the search runs, on Tautolog's own brokers in the simulator.
 
     The test goes on after a finding, and later examples leave out the feature that has failed. Ctrl-C or SIGTERM ends it early; it
     then restarts the stopped brokers, and deletes its topics and groups.
@@ -150,11 +157,14 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
     if options["replay"] is not None:
         return run.repeat(options["replay"], options["tries"] or (5 if address else 1), 60 * minutes)
     tests = [] if address is None else _chosen_tests(options)
-    if options["tests"] and not _is_given("minutes"):
+    if options["tests"] and not _is_given("minutes") and not options["compare"]:
         minutes = 0
     if not minutes and not tests:
         raise Usage("--minutes 0: a search needs some time; give a number above 0")
+    if options["compare"]:
+        _refuse(dict.fromkeys(_SHELL_LINES, "is for the search, which --compare replaces"))
     if not minutes:
+        _refuse({"compare": "needs --minutes above 0"})
         _refuse(dict.fromkeys(("seed", *_SHELL_LINES), "is for the search, which needs --minutes above 0"))
     seed = secrets.randbelow(2**32) if options["seed"] is None else options["seed"]
     if options["known"] is None:
@@ -162,7 +172,9 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
     if not tests:
         _refuse({"update_known": "needs fixed tests"})
     known = KnownFile(options["known"], is_updated=options["update_known"])
-    return run.search(tests, 60 * minutes, seed, known, pages, jobs=options["jobs"], dask=dask)
+    return run.search(
+        tests, 60 * minutes, seed, known, pages, jobs=options["jobs"], dask=dask, compares=options["compare"]
+    )
 
 
 def _list_tests(*, as_json: bool) -> int:
@@ -205,14 +217,14 @@ def _refuse(reasons: dict[str, str]) -> None:
 
 def _refuse_misplaced_options(*, is_real: bool, is_replay: bool) -> None:
     misplaced = dict.fromkeys(
-        (*_OF_RESULTS, "seed", "jobs", "executor", "without", *_OF_TESTS), "has no effect with --replay"
+        (*_OF_RESULTS, "seed", "jobs", "executor", "without", "compare", *_OF_TESTS), "has no effect with --replay"
     )
     if not is_replay:
         misplaced = {"tries": "needs --replay"}
     if is_real:
         misplaced |= dict.fromkeys(("jobs", "executor", "without"), "is for the simulator: leave out the address")
     else:
-        of_real_brokers = (*_OF_CONNECTION, *_SHELL_LINES, *_OF_TESTS, "keep_topics", "update_known")
+        of_real_brokers = (*_OF_CONNECTION, *_SHELL_LINES, *_OF_TESTS, "keep_topics", "update_known", "compare")
         misplaced |= dict.fromkeys(of_real_brokers, "needs the address of a broker")
     _refuse(misplaced)
 

@@ -27,26 +27,26 @@ _ENCODINGS: Final = {
 
 
 class KnownFile:
-    """The known `failures` and the `expected` verdicts. A file that `is_updated` need not exist yet."""
+    """The known `failures` and `differences`, and the `expected` verdicts. One that `is_updated` need not exist yet."""
 
     def __init__(self, path: Path | None, *, is_updated: bool = False) -> None:
         self.is_updated = is_updated
         self._path = path
         if is_updated and path is not None and (obstacle := _why_not_writable(path)):
             raise Usage(f"--known {path}: {obstacle}")
-        self.failures, self.expected = self._read()
+        self.failures, self.differences, self.expected = self._read()
 
-    def _read(self) -> tuple[list[known.KnownFailure], ExpectedVerdicts]:
+    def _read(self) -> tuple[list[known.KnownFailure], list[str], ExpectedVerdicts]:
         path = self._path
         content = "" if path is None or (self.is_updated and not path.exists()) else read_text(path)
         try:
-            return known.parse(content), ExpectedVerdicts(content)
+            return known.parse(content), known.differences(content), ExpectedVerdicts(content)
         except ValueError as error:
             raise Usage(f"--known {path}, {error}") from None
 
     def update(self, tests: Sequence[FixedResult]) -> list[str]:
         """Let the file expect these results, and describe each change. Raises `Usage` or `UnreadableError`."""
-        _, before = self._read()  # the user may have edited it during the run
+        *_, before = self._read()  # the user may have edited it during the run
         verdicts = {test.name: test.verdict for test in tests if not (test.is_by_chance and test.name in before)}
         after = before.updated(verdicts)
         if after.content != before.content:

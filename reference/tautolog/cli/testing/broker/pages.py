@@ -15,8 +15,10 @@ from xml.etree import ElementTree as ET
 
 from tautolog import __version__
 from tautolog.cli.errors import UNKNOWN, Usage
+from tautolog.cli.testing.broker.compared import Compared
 from tautolog.cli.testing.broker.results import Results
 from tautolog.common.text import escaped
+from tautolog.testing.compare.report import values_of
 from tautolog.testing.stateful.fixed import TESTS
 from tautolog.testing.stateful.report.options import in_options
 from tautolog.testing.stateful.report.rows import FixedResult
@@ -80,8 +82,19 @@ def _cases(results: Results) -> Iterator[_Case]:
         yield _Case("search", finding.name, "failure" if totals.is_new(finding) else "skipped", message, repeat)
     if totals.counts["examples"]:
         yield from (_Case("search", row.name, None, "") for row in totals.rows() if row.verdict == "holds")
+    if results.compared is not None:
+        yield from _compared_cases(results.compared)
     if problem := _problem(results):
         yield _Case("run", "verdict", "error", problem)
+
+
+def _compared_cases(compared: Compared) -> Iterator[_Case]:
+    for cause in compared.causes:
+        message = f"{cause.finding.kind}: {values_of(cause.finding)}"
+        outcome: Literal["failure", "skipped"] = "failure" if cause.fails else "skipped"
+        yield _Case("compare", escaped(cause.finding.name), outcome, message, f"repeat: {cause.repeat}")
+    if compared.has_compared and not compared.has_new_failure:
+        yield _Case("compare", "no new difference", None, "")
 
 
 def _case_of(test: FixedResult, results: Results) -> _Case:
@@ -130,6 +143,12 @@ def _markdown(results: Results) -> Iterator[str]:
     if totals.counts["examples"]:
         rows = [(row.name, row.verdict, in_options(row.detail)) for row in totals.rows()]
         yield from _table("Guarantees", ("guarantee", "verdict", "detail"), rows)
+    causes = results.compared.causes if results.compared else []
+    differences = [
+        (cause.finding.name, cause.finding.kind + (", known" if cause.is_known else ""), values_of(cause.finding))
+        for cause in causes
+    ]
+    yield from _table("Differences from the reference", ("difference", "kind", "values"), differences)
     apis = [(api.name, _ranges(api.advertised), _ranges(api.exercised)) for api in results.apis()]
     yield from _table("APIs", ("API", "advertised versions", "exercised versions"), apis)
 

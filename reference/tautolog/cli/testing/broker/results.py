@@ -12,6 +12,7 @@ import attrs
 from tautolog.cli import printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED
 from tautolog.cli.evidence.campaigns import INTERRUPTED
+from tautolog.cli.testing.broker.compared import Compared
 from tautolog.protocol.messages import api_keys
 from tautolog.testing.stateful.features import api_name
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
@@ -75,6 +76,7 @@ class Results:
     seed: int
     seconds: float
     updates: Sequence[str] | None = None
+    compared: Compared | None = None
 
     @property
     def exit_code(self) -> int:
@@ -82,12 +84,18 @@ class Results:
         totals = self.totals
         holds = any(row.verdict == "holds" for row in totals.rows())
         holds |= any(test.verdict == "violated" or totals.is_expected(test) for test in totals.tests)
-        return self.ending.exit_code(is_violated=totals.has_new_failure, holds=holds)
+        is_violated = totals.has_new_failure
+        if self.compared is not None:
+            holds = self.compared.has_compared
+            is_violated |= self.compared.has_new_failure
+        return self.ending.exit_code(is_violated=is_violated, holds=holds)
 
     @property
     def verdict(self) -> str:
         """The exit code in a word. With `known`, not all holds, but the file of `--known` expects that."""
         verdicts = {row.verdict for row in self.totals.rows()} | {test.verdict for test in self.totals.tests}
+        if self.compared is not None:
+            verdicts.add("violated" if self.compared.has_known_failure else "holds")
         if self.exit_code == DONE:
             return "holds" if "holds" in verdicts and verdicts.isdisjoint({"violated", "unknown"}) else "known"
         return "violated" if self.exit_code == VIOLATED else "unknown"
@@ -112,10 +120,11 @@ class Results:
     def apis(self) -> list[ApiUse]:
         """Each API that is advertised or was sent."""
         totals, uses = self.totals, []
-        for key in sorted({*totals.advertised, *(key for key, _ in totals.exercised)}):
+        all_exercised = {*totals.exercised, *(self.compared.exercised if self.compared else ())}
+        for key in sorted({*totals.advertised, *(key for key, _ in all_exercised)}):
             name = api_name(key) if key in api_keys.NAMES else _OTHER_APIS.get(key, f"API {key}")
             oldest, newest = totals.advertised.get(key, (0, -1))
-            exercised = sorted(version for sent, version in totals.exercised if sent == key)
+            exercised = sorted(version for sent, version in all_exercised if sent == key)
             uses.append(ApiUse(name, range(oldest, newest + 1), exercised))
         return uses
 
@@ -128,6 +137,8 @@ class Results:
                 lines.append(f"{change} tests: {', '.join(names)}")
         if of_tests := Counter(test.verdict for test in totals.tests):
             lines.append(f"fixed tests: {', '.join(f'{verdict}: {count}' for verdict, count in of_tests.items())}")
+        if self.compared is not None:
+            return [*lines, f"{self.compared.summary()}; {self.seconds:.0f} s with seed {self.seed}"]
         verdicts = [row.verdict for row in totals.rows()]
         summary = ", ".join(f"{verdict}: {verdicts.count(verdict)}" for verdict in ("holds", "violated", "not tested"))
         work = ", ".join(f"{name}: {count}" for name, count in totals.counts.items())
@@ -136,9 +147,10 @@ class Results:
     def print(self) -> None:
         """Print the rows, and then what they cannot say."""
         totals, rows = self.totals, self.totals.rows()
-        printing.show(
-            ("guarantee", "verdict", "detail"), [(row.name, row.verdict, in_options(row.detail)) for row in rows]
-        )
+        if self.compared is None or totals.tests:
+            printing.show(
+                ("guarantee", "verdict", "detail"), [(row.name, row.verdict, in_options(row.detail)) for row in rows]
+            )
         for test in totals.tests:
             if test.verdict != "holds":
                 printing.line(f"test {test.name}: {test.verdict} ({in_options(test.detail)})")
@@ -155,6 +167,11 @@ class Results:
             printing.line(f"updated: {update}")
         if self.updates == []:
             printing.line("the file of --known is up to date")
+        if self.compared is not None:
+            for line in self.compared.lines():
+                printing.line(line)
+        elif totals.advertised:
+            printing.line("--compare finds more wrong responses, with generated requests and a built-in reference")
         for line in self.summary():
             printing.line(line)
 
@@ -172,6 +189,7 @@ class Results:
             "updates": self.updates,
             "apis": [self._api(api) for api in self.apis()],
             "failures": [self._failure(finding) for finding in totals.findings],
+            "comparison": self.compared and self.compared.as_json(),
             "known_but_not_shown": list(map(str, totals.known_but_not_shown())),
             "not_used": totals.never_used(),
             "counts": dict(totals.counts),

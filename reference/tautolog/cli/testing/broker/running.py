@@ -1,4 +1,4 @@
-"""The fixed tests, the search and the replay of `tautolog test-broker`, with their progress, signals and files."""
+"""The fixed tests, the search, the comparison and the replay of `tautolog test-broker`, with their progress, signals and files."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -23,10 +23,17 @@ from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.evidence import runs
 from tautolog.cli.printing import count
+from tautolog.cli.testing.broker import compared
 from tautolog.cli.testing.broker.known_file import KnownFile
 from tautolog.cli.testing.broker.pages import Pages
 from tautolog.cli.testing.broker.results import FILES, Ending, Results
 from tautolog.sim import plan as plans
+from tautolog.testing.compare import report as reports
+from tautolog.testing.compare.comparison import Comparison
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.replaying import Replay
+from tautolog.testing.compare.search import Search
+from tautolog.testing.compare.sides.sockets import SocketBrokers
 from tautolog.testing.stateful import replay
 from tautolog.testing.stateful.failures import Findings
 from tautolog.testing.stateful.fixed.definition import FixedTest
@@ -41,7 +48,7 @@ from tautolog.testing.stateful.report.suspects import Suspects
 from tautolog.testing.stateful.report.trial import Stopped, Target, TrialCluster
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.unusable import DeadBrokerError, HandshakeError, UnusableKafkaError
-from tautolog_files import UnreadableError
+from tautolog_files import UnreadableError, read_text
 
 _REFRESH_SECONDS: Final = 0.5
 _STAGES: Final = {"excerpt": "the calls around the held request", "saved": "the saved run", "shrunk": "the shrunk run"}
@@ -57,6 +64,8 @@ class Run:
         self._state = "connecting"
         self._saved: dict[str, tuple[dict[str, Path], str]] = {}
         self._last: Example | None = None
+        self._search: Search | None = None
+        self._compared: compared.Compared | None = None
         self._show: Callable[[str], None] = lambda _: None
 
     # what both kinds of runs share
@@ -153,6 +162,7 @@ class Run:
         *,
         jobs: int,
         dask: str | None,
+        compares: bool = False,
     ) -> int:
         """Run the fixed tests, and then examples for this time. Print the rows, and return the exit code."""
         totals = Totals(known.failures, known.expected, is_real=isinstance(self._target, ExternalKafka))
@@ -162,11 +172,16 @@ class Run:
             except HandshakeError as error:
                 self._go_on_after(error, totals)
                 tests = [test for test in tests if test.name != totals.tests[0].name]
-            if self._run_tests(tests, totals) and seconds:
+            is_alive = self._run_tests(tests, totals)
+            if is_alive and compares:
+                self._compare(seconds, seed, known.differences)
+            elif is_alive and seconds:
                 try:
                     self._run_examples(seconds, seed, totals, jobs, dask)
                 except ClusterError as error:
                     raise Usage(f"--executor dask://{dask}: {error}") from error
+        if self._search is not None:
+            self._compared = compared.Compared(self._search, self._out, self._command, known.differences)
         try:
             updates = self._update(known, totals) if known.is_updated else None
         except (Usage, UnreadableError) as error:
@@ -177,10 +192,11 @@ class Run:
 
     def _report(self, totals: Totals, seed: int, updates: Sequence[str] | None, pages: Pages) -> int:
         self._require_verdicts(totals)
-        results = Results(totals, self._saved, self._ending, seed, time.monotonic() - self._began, updates)
+        seconds = time.monotonic() - self._began
+        results = Results(totals, self._saved, self._ending, seed, seconds, updates, self._compared)
         if self._as_json:
             printing.show_json(results.as_json())
-        elif totals.counts["examples"] or totals.tests or totals.findings:
+        elif totals.counts["examples"] or totals.tests or totals.findings or self._compared:
             results.print()
         pages.end(results)
         return results.exit_code
@@ -260,10 +276,75 @@ class Run:
             self._ending.last_steps.append(files["report"])
             printing.above_status(f"no verdict; the last steps are in {files['report']}")
 
+    # the comparison
+
+    def _comparison(self) -> Comparison:
+        assert isinstance(self._target, ExternalKafka)
+        self._state = "asking for the versions and the settings"
+        self._on_turn()
+        return Comparison(SocketBrokers(self._target), self._target.max_versions)
+
+    def _compare(self, seconds: float, seed: int, known: Sequence[str]) -> None:
+        assert isinstance(self._target, ExternalKafka)
+        search = self._search = Search(self._comparison(), seed, partial(compared.is_known, known=known))
+        announced: set[str] = set()
+
+        def on_turn() -> None:
+            for name, finding in search.findings.items():
+                if name not in announced and finding.kind != Kind.MINOR and not compared.is_known(name, known):
+                    announced.add(name)
+                    printing.above_status(f"found {finding.kind}: {name}")
+            self._state = self._state and compared.progress_of(search)
+            self._on_turn()
+
+        try:
+            search.run(seconds, on_turn)
+        except UnusableKafkaError:
+            for number, script in enumerate(search.playing, 1):  # one of them may have killed the broker
+                self._ending.last_steps.append(path := self._out / f"last-requests-{number}.json")
+                runs.write(path, reports.file_of("", script).encode())
+            printing.above_status(f"no verdict; the examples that were running are in {self._out}/last-requests-*.json")
+            raise
+        if self._target.keep_topics:
+            search.keep_topics()
+        if not search.counts["examples"] > search.counts["ended early"] and not search.findings:
+            raise UnusableKafkaError("each example of the comparison has ended early, so it has tested too little")
+
+    def _repeat_difference(self, path: Path, text: str, tries: int, seconds: float) -> int:
+        if not isinstance(target := self._target, ExternalKafka):
+            raise Usage(f"{path} has the requests of --compare, which need the address of a broker")
+        try:
+            name, requests = reports.read(text)
+        except ValueError as error:
+            raise Usage(f"{path}: {error}") from None
+        replays: list[Replay] = []
+        with self._supervised():
+            self._introduce()
+            replays.append(Replay(self._comparison(), name, requests))
+            self._state = f"repeating {count(len(requests), 'request')}"
+            replays[0].run(tries, seconds, self._on_turn, keep=target.keep_topics)
+        report: dict[str, Any] = dict.fromkeys(_STAGES)
+        again = replays[0] if replays else None
+        if again is not None:
+            others = dict(again.others)
+            report["saved"] = {"steps": len(requests), "tries": again.tries, "returned": again.returned}
+            report["saved"]["other_failures"] = others
+        if again is not None and again.finding is not None:
+            cause = compared.save(again.finding, self._out / f"{path.stem}-again", self._command)
+            report |= {"finding": name, "repeat": cause.repeat, "report": str(cause.report), "steps": str(cause.steps)}
+            if not self._as_json:
+                printing.lines(f"{reports.text_of(cause.finding, cause.repeat)}report: {cause.report}")
+        has_failed = again is not None and bool(again.returned or again.others)
+        self._print_tries(report, has_failed=has_failed)
+        return self._ending.exit_code(is_violated=has_failed, holds=False)
+
     # the replay
 
     def repeat(self, path: Path, tries: int, seconds: float) -> int:
         """Try the steps of a file, shrink them for `seconds`, and try the result. Return the exit code."""
+        with suppress(UnreadableError):  # the reader of plans says what is wrong with the file
+            if path.is_file() and reports.FORMAT in (text := read_text(path))[:100]:
+                return self._repeat_difference(path, text, tries, seconds)
         report: dict[str, Any] = dict.fromkeys(_STAGES)
         best: list[Findings] = []
         try:

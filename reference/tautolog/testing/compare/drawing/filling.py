@@ -54,14 +54,17 @@ def situation_of(draw: Draw) -> dict[str, int]:
 def _share_of_unusual(draw: Draw) -> float:
     if any(index < 0 for index in draw.made.values()):
         return 0.1
-    return float(draw.trait("unusual values", 0.25, 0.25, 0.1, 0.4))
+    weight = sum(weight for *_, weight in draw.unusual_options)  # an API with few unusual values needs few tries
+    return float(draw.trait("unusual values", 0.3, 0.3, 0.1, 0.5)) * weight / (weight + 25)
 
 
 def _with_unusual_value(
     setting: Setting, step: Step, chooser: Chooser, draw: Draw, request: Request | None
 ) -> tuple[Draw, Request | None]:
     """The first pass has shown which unusual values there are, so the rarest of them all can be chosen."""
-    options = list({(site_of(path), index): (path, index, weight) for path, index, weight in _shuffled(draw, chooser)}.values())
+    options = list(
+        {(site_of(path), index): (path, index, weight) for path, index, weight in _shuffled(draw, chooser)}.values()
+    )
     weighted = [((step.api, site_of(path), index), weight) for path, index, weight in options]
     path, index, _ = options[chooser.rarest(weighted, draw.context[:3])]
     choices = draw.made | {path: index}
@@ -216,7 +219,9 @@ def _additions(draw: Draw, request: Request) -> list[Request]:
         values["group_id"] = request.values["group_id"]
     else:
         places = [(topic, index) for topic, index, _ in partitions_of(request.values)]
-        new = {(topic, index) for topic, index in places if 0 <= index < draw.known.partitions.get(topic, 0)} - actor.added
+        new = {
+            (topic, index) for topic, index in places if 0 <= index < draw.known.partitions.get(topic, 0)
+        } - actor.added
         values["topics"] = [
             {"name": name, "partitions": sorted(index for topic, index in new if topic == name)}
             for name in sorted({topic for topic, _ in new})

@@ -200,7 +200,9 @@ def _share_session(actor: Actor, request: Request, response: Values) -> None:
     actor.session_epoch = request.values["share_session_epoch"] + 1
     for topic, index, entry in partitions_of(request.values):
         settled = {batch["last_offset"] for batch in entry["acknowledgement_batches"]}
-        actor.acquired[topic, index] = [span for span in actor.acquired.get((topic, index), ()) if span[1] not in settled]
+        actor.acquired[topic, index] = [
+            span for span in actor.acquired.get((topic, index), ()) if span[1] not in settled
+        ]
     for topic, index, entry in partitions_of(response):
         spans = [(span["first_offset"], span["last_offset"]) for span in entry.get("acquired_records", ())]
         actor.acquired[topic, index] = sorted({*actor.acquired.get((topic, index), ()), *spans})

@@ -129,7 +129,9 @@ def steps(setting: Setting) -> Iterator[Step]:
     audits: set[str] = set()
     yield Step("create_topics", "founder")
     for _ in range(chance.choice(_LENGTHS) if options else 0):
-        rivals = [(api, chance.choice(line.clients.split())) for line, api in chance.sample(options, min(2, len(options)))]
+        rivals = [
+            (api, chance.choice(line.clients.split())) for line, api in chance.sample(options, min(2, len(options)))
+        ]
         if chance.random() < 0.5:  # otherwise the weights would not count
             del rivals[1:]
         weighted = [((api, role_of(client)), 1) for api, client in rivals]

@@ -80,7 +80,7 @@ class Normalizer:
         if normal.get("producer_epoch", -1) >= 0:
             normal["producer_epoch"] -= self._symbols.shifts.get(normal["producer_id"], 0)
         if values.get("port", 0) > 0:
-            node_id = values.get("node_id", values.get("broker_id", -1))
+            node_id = values["node_id"] if "node_id" in values else values["broker_id"]
             if self._addresses.get(node_id) != (values["host"], values["port"]):
                 normal["host"] = "<not the address in Metadata>"
         if values.get("resource_type") == definitions.Resource.BROKER:

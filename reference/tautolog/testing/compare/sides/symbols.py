@@ -16,7 +16,7 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from tautolog.protocol.messages._base import ZERO_UUID
-from tautolog.testing.compare.requests import OWN, TRANSACTIONAL_IDS, Request, Values
+from tautolog.testing.compare.requests import OWN, TRANSACTIONAL_IDS, Request, Values, role_of
 
 FOREIGN: Final = "<foreign>"
 UNSEEN: Final = "<unseen>"
@@ -130,6 +130,10 @@ class Symbols:
         owner, _, number = symbol.partition("#")
         self._counts[kind, owner] = max(self._counts[kind, owner], int(number))
 
+    def members(self, role: str) -> list[str]:
+        """The symbols of all member ids that the clients with this role have got."""
+        return [symbol for kind, symbol in self._ids if kind == "member" and role_of(symbol) == role]
+
     # to symbols
 
     def id_symbol(self, kind: str, real: Any) -> Any:
@@ -140,9 +144,11 @@ class Symbols:
 
     def name_of(self, real: str) -> str:
         """The symbol of a name. Those of other users and other examples are all `FOREIGN`."""
-        for prefix in (self.prefix, self.transactional_prefix):
-            if real.startswith(prefix):
-                return OWN + real.removeprefix(prefix)
+        if real.startswith(self.prefix):
+            return OWN + real.removeprefix(self.prefix)
+        symbol = OWN + real.removeprefix(self.transactional_prefix)
+        if real.startswith(self.transactional_prefix) and symbol in TRANSACTIONAL_IDS:
+            return symbol
         return real and FOREIGN
 
     def time_symbol(self, real_ms: int) -> str | int:

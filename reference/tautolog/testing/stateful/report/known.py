@@ -14,6 +14,7 @@ from tautolog.testing.stateful.model.violations import GUARANTEES
 from tautolog.testing.stateful.report.expected import KEYWORD, without_comment
 from tautolog.testing.stateful.report.options import in_options
 
+_DIFFERENCE: Final = "difference"
 _NAMES: Final = re.compile(
     r"background-[\w-]+|\b(?:orders|events|billing|member-\d|transactional-\d|idempotent|plain|reader|admin)\b[\d-]*"
     r"| on broker \d+| from broker(?: \d+)?"
@@ -61,6 +62,22 @@ class KnownFailure(NamedTuple):
         return f"{self.kind} {self.text}".strip()
 
 
+def differences(content: str) -> list[str]:
+    r"""The texts of the lines about `--compare`, each a part of the name of a difference. Raises `ValueError`.
+
+    >>> differences("lost-record\ndifference Fetch session_id  # bug 7")
+    ['Fetch session_id']
+    """
+    texts = []
+    for number, line in enumerate(content.splitlines(), 1):
+        words = without_comment(line).split()
+        if words == [_DIFFERENCE]:
+            raise ValueError(f"line {number}: write '{_DIFFERENCE} NAME', with a name that --compare has printed")
+        if words[:1] == [_DIFFERENCE]:
+            texts.append(" ".join(words[1:]))
+    return texts
+
+
 def parse(content: str) -> list[KnownFailure]:
     r"""The known failures in a file. Raises `ValueError`.
 
@@ -69,7 +86,7 @@ def parse(content: str) -> list[KnownFailure]:
     """
     known = []
     for number, line in enumerate(content.splitlines(), 1):
-        if (entry := without_comment(line).strip()) and entry.split()[0] != KEYWORD:
+        if (entry := without_comment(line).strip()) and entry.split()[0] not in {KEYWORD, _DIFFERENCE}:
             kind, *text = entry.split(maxsplit=1)
             if (kind := kind.removesuffix(":")) not in {*GUARANTEES, FLAW_NAME}:
                 raise ValueError(f"line {number}: there is no guarantee {kind!r}; choose from {', '.join(GUARANTEES)}")

@@ -10,6 +10,7 @@ from tautolog.testing.compare.drawing.meanings import groups, topics
 from tautolog.testing.compare.requests import Values
 
 _GAP, _ACCEPT, _RELEASE, _REJECT, _RENEW = range(5)
+_ALL_RECORDS: Final = 2000
 _WAIT_MS: Final = 100
 """A broker loads the state of a partition during the first fetch, and would otherwise respond without its records."""
 
@@ -49,6 +50,11 @@ def _types(draw: Draw) -> list[int]:
     return list(draw(*usual, unusual=[[], [9], [_GAP], [_RENEW], [*each, _ACCEPT]]))
 
 
+def _max_records(draw: Draw) -> int:
+    """A broker chooses the order in which the partitions of a session use up this limit."""
+    return int(draw(_ALL_RECORDS, 1, 3)) if topics.is_pinned(draw) else _ALL_RECORDS
+
+
 def _forgotten(draw: Draw) -> list[Values]:
     return topics.named_topics(draw) if draw.entry["share_session_epoch"] > 0 and draw.rarely(6) else []
 
@@ -61,8 +67,8 @@ MEANINGS: Final[dict[str, Callable[[Draw], Any]]] = {
     "share_fetch.max_wait_ms": lambda _: _WAIT_MS,
     "share_fetch.min_bytes": lambda _: 1,
     "share_fetch.max_bytes": lambda _: 2**23,
-    "max_records": lambda draw: draw(500, 500, 1, 3),
-    "batch_size": lambda draw: draw(500, 500, 2),
+    "max_records": _max_records,
+    "batch_size": lambda draw: draw(_ALL_RECORDS, _ALL_RECORDS, 2),
     "share_acquire_mode": lambda draw: draw(0, 0, 1),
     "is_renew_ack": lambda draw: draw(False, unusual=[True]),  # noqa: FBT003  # a value
     "acknowledgement_batches": _acknowledgements,

@@ -15,7 +15,9 @@ _FIRST_WITH_IDS: Final = {"metadata": 12, "delete_topics": 6}
 
 
 def is_pinned(draw: Draw) -> bool:
-    """A session belongs to one broker, and the two sides place their leaders differently."""
+    """Whether the client uses one partition only. A session belongs to one broker, and each side places its leaders."""
+    if draw.role == "share" and draw.trait("partitions of the share group", "one", "several") == "one":
+        return True
     return draw.offer.brokers > 1 and draw.role in {"session", "share"}
 
 

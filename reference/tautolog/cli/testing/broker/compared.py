@@ -1,0 +1,196 @@
+"""The results of `--compare`: its files, its lines, and its part of `--json`."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from tautolog.cli.evidence import runs
+from tautolog.cli.printing import count
+from tautolog.common.text import escaped
+from tautolog.protocol import schema
+from tautolog.testing.compare import report
+from tautolog.testing.compare.allowed import Status
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.findings import Finding, causes
+from tautolog.testing.compare.search import Search
+
+_SHOWN_REQUESTS: Final = 8
+_WIDTH: Final = 200
+_SHOWN_NAMES: Final = 10
+
+
+class Cause(NamedTuple):
+    """A finding with its files. It `is_known` if the file of `--known` has a line for each of its names."""
+
+    finding: Finding
+    report: Path
+    steps: Path
+    repeat: str
+    is_known: bool
+
+    @property
+    def fails(self) -> bool:
+        """Whether it decides the exit code."""
+        return self.finding.kind != Kind.MINOR and not self.is_known
+
+
+def is_known(name: str, known: Sequence[str]) -> bool:
+    """A line of `--known` has a part of the name of a difference."""
+    return any(text in name for text in known)
+
+
+def save(finding: Finding, stem: Path, command: str, known: Sequence[str] = ()) -> Cause:
+    """Write the report and the requests of a finding. `command` is the beginning of a line that tests the same Kafka."""
+    text, steps = stem.with_name(f"{stem.name}.txt"), stem.with_name(f"{stem.name}.json")
+    repeat = f"{command} {shlex.join(['--replay', str(steps)])}"
+    runs.write(text, report.text_of(finding, repeat).encode())
+    runs.write(steps, report.file_of(finding.name, finding.played.script.until(finding.seen.exchange)).encode())
+    failing = [other.name for other in (finding, *finding.others) if other is finding or other.kind != Kind.MINOR]
+    return Cause(finding, text, steps, repeat, all(is_known(name, known) for name in failing))
+
+
+def progress_of(search: Search) -> str:
+    """The state of a running search."""
+    failing = sum(finding.kind != Kind.MINOR for finding in search.findings.values())
+    return f"{search.phase}, {count(search.counts['requests'], 'request')}; differences that fail: {failing}"
+
+
+class Compared:
+    """A search that has ended. It writes the files of its findings to `out`."""
+
+    def __init__(self, search: Search, out: Path, command: str, known: Sequence[str]) -> None:
+        self._search = search
+        self._known = known
+        self.causes = [
+            save(finding, out / f"compare-{_file_name(finding.name)}", command, known)
+            for finding in causes(search.findings.values())
+        ]
+        self.exercised = {(schema.load(api).key, version) for api, version in search.exercised}
+
+    @property
+    def has_new_failure(self) -> bool:
+        """Whether a difference fails the run."""
+        return any(cause.fails for cause in self.causes)
+
+    @property
+    def has_known_failure(self) -> bool:
+        """Whether only the file of `--known` keeps a difference from failing the run."""
+        return any(cause.is_known and cause.finding.kind != Kind.MINOR for cause in self.causes)
+
+    @property
+    def has_compared(self) -> bool:
+        """Whether the run could have failed. It could not if each example has ended at a permission, for example."""
+        counts = self._search.counts
+        return counts["examples"] > counts["ended early"] or self.has_known_failure
+
+    def _unrepeated(self) -> dict[str, int]:
+        return {
+            name: times for name, times in self._search.sightings.most_common() if name not in self._search.findings
+        }
+
+    def _known_but_not_shown(self) -> list[str]:
+        return [text for text in self._known if not any(text in name for name in self._search.sightings)]
+
+    def lines(self) -> Iterator[str]:
+        """The mildest first, so that the failures stay on the screen."""
+        for entry, examples in sorted(self._search.allowed.items(), key=lambda item: (item[0].status, item[0].name)):
+            if entry.status != Status.LEGAL or entry.ends_example:
+                yield f"{entry.status}, in {count(examples, 'example')}: {entry.reason}"
+        for text in self._known_but_not_shown():
+            yield f"a known difference did not show: {text}"
+        if unrepeated := self._unrepeated():
+            yield "differences that did not return when their requests were repeated, which fail nothing:"
+            yield from (
+                f"  {name} ({count(times, 'example')})" for name, times in list(unrepeated.items())[:_SHOWN_NAMES]
+            )
+            if len(unrepeated) > _SHOWN_NAMES:
+                yield f"  and {len(unrepeated) - _SHOWN_NAMES} more, which --json lists"
+        if minor := [cause for cause in self.causes if cause.finding.kind == Kind.MINOR]:
+            yield f"minor differences, which fail nothing; their reports are in {minor[0].report.parent}:"
+            yield from _folded([cause.finding for cause in minor])
+        for cause in self.causes:
+            if cause.is_known and cause.finding.kind != Kind.MINOR:
+                yield f"known difference: {cause.finding.name}"
+        for cause in self.causes:
+            if cause.fails:
+                yield from ("", *_failure(cause))
+        if left := self._search.comparison.left:
+            more = f" and {len(left) - _SHOWN_NAMES} more" if len(left) > _SHOWN_NAMES else ""
+            yield f"the comparison could not delete these topics and groups: {', '.join(left[:_SHOWN_NAMES])}{more}"
+
+    def summary(self) -> str:
+        """One line."""
+        new = sum(cause.fails for cause in self.causes)
+        minor = sum(cause.finding.kind == Kind.MINOR for cause in self.causes)
+        work = ", ".join(f"{name}: {number}" for name, number in self._search.counts.items())
+        return f"comparison: new failures: {new}, known: {len(self.causes) - new - minor}, minor: {minor} ({work})"
+
+    def as_json(self) -> dict[str, Any]:
+        """The value of the key `comparison`."""
+        allowed = [
+            {"name": entry.name, "status": entry.status, "reason": entry.reason, "examples": examples}
+            for entry, examples in self._search.allowed.items()
+        ]
+        return {
+            "differences": [as_json(cause) for cause in self.causes],
+            "allowed": allowed,
+            "not_repeated": self._unrepeated(),
+            "known_but_not_shown": self._known_but_not_shown(),
+            "not_deleted": self._search.comparison.left,
+            "counts": dict(self._search.counts),
+        }
+
+
+def as_json(cause: Cause) -> dict[str, Any]:
+    """One difference."""
+    finding = cause.finding
+    return {
+        "name": finding.name,
+        "kind": finding.kind,
+        "fails": cause.fails,
+        "known": cause.is_known,
+        "also": finding.names[1:],
+        "values": report.values_of(finding),
+        "requests": report.steps_of(finding),
+        "shrunk": finding.is_shrunk,
+        "examples": finding.examples,
+        "repeat": cause.repeat,
+        "report": str(cause.report),
+        "steps": str(cause.steps),
+    }
+
+
+def _file_name(name: str) -> str:
+    return re.sub(r"\W+", "-", name.replace(" instead of ", " for "), flags=re.ASCII).strip("-").lower()[:200]
+
+
+def _failure(cause: Cause) -> Iterator[str]:
+    finding = cause.finding
+    yield f"new failure: {finding.kind}: {escaped(finding.name)} ({count(finding.examples, 'example')})"
+    yield f"  {report.values_of(finding)}"
+    yield from (f"  also shows as: {escaped(other.name)}" for other in finding.others)
+    steps = report.steps_of(finding)
+    if len(steps) <= _SHOWN_REQUESTS:
+        yield from (f"  {_cut(step)}" for step in steps)
+    yield f"  report with {count(len(steps), 'request')} and both responses: {cause.report}"
+    yield f"  repeat: {cause.repeat}"
+
+
+def _cut(step: str) -> str:
+    request, arrow, outcome = step.rpartition(" -> ")
+    return step if len(request) <= _WIDTH else f"{request[:_WIDTH]}…{arrow}{outcome}"
+
+
+def _folded(findings: Sequence[Finding]) -> Iterator[str]:
+    """One line for each API."""
+    by_api: dict[str, list[str]] = {}
+    for finding in findings:
+        difference = finding.seen.difference
+        field = difference.path.rpartition(".")[2]
+        text = difference.how if field.endswith("error_code") or not field else field
+        by_api.setdefault(difference.request.title, []).append(text)
+    return (f"  {api}: {', '.join(dict.fromkeys(texts))}" for api, texts in by_api.items())
