@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple, TypeAlias
 
-from tautolog.testing.compare.differences import Difference, Kind
+from tautolog.testing.compare.differences import FieldDifference, Kind
 from tautolog.testing.compare.requests import Request, Values, errors_of, find, partitions_of, role_of
-from tautolog.testing.compare.script import Exchange
+from tautolog.testing.compare.script import ScriptedExchange
 
 
 class Status(StrEnum):
@@ -26,10 +26,10 @@ class Status(StrEnum):
 class Case(NamedTuple):
     """A difference, both whole responses, and all exchanges that were sent so far, with the reference's responses."""
 
-    difference: Difference
+    difference: FieldDifference
     expected: Values
     actual: Values
-    history: Sequence[Exchange]
+    history: Sequence[ScriptedExchange]
 
     @property
     def request(self) -> Request:
@@ -41,7 +41,7 @@ class Case(NamedTuple):
         difference = self.difference
         return self.request.api == api and difference.path.endswith(field) and (not hows or difference.how in hows)
 
-    def earlier(self, *apis: str) -> list[Exchange]:
+    def earlier(self, *apis: str) -> list[ScriptedExchange]:
         """The exchanges of these APIs in the history."""
         return [exchange for exchange in self.history if exchange.request.api in apis]
 

@@ -1,4 +1,4 @@
-"""Joins the two phases for one target. Several threads may use one `Comparison`."""
+"""Joins the two phases for one target. Several threads may use one `BrokerComparison`."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from tautolog.testing.compare import script as scripts
 from tautolog.testing.compare.cleaning import Cleaning
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import Choices, Chooser
-from tautolog.testing.compare.drawing.draw import Step
+from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.drawing.themes import APIS
 from tautolog.testing.compare.playing import Pace, Played, Player
 from tautolog.testing.compare.requests import Request
 from tautolog.testing.compare.script import LONGEST_SECONDS, Script
-from tautolog.testing.compare.sides.brokers import Brokers
+from tautolog.testing.compare.sides.brokers import Side
 from tautolog.testing.compare.sides.client import Client
 from tautolog.testing.compare.sides.offer import discover, require_life
 
@@ -27,10 +27,10 @@ _REFERENCE: Final = threading.Lock()
 """The simulator was not made for threads, and one at a time loses nothing under Python's own lock."""
 
 
-class Comparison:
+class BrokerComparison:
     """Asks the target what it offers. `max_versions` is that of `ExternalKafka`. Raises `UnusableKafkaError`."""
 
-    def __init__(self, brokers: Brokers, max_versions: Mapping[str, int | None] | None = None) -> None:
+    def __init__(self, brokers: Side, max_versions: Mapping[str, int | None] | None = None) -> None:
         self._brokers = brokers
         self.offer, self._layout = discover(brokers, APIS, max_versions or {})
         self.stopping = threading.Event()
@@ -45,7 +45,7 @@ class Comparison:
         with _REFERENCE:
             return scripts.draw(self.offer, chooser)
 
-    def rehearse(self, steps: Iterable[Step | Request], traits: Choices | None = None) -> Script:
+    def rehearse(self, steps: Iterable[DrawnStep | Request], traits: Choices | None = None) -> Script:
         """The example with these steps, with the reference's responses."""
         with _REFERENCE:
             return scripts.rehearse(self.offer, steps, traits)

@@ -72,7 +72,7 @@ EARLY: Final = "responds while the reference waits"
 
 
 @attrs.frozen
-class Difference:
+class FieldDifference:
     """`path` leads to a field, and `how` says what is wrong there, without the values of this example."""
 
     kind: Kind
@@ -106,33 +106,37 @@ class Difference:
         return self.kind != Kind.OTHER_ERROR
 
 
-def differences(request: Request, expected: Values | None, actual: Values) -> list[Difference]:
+def differences(request: Request, expected: Values | None, actual: Values) -> list[FieldDifference]:
     """All differences between two responses to a request. `expected` is None if the reference waits."""
     if expected == actual:
         return []
     if FAILURE in actual:
-        return [Difference(Kind.NO_RESPONSE, request, "", actual[FAILURE], expected, actual)]
+        return [FieldDifference(Kind.NO_RESPONSE, request, "", actual[FAILURE], expected, actual)]
     if expected is None:
         errors = ", ".join(sorted(errors_of(actual)))
         if errors:
-            return [Difference(Kind.REFUSED, request, "", f"{errors} while the reference waits", None, actual)]
-        return [Difference(Kind.MINOR if request.api == "fetch" else Kind.WRONG_DATA, request, "", EARLY, None, actual)]
+            return [FieldDifference(Kind.REFUSED, request, "", f"{errors} while the reference waits", None, actual)]
+        return [
+            FieldDifference(Kind.MINOR if request.api == "fetch" else Kind.WRONG_DATA, request, "", EARLY, None, actual)
+        ]
     if FAILURE in expected:
         kind = Kind.MINOR if errors_of(actual) else Kind.ACCEPTED
-        return [Difference(kind, request, "", f"goes on where the reference {expected[FAILURE]}", expected, actual)]
+        return [
+            FieldDifference(kind, request, "", f"goes on where the reference {expected[FAILURE]}", expected, actual)
+        ]
     return list(_of_entries(request, "", expected, actual, has_failed=False))
 
 
 def _of_entries(
     request: Request, path: str, expected: Values, actual: Values, *, has_failed: bool
-) -> Iterator[Difference]:
+) -> Iterator[FieldDifference]:
     """`has_failed` says that both sides have the same error here. Clients then ignore the other fields."""
     for field in ERROR_FIELDS:
         ours, theirs = expected.get(field, "NONE"), actual.get(field, "NONE")
         if ours != theirs:
             kind = _kind_of_errors(request, errors_of(expected), errors_of(actual), ours, theirs)
             how = f"{theirs} instead of {ours}"
-            yield Difference(kind, request, f"{path}{field}", how, ours, theirs, expected, actual)
+            yield FieldDifference(kind, request, f"{path}{field}", how, ours, theirs, expected, actual)
             return
         has_failed |= field != "acknowledge_error_code" and ours not in {"NONE", "MEMBER_ID_REQUIRED"}
     for field, ours in expected.items():
@@ -153,11 +157,11 @@ def _of_entries(
         kind = Kind.MINOR if is_minor else Kind.WRONG_DATA
         if type(ours) is type(theirs) is list:
             if how := _how_lists_differ(field, ours, theirs):
-                yield Difference(kind, request, inner, how, ours, theirs, expected, actual)
+                yield FieldDifference(kind, request, inner, how, ours, theirs, expected, actual)
             for our_item, their_item in _pairs(ours, theirs):
                 yield from _of_entries(request, f"{inner}.", our_item, their_item, has_failed=has_failed)
         else:
-            yield Difference(kind, request, inner, _how(field, ours, theirs), ours, theirs, expected, actual)
+            yield FieldDifference(kind, request, inner, _how(field, ours, theirs), ours, theirs, expected, actual)
 
 
 def _is_stored(path: str) -> bool:

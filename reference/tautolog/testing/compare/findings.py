@@ -6,22 +6,22 @@ from collections.abc import Iterable
 
 import attrs
 
-from tautolog.testing.compare.comparison import REPEATS, Comparison
+from tautolog.testing.compare.comparison import REPEATS, BrokerComparison
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import by_site
-from tautolog.testing.compare.drawing.draw import Step
+from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.playing import Observation, Played
 
 
 @attrs.define(eq=False)
-class Finding:
+class RepeatedDifference:
     """A difference that has been repeated. `played` is the smallest run that shows it."""
 
     name: str
     played: Played
     examples: int = 1
     is_shrunk: bool = False
-    others: list[Finding] = attrs.field(factory=list)
+    others: list[RepeatedDifference] = attrs.field(factory=list)
     """The other differences that have the same cause."""
 
     @property
@@ -41,17 +41,17 @@ class Finding:
         """The names of all differences with this cause."""
         return [self.name, *(other.name for other in self.others)]
 
-    def keep(self, comparison: Comparison) -> None:
+    def keep(self, comparison: BrokerComparison) -> None:
         """Play it once more, and leave its topics and groups. The report then has their names."""
         played = comparison.play(self.played.script.until(self.seen.exchange), REPEATS[0], {self.name}, keep=True)
         if played.first(self.name) is not None:
             self.played = played
 
 
-def causes(findings: Iterable[Finding]) -> list[Finding]:
+def causes(findings: Iterable[RepeatedDifference]) -> list[RepeatedDifference]:
     """One finding for each cause, the worst first. Of those with one cause, the shortest stands for the others."""
     kinds = list(Kind)
-    distinct: list[Finding] = []
+    distinct: list[RepeatedDifference] = []
     for finding in sorted(
         findings, key=lambda finding: (finding.kind == Kind.MINOR, finding.seen.exchange, finding.name)
     ):
@@ -63,7 +63,7 @@ def causes(findings: Iterable[Finding]) -> list[Finding]:
     return sorted(distinct, key=lambda finding: (kinds.index(finding.kind), finding.name))
 
 
-def _have_one_cause(first: Finding, second: Finding) -> bool:
+def _have_one_cause(first: RepeatedDifference, second: RepeatedDifference) -> bool:
     """Two defects can show in one plain response. So one difference must never have been seen without the other."""
     if not first.is_shrunk or first.kind == Kind.MINOR:
         return False
@@ -72,11 +72,13 @@ def _have_one_cause(first: Finding, second: Finding) -> bool:
     return second.is_shrunk and bool(trigger := _trigger(first)) and trigger == _trigger(second)
 
 
-def _trigger(finding: Finding) -> set[object]:
+def _trigger(finding: RepeatedDifference) -> set[object]:
     """The choices without which the changes before a read do no harm. Different reads can show the same harm."""
     script = finding.played.script.until(finding.seen.exchange)
     changes = {exchange.step for exchange in script.exchanges if exchange.request.is_change}
     if finding.seen.difference.request.is_change:
         return set()
     steps = [script.steps[number] for number in changes if number]
-    return {(step.api, choice) for step in steps if isinstance(step, Step) for choice in by_site(step.choices or {})}
+    return {
+        (step.api, choice) for step in steps if isinstance(step, DrawnStep) for choice in by_site(step.choices or {})
+    }

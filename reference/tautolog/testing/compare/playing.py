@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 import attrs
 
 from tautolog.testing.compare.allowed import Allowed, Case, entry_for
-from tautolog.testing.compare.differences import Difference, Kind, differences
+from tautolog.testing.compare.differences import FieldDifference, Kind, differences
 from tautolog.testing.compare.requests import FAILURE, Values, errors_of
-from tautolog.testing.compare.script import Exchange, Script
+from tautolog.testing.compare.script import Script, ScriptedExchange
 from tautolog.testing.compare.sides.client import SILENT, Client, Pending
 
 _SLICE_SECONDS: Final = 0.25
@@ -37,7 +37,7 @@ class Observation(NamedTuple):
     """A difference in the response to the exchange with this `index`."""
 
     exchange: int
-    difference: Difference
+    difference: FieldDifference
     allowed: Allowed | None
 
 
@@ -120,7 +120,7 @@ class Player:
         actual = self._client.normal(exchange.request, ended[last])
         return FAILURE in actual or bool(errors_of(actual)) != bool(errors_of(exchange.expected))
 
-    def _await(self, exchange: Exchange, pending: Pending) -> Values:
+    def _await(self, exchange: ScriptedExchange, pending: Pending) -> Values:
         seconds = self._pace.response
         if exchange.request.api == "join_group":
             seconds += _REBALANCE_DELAY_SECONDS

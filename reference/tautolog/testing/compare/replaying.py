@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Final
 
-from tautolog.testing.compare.comparison import REPEATS, Comparison
+from tautolog.testing.compare.comparison import REPEATS, BrokerComparison
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.findings import Finding
+from tautolog.testing.compare.findings import RepeatedDifference
 from tautolog.testing.compare.requests import Request
 from tautolog.testing.compare.shrinking import Shrinker
 from tautolog.testing.stateful.unusable import MissingApiError
@@ -18,16 +18,16 @@ from tautolog.testing.stateful.unusable import MissingApiError
 _TURN_SECONDS: Final = 0.1
 
 
-class Replay:
+class DifferenceReplay:
     """Its attributes are valid at any time. Raises `UnusableKafkaError`."""
 
-    def __init__(self, comparison: Comparison, name: str, requests: Sequence[Request]) -> None:
+    def __init__(self, comparison: BrokerComparison, name: str, requests: Sequence[Request]) -> None:
         for request in requests:
             if request.version not in comparison.offer.versions.get(request.api, ()):
                 raise MissingApiError(
                     f"the saved requests need {request.title} v{request.version}, which this Kafka lacks"
                 )
-        self.finding: Finding | None = None
+        self.finding: RepeatedDifference | None = None
         self.tries = self.returned = 0
         self.others: Counter[str] = Counter()
         """The failing differences of the tries in which the saved one has not returned."""
@@ -41,7 +41,7 @@ class Replay:
         if self.finding is not None and seconds:
             shrinker = Shrinker(self._comparison, self.finding.played, self._name, {self._name})
             self._supervise(shrinker.run, seconds, on_turn)
-            self.finding = Finding(self._name, shrinker.best, is_shrunk=True)
+            self.finding = RepeatedDifference(self._name, shrinker.best, is_shrunk=True)
         if self.finding is not None and keep:
             self.finding.keep(self._comparison)
 
@@ -54,7 +54,7 @@ class Replay:
             failing = [seen for seen in played.observations if not seen.allowed and seen.difference.kind != Kind.MINOR]
             if played.first(self._name) is not None:
                 self.returned += 1
-                self.finding = Finding(self._name, played)
+                self.finding = RepeatedDifference(self._name, played)
             elif failing:
                 self.others[failing[0].difference.name] += 1
 

@@ -13,7 +13,7 @@ from tautolog.protocol.errors import ProtocolError
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.themes import APIS
-from tautolog.testing.compare.findings import Finding
+from tautolog.testing.compare.findings import RepeatedDifference
 from tautolog.testing.compare.requests import OWN, Request, Values, find
 from tautolog.testing.compare.script import Script, outcome_of
 from tautolog.testing.compare.sides import wire
@@ -58,7 +58,7 @@ def _is_unset(name: str, value: Any) -> bool:
     return value is False or value in _UNSET or _DULL.get(name) == value
 
 
-def values_of(finding: Finding) -> str:
+def values_of(finding: RepeatedDifference) -> str:
     """The two values that differ."""
     difference = finding.seen.difference
     expected, actual = difference.expected, difference.actual
@@ -69,7 +69,7 @@ def values_of(finding: Finding) -> str:
     return f"the reference: {shown(expected)}; the broker: {shown(actual)}"
 
 
-def steps_of(finding: Finding) -> list[str]:
+def steps_of(finding: RepeatedDifference) -> list[str]:
     """One line for each request that leads to the difference, with the broker's outcome."""
     seen = finding.seen
     lines = []
@@ -84,7 +84,7 @@ def steps_of(finding: Finding) -> list[str]:
     return lines
 
 
-def text_of(finding: Finding, repeat: str) -> str:
+def text_of(finding: RepeatedDifference, repeat: str) -> str:
     """The report for a bug tracker."""
     played = finding.played
     seen = finding.seen

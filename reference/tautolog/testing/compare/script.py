@@ -10,7 +10,7 @@ import attrs
 from tautolog.testing.compare import barriers
 from tautolog.testing.compare.drawing import themes
 from tautolog.testing.compare.drawing.choices import Choices, Chooser
-from tautolog.testing.compare.drawing.draw import Draw, Setting, Step
+from tautolog.testing.compare.drawing.draw import Draw, DrawnStep, ExampleState
 from tautolog.testing.compare.drawing.filling import requests_of, situation_of
 from tautolog.testing.compare.requests import Request, Values, errors_of, role_of
 from tautolog.testing.compare.sides.client import Client, Pending
@@ -26,7 +26,7 @@ _RETRY_SECONDS: Final = 1
 
 
 @attrs.define
-class Exchange:
+class ScriptedExchange:
     """A request, and the reference's response in its normal form."""
 
     request: Request
@@ -42,9 +42,9 @@ class Exchange:
 class Script:
     """An example. Its steps are drawn ones with their choices, or requests from a file."""
 
-    steps: list[Step | Request]
+    steps: list[DrawnStep | Request]
     traits: Choices
-    exchanges: list[Exchange]
+    exchanges: list[ScriptedExchange]
     situations: list[Choices]
     """For each step, what had happened just before it."""
 
@@ -63,33 +63,33 @@ class Script:
 
 def draw(offer: Offer, chooser: Chooser) -> Script:
     """A new example."""
-    return _Rehearsal(Setting(offer, chooser, {})).run(themes.steps)
+    return _Rehearsal(ExampleState(offer, chooser, {})).run(themes.steps)
 
 
-def rehearse(offer: Offer, steps: Iterable[Step | Request], traits: Choices | None = None) -> Script:
+def rehearse(offer: Offer, steps: Iterable[DrawnStep | Request], traits: Choices | None = None) -> Script:
     """The example with these steps. One in a version that the target lacks is left out."""
-    return _Rehearsal(Setting(offer, None, traits or {})).run(lambda _: steps)
+    return _Rehearsal(ExampleState(offer, None, traits or {})).run(lambda _: steps)
 
 
 class _Rehearsal:
-    def __init__(self, setting: Setting) -> None:
-        offer = setting.offer
-        self._setting = setting
+    def __init__(self, state: ExampleState) -> None:
+        offer = state.offer
+        self._state = state
         self._reference = Reference(offer.brokers, offer.settings, offer.prefix_length)
         self._client = Client(self._reference, layout_of(self._reference, offer.versions))
-        self._script = Script([], setting.traits, [], [])
-        self._waiting: list[tuple[Exchange, Pending]] = []
+        self._script = Script([], state.traits, [], [])
+        self._waiting: list[tuple[ScriptedExchange, Pending]] = []
         self._has_coordinators = False
 
-    def run(self, steps: Callable[[Setting], Iterable[Step | Request]]) -> Script:
+    def run(self, steps: Callable[[ExampleState], Iterable[DrawnStep | Request]]) -> Script:
         end_ms = self._reference.now_ms + 1000 * LONGEST_SECONDS
-        for step in steps(self._setting):
+        for step in steps(self._state):
             if self._can_take(step) and self._reference.now_ms < end_ms:
                 self._take(step)
         return self._script
 
-    def _can_take(self, step: Step | Request) -> bool:
-        offer = self._setting.offer
+    def _can_take(self, step: DrawnStep | Request) -> bool:
+        offer = self._state.offer
         versions = offer.versions.get(step.api, ())
         if isinstance(step, Request):
             return step.version in versions
@@ -97,30 +97,30 @@ class _Rehearsal:
             return False
         if offer.brokers > 1 and role_of(step.client) in {"session", "share"}:
             # A new topic of the same name may have the same leader on one side only.
-            return not self._setting.knowledge.has_deleted_topics and (bool(versions) or step.api == "again")
+            return not self._state.knowledge.has_deleted_topics and (bool(versions) or step.api == "again")
         return bool(versions) or step.api == "again"
 
-    def _take(self, step: Step | Request) -> None:
+    def _take(self, step: DrawnStep | Request) -> None:
         situation = {}
         if isinstance(step, Request):
             requests = [step]
         else:
-            situation = situation_of(Draw(self._setting, step, {}, None))
-            requests, step = requests_of(self._setting, step)
+            situation = situation_of(Draw(self._state, step, {}, None))
+            requests, step = requests_of(self._state, step)
         if not requests:
             return
         self._script.steps.append(step)
         self._script.situations.append(situation)
         for request in requests:
             exchange = self._exchange(request)
-            for barrier in barriers.after(request, exchange.expected, self._setting.offer, self._setting.knowledge):
+            for barrier in barriers.after(request, exchange.expected, self._state.offer, self._state.knowledge):
                 self._exchange(barrier)
 
-    def _exchange(self, request: Request) -> Exchange:
+    def _exchange(self, request: Request) -> ScriptedExchange:
         if not self._has_coordinators and _needs_coordinator(request):
             self._has_coordinators = True
-            start_coordinators(self._client, self._setting.offer)
-        exchange = Exchange(request, len(self._script.steps) - 1)
+            start_coordinators(self._client, self._state.offer)
+        exchange = ScriptedExchange(request, len(self._script.steps) - 1)
         self._script.exchanges.append(exchange)
         pending = self._client.send(request)
         raw = self._client.receive(pending, _RESPONSE_SECONDS)
@@ -140,7 +140,7 @@ class _Rehearsal:
         for other, raw in ended:
             other.expected = self._client.normal(other.request, raw)
             other.ends_after = len(self._script.exchanges) - 1
-            self._setting.knowledge.learn(other.request, other.expected)
+            self._state.knowledge.learn(other.request, other.expected)
         return exchange
 
 

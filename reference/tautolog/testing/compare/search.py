@@ -14,11 +14,11 @@ from functools import partial
 from typing import Any, Final
 
 from tautolog.testing.compare.allowed import Allowed
-from tautolog.testing.compare.comparison import QUICK, REPEATS, Comparison
+from tautolog.testing.compare.comparison import QUICK, REPEATS, BrokerComparison
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import Chooser, by_site
-from tautolog.testing.compare.drawing.draw import Step
-from tautolog.testing.compare.findings import Finding
+from tautolog.testing.compare.drawing.draw import DrawnStep
+from tautolog.testing.compare.findings import RepeatedDifference
 from tautolog.testing.compare.playing import Played
 from tautolog.testing.compare.script import Script
 from tautolog.testing.compare.shrinking import Shrinker
@@ -32,9 +32,11 @@ _TURN_SECONDS: Final = 0.1
 class Search:
     """One run. Its attributes are valid at any time, also after an exception."""
 
-    def __init__(self, comparison: Comparison, seed: int, is_known: Callable[[str], bool] = lambda _: False) -> None:
+    def __init__(
+        self, comparison: BrokerComparison, seed: int, is_known: Callable[[str], bool] = lambda _: False
+    ) -> None:
         self.comparison = comparison
-        self.findings: dict[str, Finding] = {}
+        self.findings: dict[str, RepeatedDifference] = {}
         self.allowed: Counter[Allowed] = Counter()
         """The number of examples in which each entry was needed."""
         self.sightings: Counter[str] = Counter()
@@ -50,7 +52,7 @@ class Search:
         self._tasks: dict[Future[Any], Callable[[Any], None]] = {}
         self._repeating: set[str] = set()
         self._repeats = 0
-        self._shrinkers: dict[Finding, Shrinker] = {}
+        self._shrinkers: dict[RepeatedDifference, Shrinker] = {}
 
     def run(self, seconds: float, on_turn: Callable[[], None], max_examples: int | None = None) -> None:
         """Search for this time, and shrink for up to half as long again. Raises `UnusableKafkaError`.
@@ -98,7 +100,7 @@ class Search:
             shrinker = self._shrinkers[finding] = Shrinker(self.comparison, finding.played, finding.name, self.findings)
             self._submit(shrinker.run, partial(self._shrunk, finding))
 
-    def _needs_shrinking(self, finding: Finding) -> bool:
+    def _needs_shrinking(self, finding: RepeatedDifference) -> bool:
         """A known one is shrunk only to learn what to avoid."""
         if finding.is_shrunk or finding in self._shrinkers or finding.kind == Kind.MINOR:
             return False
@@ -150,9 +152,9 @@ class Search:
         self._repeating.difference_update(tried)
         played, names = result
         for name in names:
-            self.findings[name] = Finding(name, played, self.sightings[name])
+            self.findings[name] = RepeatedDifference(name, played, self.sightings[name])
 
-    def _shrunk(self, finding: Finding, _: None) -> None:
+    def _shrunk(self, finding: RepeatedDifference, _: None) -> None:
         finding.played = self._shrinkers.pop(finding).best
         finding.is_shrunk = True
         for other in self.findings.values():  # the same few requests often show several differences
@@ -171,8 +173,8 @@ class Search:
         number = played.script.exchanges[seen.exchange].step
         step = played.script.steps[number]
         shrunk = finding.played.script.steps[finding.played.script.exchanges[finding.seen.exchange].step]
-        assert isinstance(step, Step)
-        assert isinstance(shrunk, Step)
+        assert isinstance(step, DrawnStep)
+        assert isinstance(shrunk, DrawnStep)
         sites = {site for site, _ in by_site(shrunk.choices or {})}
         choices = {choice for choice in by_site(step.choices or {}) if choice[0] in sites}
         if choices or step.client != "founder":

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Sequence
 from typing import Final, TypeVar
 
-from tautolog.testing.compare.comparison import Comparison
+from tautolog.testing.compare.comparison import BrokerComparison
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import Choices
-from tautolog.testing.compare.drawing.draw import Step
+from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.playing import Observation, Pace, Played
 from tautolog.testing.compare.requests import Request, errors_of, is_read
 
@@ -36,7 +36,7 @@ def remove_parts(items: Sequence[_Item], works: Callable[[list[_Item]], bool]) -
 class Shrinker:
     """`best` is the smallest run so far that shows the difference with this `name`."""
 
-    def __init__(self, comparison: Comparison, played: Played, name: str, known: Container[str]) -> None:
+    def __init__(self, comparison: BrokerComparison, played: Played, name: str, known: Container[str]) -> None:
         self.best = played
         self._comparison = comparison
         self._name = name
@@ -50,7 +50,7 @@ class Shrinker:
         return seen
 
     @property
-    def _steps(self) -> list[Step | Request]:
+    def _steps(self) -> list[DrawnStep | Request]:
         return self.best.script.until(self._seen.exchange).steps
 
     def run(self) -> None:
@@ -79,7 +79,7 @@ class Shrinker:
         choices = [
             (number, path, index)
             for number, step in enumerate(steps)
-            if isinstance(step, Step)
+            if isinstance(step, DrawnStep)
             for path, index in (step.choices or {}).items()
         ]
 
@@ -91,7 +91,7 @@ class Shrinker:
 
         remove_parts(choices, works)
 
-    def _try(self, steps: list[Step | Request], traits: Choices | None = None) -> bool:
+    def _try(self, steps: list[DrawnStep | Request], traits: Choices | None = None) -> bool:
         traits = self.best.script.traits if traits is None else traits
         if steps == self._steps and traits == self.best.script.traits:
             return True
@@ -112,5 +112,5 @@ class Shrinker:
         return True
 
 
-def _plain(step: Step | Request) -> Step | Request:
-    return step._replace(choices={}) if isinstance(step, Step) else step
+def _plain(step: DrawnStep | Request) -> DrawnStep | Request:
+    return step._replace(choices={}) if isinstance(step, DrawnStep) else step

@@ -15,7 +15,7 @@ from tautolog.protocol import schema
 from tautolog.testing.compare import report
 from tautolog.testing.compare.allowed import Status
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.findings import Finding, causes
+from tautolog.testing.compare.findings import RepeatedDifference, causes
 from tautolog.testing.compare.search import Search
 
 _SHOWN_REQUESTS: Final = 8
@@ -26,7 +26,7 @@ _SHOWN_NAMES: Final = 10
 class Cause(NamedTuple):
     """A finding with its files. It `is_known` if the file of `--known` has a line for each of its names."""
 
-    finding: Finding
+    finding: RepeatedDifference
     report: Path
     steps: Path
     repeat: str
@@ -43,7 +43,7 @@ def is_known(name: str, known: Sequence[str]) -> bool:
     return any(text in name for text in known)
 
 
-def save(finding: Finding, stem: Path, command: str, known: Sequence[str] = ()) -> Cause:
+def save(finding: RepeatedDifference, stem: Path, command: str, known: Sequence[str] = ()) -> Cause:
     """Write the report and the requests of a finding. `command` is the beginning of a line that tests the same Kafka."""
     text, steps = stem.with_name(f"{stem.name}.txt"), stem.with_name(f"{stem.name}.json")
     repeat = f"{command} {shlex.join(['--replay', str(steps)])}"
@@ -185,7 +185,7 @@ def _cut(step: str) -> str:
     return step if len(request) <= _WIDTH else f"{request[:_WIDTH]}…{arrow}{outcome}"
 
 
-def _folded(findings: Sequence[Finding]) -> Iterator[str]:
+def _folded(findings: Sequence[RepeatedDifference]) -> Iterator[str]:
     """One line for each API."""
     by_api: dict[str, list[str]] = {}
     for finding in findings:

@@ -29,9 +29,9 @@ from tautolog.cli.testing.broker.pages import Pages
 from tautolog.cli.testing.broker.results import FILES, Ending, Results
 from tautolog.sim import plan as plans
 from tautolog.testing.compare import report as reports
-from tautolog.testing.compare.comparison import Comparison
+from tautolog.testing.compare.comparison import BrokerComparison
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.replaying import Replay
+from tautolog.testing.compare.replaying import DifferenceReplay
 from tautolog.testing.compare.search import Search
 from tautolog.testing.compare.sides.sockets import SocketBrokers
 from tautolog.testing.stateful import replay
@@ -278,11 +278,11 @@ class Run:
 
     # the comparison
 
-    def _comparison(self) -> Comparison:
+    def _comparison(self) -> BrokerComparison:
         assert isinstance(self._target, ExternalKafka)
         self._state = "asking for the versions and the settings"
         self._on_turn()
-        return Comparison(SocketBrokers(self._target), self._target.max_versions)
+        return BrokerComparison(SocketBrokers(self._target), self._target.max_versions)
 
     def _compare(self, seconds: float, seed: int, known: Sequence[str]) -> None:
         assert isinstance(self._target, ExternalKafka)
@@ -317,10 +317,10 @@ class Run:
             name, requests = reports.read(text)
         except ValueError as error:
             raise Usage(f"{path}: {error}") from None
-        replays: list[Replay] = []
+        replays: list[DifferenceReplay] = []
         with self._supervised():
             self._introduce()
-            replays.append(Replay(self._comparison(), name, requests))
+            replays.append(DifferenceReplay(self._comparison(), name, requests))
             self._state = f"repeating {count(len(requests), 'request')}"
             replays[0].run(tries, seconds, self._on_turn, keep=target.keep_topics)
         report: dict[str, Any] = dict.fromkeys(_STAGES)

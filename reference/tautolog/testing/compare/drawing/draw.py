@@ -13,7 +13,7 @@ from tautolog.testing.compare.requests import Values, role_of
 from tautolog.testing.compare.sides.offer import Offer
 
 
-class Step(NamedTuple):
+class DrawnStep(NamedTuple):
     """Its `choices` are None until it is drawn. The API `again` repeats a request, as after a lost response."""
 
     api: str
@@ -22,7 +22,7 @@ class Step(NamedTuple):
 
 
 @attrs.frozen
-class Setting:
+class ExampleState:
     """What all steps of an example share. Without a `chooser`, each choice that was not recorded is the plain one."""
 
     offer: Offer
@@ -46,13 +46,13 @@ class Setting:
 class Draw:
     """One pass over the fields of a request. `given` has the choices that are already made, by their paths."""
 
-    def __init__(self, setting: Setting, step: Step, given: Choices, chooser: Chooser | None) -> None:
+    def __init__(self, state: ExampleState, step: DrawnStep, given: Choices, chooser: Chooser | None) -> None:
         self.api = step.api
         self.client = step.client
         self.role = role_of(step.client)
-        self.offer = setting.offer
-        self.trait = setting.trait
-        self.known = setting.knowledge
+        self.offer = state.offer
+        self.trait = state.trait
+        self.known = state.knowledge
         self.actor = self.known.actors[step.client]
         self.version = 0
         self.member = ""

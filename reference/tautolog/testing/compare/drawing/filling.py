@@ -10,7 +10,7 @@ import attrs
 from tautolog.core.configs.definitions import Resource
 from tautolog.protocol import schema
 from tautolog.testing.compare.drawing.choices import Chooser, site_of
-from tautolog.testing.compare.drawing.draw import Draw, Setting, Step
+from tautolog.testing.compare.drawing.draw import Draw, DrawnStep, ExampleState
 from tautolog.testing.compare.drawing.knowledge import JOINS
 from tautolog.testing.compare.drawing.meanings import MEANINGS, groups, key_of, transactions
 from tautolog.testing.compare.requests import Request, Values, partitions_of
@@ -27,15 +27,15 @@ _CONFIGS_OF_GROUPS: Final = {
 """With these, an assignment does not depend on the time. A broker that lacks one does not delay it either."""
 
 
-def requests_of(setting: Setting, step: Step) -> tuple[list[Request], Step]:
+def requests_of(state: ExampleState, step: DrawnStep) -> tuple[list[Request], DrawnStep]:
     """The requests of a step, and the step with its choices. There are none if it has to be avoided."""
-    chooser = setting.chooser if step.choices is None else None
-    draw = Draw(setting, step, step.choices or {}, chooser)
+    chooser = state.chooser if step.choices is None else None
+    draw = Draw(state, step, step.choices or {}, chooser)
     request = _request(draw)
     if chooser is not None and step.client not in {"founder", "auditor"}:
         for _ in range(2):  # a request with two faults is rare, and either may decide its error
             if draw.unusual_options and chooser.chance.random() < _share_of_unusual(draw):
-                draw, request = _with_unusual_value(setting, step, chooser, draw, request)
+                draw, request = _with_unusual_value(state, step, chooser, draw, request)
     step = step._replace(choices=draw.made)
     if request is None or (chooser is not None and chooser.is_avoided(step.api, situation_of(draw))):
         return [], step
@@ -59,7 +59,7 @@ def _share_of_unusual(draw: Draw) -> float:
 
 
 def _with_unusual_value(
-    setting: Setting, step: Step, chooser: Chooser, draw: Draw, request: Request | None
+    state: ExampleState, step: DrawnStep, chooser: Chooser, draw: Draw, request: Request | None
 ) -> tuple[Draw, Request | None]:
     """The first pass has shown which unusual values there are, so the rarest of them all can be chosen."""
     options = list(
@@ -70,7 +70,7 @@ def _with_unusual_value(
     choices = draw.made | {path: index}
     if chooser.is_avoided(step.api, choices):
         return draw, request
-    second = Draw(setting, step, choices, None)
+    second = Draw(state, step, choices, None)
     return second, _request(second)
 
 

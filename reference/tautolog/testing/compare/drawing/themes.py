@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from tautolog.testing.compare.drawing.draw import Setting, Step
+from tautolog.testing.compare.drawing.draw import DrawnStep, ExampleState
 from tautolog.testing.compare.drawing.knowledge import JOINS
 from tautolog.testing.compare.requests import role_of
 
 
-class Line(NamedTuple):
+class Actions(NamedTuple):
     """Some clients and their APIs. A word that stands twice is drawn twice as often."""
 
     weight: int
@@ -18,59 +18,63 @@ class Line(NamedTuple):
     apis: str
 
 
-_WRITER: Final = Line(2, "plain", "produce")
+_WRITER: Final = Actions(2, "plain", "produce")
 _OFFSETS: Final = "offset_fetch offset_fetch offset_commit offset_delete delete_groups list_groups describe_groups"
 THEMES: Final = {
     "records": [
-        Line(3, "plain", "produce"),
-        Line(4, "reader", "fetch fetch list_offsets list_offsets list_offsets"),
-        Line(1, "admin", "delete_records " * 4 + "offset_for_leader_epoch offset_for_leader_epoch describe_log_dirs"),
+        Actions(3, "plain", "produce"),
+        Actions(4, "reader", "fetch fetch list_offsets list_offsets list_offsets"),
+        Actions(
+            1, "admin", "delete_records " * 4 + "offset_for_leader_epoch offset_for_leader_epoch describe_log_dirs"
+        ),
     ],
     "sessions": [
         _WRITER,
-        Line(4, "session", "fetch " * 9 + "again"),
-        Line(1, "waiter admin", "fetch"),
+        Actions(4, "session", "fetch " * 9 + "again"),
+        Actions(1, "waiter admin", "fetch"),
     ],
     "idempotence": [
-        Line(5, "idempotent-1 idempotent-1 idempotent-2", "produce " * 9 + "again again again init_producer_id"),
-        Line(1, "reader", "fetch describe_producers"),
+        Actions(5, "idempotent-1 idempotent-1 idempotent-2", "produce " * 9 + "again again again init_producer_id"),
+        Actions(1, "reader", "fetch describe_producers"),
     ],
     "transactions": [
-        Line(
+        Actions(
             6,
             "transactional-1 transactional-1 transactional-2 " * 4 + "transactional-3",
             "produce produce produce end_txn end_txn txn_offset_commit again " * 3
             + "add_partitions_to_txn add_partitions_to_txn add_offsets_to_txn init_producer_id init_producer_id",
         ),
-        Line(3, "reader", "fetch fetch fetch list_offsets list_offsets offset_fetch offset_fetch"),
-        Line(1, "admin", "describe_producers describe_transactions list_transactions delete_records"),
+        Actions(3, "reader", "fetch fetch fetch list_offsets list_offsets offset_fetch offset_fetch"),
+        Actions(1, "admin", "describe_producers describe_transactions list_transactions delete_records"),
     ],
     "topics": [
-        Line(2, "admin", "create_topics create_topics delete_topics create_partitions again"),
-        Line(1, "admin", "metadata metadata describe_topic_partitions"),
+        Actions(2, "admin", "create_topics create_topics delete_topics create_partitions again"),
+        Actions(1, "admin", "metadata metadata describe_topic_partitions"),
     ],
-    "configs": [Line(3, "admin", "alter_configs incremental_alter_configs incremental_alter_configs describe_configs")],
-    "offsets": [Line(4, "admin", f"offset_commit offset_commit offset_fetch {_OFFSETS}")],
+    "configs": [
+        Actions(3, "admin", "alter_configs incremental_alter_configs incremental_alter_configs describe_configs")
+    ],
+    "offsets": [Actions(4, "admin", f"offset_commit offset_commit offset_fetch {_OFFSETS}")],
     "classic groups": [
-        Line(
+        Actions(
             7,
             "classic-1 classic-1 classic-1 classic-2 classic-2 classic-3",
             "join_group join_group sync_group heartbeat heartbeat heartbeat offset_commit offset_commit leave_group again",
         ),
-        Line(2, "admin", f"describe_groups describe_groups leave_group {_OFFSETS}"),
+        Actions(2, "admin", f"describe_groups describe_groups leave_group {_OFFSETS}"),
     ],
     "consumer groups": [
-        Line(
+        Actions(
             6,
             "consumer-1 consumer-1 consumer-1 consumer-2 consumer-2 consumer-3",
             "consumer_group_heartbeat " * 6 + "offset_commit offset_commit offset_fetch again",
         ),
-        Line(2, "admin", f"consumer_group_describe consumer_group_describe consumer_group_describe {_OFFSETS}"),
+        Actions(2, "admin", f"consumer_group_describe consumer_group_describe consumer_group_describe {_OFFSETS}"),
     ],
     "share groups": [
         _WRITER,
-        Line(5, "share-1 share-1 share-2", "share_fetch " * 4 + "share_acknowledge " * 2 + "share_group_heartbeat"),
-        Line(
+        Actions(5, "share-1 share-1 share-2", "share_fetch " * 4 + "share_acknowledge " * 2 + "share_group_heartbeat"),
+        Actions(
             1,
             "admin",
             "share_group_describe describe_share_group_offsets describe_share_group_offsets "
@@ -78,7 +82,7 @@ THEMES: Final = {
         ),
     ],
     "cluster": [
-        Line(
+        Actions(
             2,
             "admin",
             "api_versions describe_cluster find_coordinator find_coordinator metadata elect_leaders "
@@ -117,17 +121,17 @@ _FIRST: Final = {"idempotent": "init_producer_id", "transactional": "init_produc
 _LENGTHS: Final = (40, 70, 70, 110)
 
 
-def steps(setting: Setting) -> Iterator[Step]:
+def steps(state: ExampleState) -> Iterator[DrawnStep]:
     """The steps of a new example. Each depends on what the clients have learned from the steps before it."""
-    chooser = setting.chooser
+    chooser = state.chooser
     assert chooser is not None
     chance = chooser.chance
-    offered = setting.offer.versions
-    lines = [line for theme in _themes(setting) for line in THEMES[theme] for _ in range(line.weight)]
+    offered = state.offer.versions
+    lines = [line for theme in _themes(state) for line in THEMES[theme] for _ in range(line.weight)]
     options = [(line, api) for line in lines for api in chance.choices(line.apis.split(), k=40)]
     options = [(line, api) for line, api in options if api in offered or api == "again"]
     audits: set[str] = set()
-    yield Step("create_topics", "founder")
+    yield DrawnStep("create_topics", "founder")
     for _ in range(chance.choice(_LENGTHS) if options else 0):
         rivals = [
             (api, chance.choice(line.clients.split())) for line, api in chance.sample(options, min(2, len(options)))
@@ -135,23 +139,23 @@ def steps(setting: Setting) -> Iterator[Step]:
         if chance.random() < 0.5:  # otherwise the weights would not count
             del rivals[1:]
         weighted = [((api, role_of(client)), 1) for api, client in rivals]
-        api, client = rivals[chooser.rarest(weighted, [setting.knowledge.last_change])]
-        actor = setting.knowledge.actors[client]
+        api, client = rivals[chooser.rarest(weighted, [state.knowledge.last_change])]
+        actor = state.knowledge.actors[client]
         if not actor.sent and chance.random() < 0.97:
             api = _FIRST.get(role_of(client), api)
         elif actor.due is not None and chance.random() < 0.7:
             api = actor.due
-        yield Step(api, client)
+        yield DrawnStep(api, client)
         audits.update(_EFFECTS.get(api, ()))
         if api in _EFFECTS and chance.random() < 0.25:
-            yield Step(chance.choice(_EFFECTS[api]), chance.choice(["reader", "auditor"]))
-    yield from (Step(api, "auditor") for api in sorted(audits))
+            yield DrawnStep(chance.choice(_EFFECTS[api]), chance.choice(["reader", "auditor"]))
+    yield from (DrawnStep(api, "auditor") for api in sorted(audits))
 
 
-def _themes(setting: Setting) -> list[str]:
-    chooser = setting.chooser
+def _themes(state: ExampleState) -> list[str]:
+    chooser = state.chooser
     assert chooser is not None
-    offered = [name for name in (*THEMES, *_FREQUENT) if _NEEDS.get(name, "metadata") in setting.offer.versions]
+    offered = [name for name in (*THEMES, *_FREQUENT) if _NEEDS.get(name, "metadata") in state.offer.versions]
     chosen: list[str] = []
     for _ in range(chooser.chance.choice([1, 2, 2, 3, 3, 4])):
         weighted = [(("theme", name), offered.count(name)) for name in dict.fromkeys(offered) if name not in chosen]

@@ -20,7 +20,7 @@ class Connection(Protocol):
         """End the connection."""
 
 
-class Brokers(Protocol):
+class Side(Protocol):
     """A cluster."""
 
     def connect(self, address: Address | None) -> Connection:

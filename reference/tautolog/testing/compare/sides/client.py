@@ -11,7 +11,7 @@ import attrs
 from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.testing.compare.requests import ERROR_FIELDS, FAILURE, Request, Values, find, partitions_of, role_of
 from tautolog.testing.compare.sides import wire
-from tautolog.testing.compare.sides.brokers import Address, Brokers, Connection
+from tautolog.testing.compare.sides.brokers import Address, Connection, Side
 from tautolog.testing.compare.sides.normal import Normalizer
 from tautolog.testing.compare.sides.symbols import Symbols
 
@@ -63,7 +63,7 @@ class Pending:
 class Client:
     """A response is `raw` if it has the broker's own values. `normal` turns it into symbols."""
 
-    def __init__(self, brokers: Brokers, layout: Layout, transactional_prefix: str | None = None) -> None:
+    def __init__(self, brokers: Side, layout: Layout, transactional_prefix: str | None = None) -> None:
         self.brokers = brokers
         self.sent = 0
         prefix = brokers.new_prefix()

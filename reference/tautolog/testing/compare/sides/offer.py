@@ -14,7 +14,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.protocol import schema
 from tautolog.protocol.errors import ErrorCode
 from tautolog.testing.compare.requests import FAILURE, Request, Values, find
-from tautolog.testing.compare.sides.brokers import Brokers
+from tautolog.testing.compare.sides.brokers import Side
 from tautolog.testing.compare.sides.client import Client, Layout
 from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaError
 
@@ -52,7 +52,7 @@ class Offer:
         return Request(api, self.versions[api][-1], client, values)
 
 
-def layout_of(brokers: Brokers, versions: Mapping[str, Sequence[int]]) -> Layout:
+def layout_of(brokers: Side, versions: Mapping[str, Sequence[int]]) -> Layout:
     """Ask for the brokers. Raises `UnusableKafkaError`."""
     request = Request("metadata", versions["metadata"][-1], "admin", {"topics": []})
     metadata = _required(brokers, request)
@@ -62,12 +62,12 @@ def layout_of(brokers: Brokers, versions: Mapping[str, Sequence[int]]) -> Layout
     return Layout(addresses, metadata.get("controller_id", -1), versions.get("find_coordinator", [0])[-1])
 
 
-def require_life(brokers: Brokers) -> None:
+def require_life(brokers: Side) -> None:
     """Raise `UnusableKafkaError` if the brokers no longer respond at all."""
     _required(brokers, Request("api_versions", 0, "admin", {}))
 
 
-def discover(brokers: Brokers, apis: Collection[str], max_versions: Mapping[str, int | None]) -> tuple[Offer, Layout]:
+def discover(brokers: Side, apis: Collection[str], max_versions: Mapping[str, int | None]) -> tuple[Offer, Layout]:
     """Ask the target about these APIs. `max_versions` is that of `ExternalKafka`. Raises `UnusableKafkaError`."""
     versions = _common_versions(brokers, apis, max_versions)
     for api in _ESSENTIAL:
@@ -94,7 +94,7 @@ def start_coordinators(client: Client, offer: Offer) -> None:
             client.ask(offer.request("find_coordinator", values), SECONDS)
 
 
-def _required(brokers: Brokers, request: Request) -> Values:
+def _required(brokers: Side, request: Request) -> Values:
     client = Client(brokers, Layout())
     try:
         response = client.ask(request, SECONDS)
@@ -106,7 +106,7 @@ def _required(brokers: Brokers, request: Request) -> Values:
 
 
 def _common_versions(
-    brokers: Brokers, apis: Collection[str], max_versions: Mapping[str, int | None]
+    brokers: Side, apis: Collection[str], max_versions: Mapping[str, int | None]
 ) -> dict[str, list[int]]:
     advertised = _required(brokers, Request("api_versions", 0, "admin", {}))["api_keys"]
     theirs = {entry["api_key"]: range(entry["min_version"], entry["max_version"] + 1) for entry in advertised}
@@ -124,7 +124,7 @@ def _common_versions(
     return {api: common for api, common in versions.items() if common}
 
 
-def _has_transactions_2(brokers: Brokers, versions: Sequence[int]) -> bool:
+def _has_transactions_2(brokers: Side, versions: Sequence[int]) -> bool:
     """Clients use the versions of KIP-890 only if the cluster has finalized that feature."""
     if 3 not in versions:
         return False

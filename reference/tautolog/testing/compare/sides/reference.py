@@ -29,7 +29,7 @@ _INTERNAL_TOPICS: Final = ("offsets.topic", "transaction.state.log", "share.coor
 
 
 class Reference(SteppedCluster):
-    """A new cluster with these broker configs. See `Brokers` for the methods."""
+    """A new cluster with these broker configs. See `Side` for the methods."""
 
     def __init__(self, brokers: int = 1, settings: Mapping[str, str] | None = None, prefix_length: int = 22) -> None:
         factors = {f"{topic}.replication.factor": str(min(3, brokers)) for topic in _INTERNAL_TOPICS}

@@ -23,7 +23,7 @@ _CONNECT_PAUSES: Final = (0, 0.2, 1)
 
 
 class SocketBrokers:
-    """See `Brokers` for the methods. Several threads may use it."""
+    """See `Side` for the methods. Several threads may use it."""
 
     def __init__(self, target: ExternalKafka) -> None:
         self._target = target
