@@ -7,6 +7,8 @@ import json
 import re
 import time
 from contextlib import ExitStack
+from functools import partial
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -19,9 +21,12 @@ from support.wire.defects import DEFECTS, FETCHED, PRODUCED
 from support.wire.other_broker import OtherBroker
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.records.record import records
 from tautolog.testing import ExternalKafka, Kafka
 from tautolog.testing.stateful import inspection, session
-from tautolog.testing.stateful.fixed import TESTS, probe
+from tautolog.testing.stateful.clients import TRANSACTION_MS
+from tautolog.testing.stateful.entries import entries
+from tautolog.testing.stateful.fixed import TESTS, probe, topic
 from tautolog.testing.stateful.real import health
 from tautolog.testing.stateful.report import examples
 from tautolog.testing.stateful.report.fixed_tests import run_test
@@ -208,6 +213,45 @@ def test_further_defect_is_found(name, other, monkeypatch):
     finding, defect = defects.FURTHER_DEFECTS[name]
     (test,) = grade(other, defect, "--test", name)[1]["tests"]
     assert (test["verdict"], finding in test["detail"]) == ("violated", True), test
+
+
+def test_broker_that_hides_open_records_from_read_uncommitted_is_violated(other, monkeypatch):
+    monkeypatch.setattr(probe, "SETTLING_MS", TRANSACTION_MS + 2000)  # as shipped, it outlasts a usual transaction
+    code, report, _ = grade(other, defects.request(keys.FETCH, isolation_level=1), "--test", "open-transaction")
+    (test,) = report["tests"]
+    assert (code, test["verdict"], "no fetch at offset 1 gets" in test["detail"]) == (1, "violated", True), test
+
+
+@pytest.mark.parametrize("step_ms", [0, 1, 100], ids=["no tick", "a tick", "a busy machine"])
+def test_timestamps_of_a_batch_do_not_depend_on_the_ticks_of_the_clock(step_ms, other, monkeypatch):
+    def note(key, request):
+        if key == keys.PRODUCE:
+            batches.append([record.timestamp for record in records(request.topic_data[0].partition_data[0].records)])
+
+    batches = []
+    monkeypatch.setattr(topic, "wall_ms", partial(next, count(topic.wall_ms(), step_ms)))
+    assert grade(other, {"on_request": note}, "--test", "batch-offsets")[0] == 0
+    first, second, third = batches[:3]
+    assert first[0] < second[0]
+    assert second == [*range(second[0], second[0] + 70)]
+    assert second[-1] < third[0]
+
+
+@pytest.mark.parametrize(("doubts", "code", "verdict"), [(1, 0, "holds"), (2, 2, "unknown")])
+def test_test_without_a_verdict_is_repeated_once(doubts, code, verdict, other):
+    def time_out(key, response):
+        if key == keys.OFFSET_COMMIT and (group := other.last_group) not in groups and len(groups) < doubts:
+            groups.add(group)
+            entries(response, defects.PARTITIONS)[0].error_code = ErrorCode.REQUEST_TIMED_OUT
+
+    def note_group(key, request):
+        if key == keys.OFFSET_COMMIT:
+            other.last_group = request.group_id
+
+    groups = set()
+    defect = {"on_request": note_group, "on_response": time_out}
+    ended, report, _ = grade(other, defect, "--test", "commit-without-member")
+    assert (ended, [test["verdict"] for test in report["tests"]], len(groups)) == (code, [verdict], doubts)
 
 
 def test_foreign_topic_survives_a_broker_that_describes_all_topics(broker, other):

@@ -60,7 +60,9 @@ def test_only_a_worse_verdict_fails_the_run_and_its_report(expected, verdict, ru
     KNOWN.write_text(f"test seek: {expected}\n")
     code, text = run([result("seek", verdict)], "--known", KNOWN, "--junit-xml", "junit.xml")
     steps = BEST_TO_WORST.index(verdict) - BEST_TO_WORST.index(expected)
-    assert (code, "worse tests: seek" in text, "improved tests: seek" in text) == (steps > 0, steps > 0, steps < 0)
+    assert (code, "worse tests: seek" in text) == (steps > 0, steps > 0)
+    assert ("improved tests: seek" in text) == (steps < 0 and verdict != "not tested")
+    assert ("untested tests: seek" in text) == (steps < 0 and verdict == "not tested")
     cases = ET.parse("junit.xml")
     assert bool(cases.findall(".//failure") + cases.findall(".//error")) == (steps > 0)
 

@@ -112,6 +112,8 @@ class Results:
                 return f"{test.verdict}, worse than {expected}"
             case "improved":
                 return f"{test.verdict}, better than {expected}"
+            case "untested":
+                return f"{test.verdict}, formerly {expected}"
             case "new":
                 return f"{test.verdict}, new"
         is_known = test.verdict == "violated" and not self.totals.fails(test)
@@ -131,7 +133,7 @@ class Results:
     def summary(self) -> list[str]:
         """The last lines of a run."""
         totals, lines = self.totals, []
-        for change in ("worse", "improved", "new"):
+        for change in ("worse", "improved", "untested", "new"):
             names = [test.name for test in totals.tests if self._change(test) == change]
             if names:
                 lines.append(f"{change} tests: {', '.join(names)}")

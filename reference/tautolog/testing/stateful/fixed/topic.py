@@ -65,6 +65,7 @@ class OwnTopic:
         replicas: int | None = None,
     ) -> None:
         self.kafka, self.name, self.real_name = kafka, name, kafka.prefix + name
+        self._next_timestamp_ms = 0
         with kafka.preparing():
             self._create(partial(kafka.cluster.create_topic, name, partitions, config, replicas=replicas))
             self.id = describe(kafka, name).topic_id
@@ -133,7 +134,19 @@ class OwnTopic:
     def record(self, **options: Any) -> Content:
         """A record with the next number, and by default a key of its own. The options are those of `content_of`."""
         number = self.kafka.session.next_number()
-        return content_of(number, **{"key": f"key-{number}"} | options)._replace(timestamp_ms=wall_ms())
+        return content_of(number, **{"key": f"key-{number}"} | options)
+
+    def stamped(self, contents: Sequence[Content]) -> list[Content]:
+        """Give the records of a batch consecutive timestamps, unless they have their own.
+
+        They rise within a batch and from batch to batch, so no verdict depends on when the clock ticks.
+        """
+        first_ms = max(wall_ms(), self._next_timestamp_ms)
+        self._next_timestamp_ms = first_ms + len(contents)
+        return [
+            content._replace(timestamp_ms=content.timestamp_ms or timestamp_ms)
+            for timestamp_ms, content in enumerate(contents, first_ms)
+        ]
 
     def write(self, records: int | Sequence[Content], partition: int = 0, **options: Any) -> Any:
         """Produce a `ProducedBatch`, and return the result for its partition."""
@@ -215,6 +228,7 @@ class ProducedBatch:
     ) -> None:
         self._kafka, self.leader, place = topic.kafka, partial(topic.leader, partition), (topic.name, partition)
         contents = [topic.record() for _ in range(records)] if isinstance(records, int) else records
+        contents = topic.stamped(contents)
         plain = build([Record(0, at_ms or 0, key, value, [*pairs]) for key, value, pairs, at_ms in contents], **header)
         self.bytes = bytearray(packed(plain, next(iter(batches(plain))), codec)[0])
         fields: dict[str, Any] = {"acks": acks, "timeout_ms": LIMIT_MS * self._kafka.time_scale, "topic_id": topic.id}

@@ -6,7 +6,7 @@ from typing import Final
 
 from tautolog.sim.clients.consumer import LATEST
 from tautolog.testing.stateful.fixed.definition import fixed_test
-from tautolog.testing.stateful.fixed.probe import LIMIT_MS, BrokerProbe, Timeout
+from tautolog.testing.stateful.fixed.probe import LIMIT_MS, SETTLING_MS, BrokerProbe, Timeout
 from tautolog.testing.stateful.fixed.topic import READ_COMMITTED, OwnTopic, wall_ms
 
 _LIBRARIES: Final = ("librdkafka", "java")
@@ -41,8 +41,13 @@ def open_transaction(kafka: BrokerProbe) -> None:
     """An open transaction holds the last stable offset, and read_committed gets nothing from there on until it ends."""
     topic, cluster = OwnTopic(kafka), kafka.cluster
     topic.write(1)
-    kafka.do(cluster.start_producer, "shop", transactional_id="payments")
-    timeout_ms = kafka.session.producers["shop"].node.transaction_timeout_ms // kafka.time_scale
+    # The transaction outlasts the wait for its record. Otherwise its timeout would excuse a broker that hides it.
+    version = kafka.session.admin.transaction_version
+    producer = kafka.session.start_transactional(
+        "shop", "payments", "java", version, transaction_timeout_ms=2 * SETTLING_MS * kafka.time_scale
+    )
+    kafka.reach("the start of the producer", lambda: producer.started.ok)
+    timeout_ms = producer.node.transaction_timeout_ms // kafka.time_scale
     kafka.timeouts["the transaction"] = Timeout(kafka.session.now_ms() + timeout_ms)
     first = kafka.do(cluster.send, "shop", topic.name, key="open").offset
     kafka.reached("an offset for the record", first is not None)

@@ -14,7 +14,7 @@ from tautolog.testing.stateful.fixed import TESTS
 Verdict: TypeAlias = Literal["holds", "not tested", "violated", "unknown"]
 VERDICTS: Final[tuple[Verdict, ...]] = get_args(Verdict)
 """From the best to the worst."""
-Change: TypeAlias = Literal["improved", "worse", "new"]
+Change: TypeAlias = Literal["improved", "worse", "new", "untested"]
 KEYWORD: Final = "test"
 _LINE: Final = re.compile(rf"\s*{KEYWORD}\s+(?P<name>[^\s:]+)[\s:]+(?P<verdicts>\S.*?)\s*")
 
@@ -72,12 +72,17 @@ class ExpectedVerdicts:
         return self._verdicts.get(name, [])
 
     def compare(self, name: str, verdict: Verdict) -> Change | None:
-        """None means that the verdict lies between the best and the worst one of the line."""
+        """None means that the verdict lies between the best and the worst one of the line.
+
+        A failing test that no longer runs is `untested`, because nothing shows that its bug is gone.
+        """
         if not (ranks := [VERDICTS.index(expected) for expected in self.of(name)]):
             return "new"
         if VERDICTS.index(verdict) > max(ranks):
             return "worse"
-        return "improved" if VERDICTS.index(verdict) < min(ranks) else None
+        if VERDICTS.index(verdict) >= min(ranks):
+            return None
+        return "untested" if verdict == "not tested" else "improved"
 
     def updated(self, verdicts: Mapping[str, Verdict]) -> ExpectedVerdicts:
         """The file that expects these verdicts. A flaky test keeps its others, because one run cannot refute them."""

@@ -26,6 +26,7 @@ from tautolog.testing.stateful.report.examples import (
     with_versions,
     without_verdict,
 )
+from tautolog.testing.stateful.report.options import in_options
 from tautolog.testing.stateful.report.trial import Stopped, TrialCluster
 from tautolog.testing.stateful.targets import ExternalKafka
 from tautolog.testing.stateful.under_hypothesis import warn_without_failing
@@ -41,14 +42,21 @@ _OF_STEPS: Final = ("unconverged", "wrong-response")
 def run_tests(
     tests: Sequence[FixedTest], target: ExternalKafka, on_turn: Callable[[], None]
 ) -> Generator[Example, None, None]:
-    """Yield the results in the order of the tests. No test begins after the death of a broker, or `Stopped`."""
+    """Yield the results in the order of the tests. No test begins after the death of a broker, or `Stopped`.
+
+    A test without a verdict runs once more, because one slow moment of a machine can cause that.
+    """
     is_over = Event()
     left: list[str] = []
 
     def run(test: FixedTest) -> Example:
         if not is_over.is_set():
             with suppress(Stopped):
-                if (example := run_test(test, target, on_turn, left.extend)).is_fatal:
+                example = run_test(test, target, on_turn, left.extend)
+                if example.problem and not (example.is_fatal or example.deviations or is_over.is_set()):
+                    warn_without_failing(f"the test {test.name} runs once more: {in_options(example.problem)}")
+                    example = run_test(test, target, on_turn, left.extend)
+                if example.is_fatal:
                     is_over.set()
                 return example
         is_over.set()
