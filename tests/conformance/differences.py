@@ -206,9 +206,9 @@ DIFFERENCES: list[Difference] = [
         "consumer_group_commits_of_old_epochs",
         "/9/answer/topics/0/partitions/0/error_code",
         Why.GUARANTEE,
-        "A member of a consumer group (KIP-848) cannot commit a new offset for a partition that it has lost: UNKNOWN_MEMBER_ID. The "
-        "other offsets in the request are stored, and the member keeps its partitions, but its client reports the error. Kafka accepts "
-        "the commit with the current member epoch, and overwrites the new owner's offset (`tautolog bugs KIP_1251_ASSIGNMENT_EPOCH`).",
+        "A member of a consumer group (KIP-848) commits for a partition that it does not own, while a member subscribes "
+        "to the topic or still has the partition. That offset gets UNKNOWN_MEMBER_ID, the others are stored, and the "
+        "member stays. Kafka overwrites the owner's offset (`tautolog bugs KIP_1251_ASSIGNMENT_EPOCH`).",
     ),
     Difference(
         "consumer_group_commits_of_old_epochs",

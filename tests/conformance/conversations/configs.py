@@ -213,3 +213,11 @@ def created_topics_show_configs(talk: Talk) -> None:
     """From version 5 on, the answer of CreateTopics has the configs of the new topics."""
     answer = talk.quietly(CreateTopicsRequest([CreatableTopic("created-topics-show-configs", 1, 1)], 30000, False), 7)
     talk.note("configs", answer.topics[0].configs)
+
+
+@conversation
+def configs_of_an_unknown_topic(talk: Talk) -> None:
+    """An invalid config counts before the unknown topic."""
+    for config in (("retention.ms", 0, "1"), ("retention.ms", 0, "x"), ("nothing", 0, "1"), ("retention.ms", 2, "1")):
+        for name in ("configs-of-nowhere", "in valid", ""):
+            change(talk, TOPIC, name, config)

@@ -336,3 +336,27 @@ def consumer_group_regular_expressions(talk: Talk) -> None:
     beat(talk, name, A, epoch, subscribed_topic_regex=f"{matching}|{other}")
     name = group(talk, "only-expression")
     join(talk, name, A, subscribed_topic_regex=f"{matching}.*")
+
+
+@conversation
+def consumer_group_commits_for_an_unread_topic(talk: Talk) -> None:
+    """With its current epoch, a member may commit for a topic to which nobody in its group subscribes."""
+    topic, other, name = talk.topic(), talk.topic("other"), group(talk)
+    epoch = join(talk, name, A, topic).member_epoch
+    for offset, sent in enumerate((epoch, epoch - 1, epoch + 1), 1):
+        commit(talk, name, other, offset, generation=sent, member=A)
+    fetch(talk, name, {other: [0]})
+
+
+@conversation
+def consumer_group_empty_subscription(talk: Talk) -> None:
+    """Members join a new group and an existing one without any topic."""
+    topic, name = talk.topic(), group(talk)
+    join(talk, name, A)
+    describe(talk, name)
+    join(talk, name, B, topic, who="b")
+    join(talk, name, C, who="c")
+    join(talk, name, "D" * 22, who="d", server_assignor="range")
+    describe(talk, name)
+    beat(talk, name, C, -1, who="c")
+    describe(talk, name)

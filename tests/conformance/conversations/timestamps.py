@@ -81,3 +81,11 @@ def timestamps_refused(talk: Talk) -> None:
     strict = talk.topic("strict", message_timestamp_before_max_ms="1000", message_timestamp_after_max_ms="1000")
     produce(talk, strict, batch(b"a", b"b", timestamp=soon - 60_000))
     produce(talk, strict, batch(b"a", timestamp=soon + 60_000))
+
+
+@conversation
+def timestamps_refused_beside_missing_keys(talk: Talk) -> None:
+    """A wrong timestamp decides the error of a batch, unless its record lacks the key, too."""
+    topic, future_ms = talk.topic(cleanup_policy="compact"), int(time.time() * 1000) + 7_200_000
+    for keys in ((None, b"k"), (b"k", None), (None, None)):
+        produce(talk, topic, batch(b"a", b"b", keys=keys, timestamp=future_ms))

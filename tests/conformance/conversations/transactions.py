@@ -11,6 +11,8 @@ from conformance.talk import Talk, conversation
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
 from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
 from tautolog.protocol.messages.describe_transactions import DescribeTransactionsRequest
 from tautolog.protocol.messages.end_txn import EndTxnRequest
@@ -404,3 +406,75 @@ def unchanged_position_of_a_lost_partition(talk: Talk) -> None:
     producer.end(commit=True, version=5)
     producer.wait_until_complete()
     committed.fetch(talk, name, {topic: [0, 1]})
+
+
+def described(talk: Talk, producer: Producer) -> None:
+    """Note the state of a transactional id."""
+    talk.ask(DescribeTransactionsRequest([producer.name]), 0)
+
+
+@conversation
+def txn_new_epoch_in_a_transaction(talk: Talk) -> None:
+    """A producer asks for a new epoch and timeout while its transaction is open, and after it has ended one."""
+    topic, producer = talk.topic(), Producer(talk)
+    producer.add(topic, 0)
+    producer.timeout_ms = 50_000
+    for _ in range(2):
+        response = settled(talk, producer.init_request(producer.producer_id, producer.epoch), 4)
+        described(talk, producer)
+    producer.take(response)
+    for commit in (False, True):
+        producer.add(topic, 0)
+        producer.end(commit=commit, version=5)
+        producer.wait_until_complete()
+        producer.timeout_ms -= 10_000
+        producer.take(settled(talk, producer.init_request(producer.producer_id, producer.epoch), 4))
+        described(talk, producer)
+
+
+@conversation
+def txn_without_partitions(talk: Talk) -> None:
+    """Offsets of unknown topics begin no transaction. The abort of an empty one has a start time."""
+    producer, group = Producer(talk), consumer_groups.group(talk)
+    for version in (3, 5, 6):
+        producer.offsets(group, "nowhere", 1, version)
+        described(talk, producer)
+    producer.end(commit=False, version=5)
+    producer.wait_until_complete()
+    described(talk, producer)
+
+
+@conversation
+def txn_first_offsets_of_a_group(talk: Talk) -> None:
+    """A group exists from its first commit, also while that is in a transaction, and after its abort."""
+    topic, producer, group = talk.topic(), Producer(talk), consumer_groups.group(talk)
+    producer.offsets(group, topic, 1, 5)
+    talk.ask(DescribeGroupsRequest([group]), 6)
+    producer.end(commit=False, version=5)
+    producer.wait_until_complete()
+    talk.ask(DescribeGroupsRequest([group]), 6)
+    talk.ask(DeleteGroupsRequest([group]), 2)
+
+
+@conversation
+def txn_offsets_with_long_metadata(talk: Talk) -> None:
+    """A wrong epoch counts before metadata that is too large."""
+    topic, producer, group = talk.topic(), Producer(talk), consumer_groups.group(talk)
+    topics = [
+        TxnOffsetCommitRequestTopic(topic, talk.ids[topic], [TxnOffsetCommitRequestPartition(0, 1, -1, "x" * 5000)])
+    ]
+    for epoch in (producer.epoch + 1, producer.epoch):
+        settled(
+            talk, TxnOffsetCommitRequest(producer.name, group, producer.producer_id, epoch, -1, "", None, topics), 5
+        )
+    producer.end(commit=False, version=5)
+
+
+@conversation
+def txn_marker_with_log_append_time(talk: Talk) -> None:
+    """A marker has the timestamp type of its topic."""
+    topic, producer = talk.topic(message_timestamp_type="LogAppendTime"), Producer(talk)
+    producer.send(topic, b"x", 0, 12)
+    producer.end(commit=True, version=5)
+    producer.wait_until_complete()
+    read(talk, topic, committed=True)

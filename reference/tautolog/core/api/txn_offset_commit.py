@@ -40,7 +40,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
     body = cast("TxnOffsetCommitRequest", request.body)
     error = ErrorCode.INVALID_GROUP_ID if too_long(body.group_id) else broker.groups.journal.check(body.group_id)
     partition = None if error else broker.groups.journal.partition(body.group_id)
-    if partition is None:
+    if partition is None or not any(_positions(broker, body)):  # without a known partition, no transaction begins
         broker.reply(request.token, _answer(broker, request, error))
         return
     known = partition.log.producers.producers.get(body.producer_id)
@@ -97,9 +97,12 @@ def _find(broker: Services, topic: TxnOffsetCommitRequestTopic) -> Topic | None:
 
 
 def _positions(broker: Services, body: TxnOffsetCommitRequest) -> Iterator[tuple[Topic, int, int]]:
+    """Yield the offset of each partition that exists."""
     for topic in body.topics:
-        if (known := _find(broker, topic)) is not None:
-            yield from ((known, part.partition_index, part.committed_offset) for part in topic.partitions)
+        known = _find(broker, topic)
+        for part in topic.partitions:
+            if known is not None and 0 <= part.partition_index < len(known.partitions):
+                yield known, part.partition_index, part.committed_offset
 
 
 def _unchanged(broker: Services, body: TxnOffsetCommitRequest) -> set[TopicIdPartition]:
@@ -146,7 +149,7 @@ def _validate(
                 result.error_code = ErrorCode.UNKNOWN_TOPIC_ID
             elif known is None or not 0 <= part.partition_index < len(known.partitions):
                 result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            elif not offsets.metadata_fits(metadata, with_expiry=False):
+            elif not error and not offsets.metadata_fits(metadata, with_expiry=False):
                 result.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
             elif (known.topic_id, part.partition_index) in unchanged:
                 results.append(result)

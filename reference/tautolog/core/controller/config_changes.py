@@ -99,13 +99,14 @@ def config_records(
     now = set_on(image, kind, resource)
     then = _outcome(definitions.of(kind), now, changes)
     if isinstance(then, Refusal):
-        missing = _resource_problem(image, node_id, kind, resource)
-        return missing or then
+        return (_broker_problem(image, node_id, resource) if kind == Resource.BROKER else None) or then
     refusal = _resource_problem(image, node_id, kind, resource) or check(
         _Wish(image, config, node_id, resource, now, then)
     )
     if refusal is not None:
         return refusal
+    if kind == Resource.TOPIC and resource not in image.topics:  # Kafka names an invalid config first
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{resource}' does not exist.")
     changed = (name for name in dict.fromkeys([*now, *then]) if now.get(name) != then.get(name))
     return [ConfigRecord(kind, resource, name, then.get(name)) for name in changed]
 
@@ -242,8 +243,6 @@ def _resource_problem(image: Image, node_id: int, kind: int, resource: str) -> R
         problem = names.problem(resource)
         if problem is not None:
             return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
-        if resource not in image.topics:
-            return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{resource}' does not exist.")
     return None
 
 

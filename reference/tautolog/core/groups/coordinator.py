@@ -75,9 +75,7 @@ class GroupCoordinator:
         self.offsets = Offsets(runtime, metadata, config, self.groups, self.journal, self.rebalances, self.limits)
         self.heartbeats = Heartbeats(runtime, metadata, config, self.groups, self.journal, self.rebalances)
         states = ShareStates(States(runtime, metadata, config, brokers), topic_creation, self.journal)
-        self.share_heartbeats = ShareHeartbeats(
-            runtime, metadata, config, self.groups, self.journal, states, self.offsets.open
-        )
+        self.share_heartbeats = ShareHeartbeats(runtime, metadata, config, self.groups, self.journal, states)
         self.share_offsets = ShareOffsets(metadata, self.groups, self.journal, self.share_heartbeats, states, brokers)
         self.streams_heartbeats = StreamsHeartbeats(
             runtime, metadata, config, self.groups, self.journal, self.rebalances, topic_creation
@@ -151,6 +149,10 @@ class GroupCoordinator:
             else:
                 replay.skip(f"the group {group.group_id[:200]!r}", "it belongs to another partition")
             yield _cost(group)
+        for _, _, key, _ in loading.open:
+            if partition_of(key.group_id, self.journal.partitions()) == index:
+                self.offsets.create_group(key.group_id)
+            yield ENTRY
         yield from self.offsets.catch_up(index)
 
     def _lacks(self, key: OffsetKey) -> bool:

@@ -86,8 +86,10 @@ class HeartbeatSteps(ABC, Generic[G]):
         known = group.members.get(member_id)
         if member != known:  # `join` and `change_subscription` in the model
             group.set_member(member_id, member)
-        wanted = (known or Subscription()).wants()
-        self.check_topics(group, changed=member.wants() != wanted or group.group_id not in self._groups)
+        changed = member.wants() != (known or Subscription()).wants()
+        if not changed and group.group_id not in self._groups:
+            group.set_epoch(group.epoch, group.topics_hash)  # a new group needs this record, even without a topic
+        self.check_topics(group, changed=changed)
         self._assign(group)
 
     def check_topics(self, group: G, *, changed: bool) -> None:

@@ -19,6 +19,7 @@ from tautolog.core.coordinator.journal import Journal, partition_of
 from tautolog.core.coordinator.partitioned import unlink
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.rebalances import Rebalances
+from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER, CommittedOffset, Group
 from tautolog.core.groups.offset_limits import OffsetLimits
@@ -150,7 +151,7 @@ class Offsets:
             return {}
         if epoch != group.assignments[member_id].epoch:
             return {}
-        return {one: None for one in partitions if group.may_commit(member_id, epoch, [one])}
+        return {one: None for one in partitions if self._may_commit(group, member_id, epoch, [one])}
 
     def unchanged(
         self, group_id: str, epoch: int, member_id: str, positions: Iterable[tuple[Topic, int, int]]
@@ -168,11 +169,25 @@ class Offsets:
         others: set[TopicIdPartition] = set()  # a request may name a partition twice
         for topic, index, offset in positions:
             partition = topic.topic_id, index
-            if not group.may_commit(member_id, epoch, [partition]):
+            if not self._may_commit(group, member_id, epoch, [partition]):
                 unit, former = group.unit_of(partition), group.former_positions
                 last = former.last(member_id, unit, partition, self._offset(group_id, topic.name, partition))
                 (found if former.knows(member_id, unit) and offset == last else others).add(partition)
         return found - others
+
+    def _may_commit(
+        self, group: ExclusiveGroup, member_id: str, epoch: int, partitions: Iterable[TopicIdPartition]
+    ) -> bool:
+        """With its current epoch, a consumer may also commit for a partition that nobody in its group reads.
+
+        That overwrites no owner's offset. Programs do it to choose where the group begins in a topic.
+        """
+        if isinstance(group, ConsumerGroup) and epoch == group.assignments[member_id].epoch:
+            topics = self._metadata.image.by_id
+            partitions = [
+                partition for partition in partitions if not group.is_unread(topics[partition[0]].name, partition)
+            ]
+        return group.may_commit(member_id, epoch, partitions)
 
     def _offset(self, group_id: str, topic: str, partition: TopicIdPartition) -> int | None:
         stored = self.fetch(group_id, topic, *partition)
@@ -186,7 +201,7 @@ class Offsets:
         classic = group.members[member_id].classic is not None
         if OF_TRANSACTION < version < SENDS_EPOCHS and not classic:
             return ErrorCode.UNSUPPORTED_VERSION
-        if group.may_commit(member_id, epoch, partitions):
+        if self._may_commit(group, member_id, epoch, partitions):
             return ErrorCode.NONE
         self._runtime.reached.add(Situation.OLD_GENERATION)
         if classic or version == OF_TRANSACTION:
@@ -220,6 +235,13 @@ class Offsets:
         member = group.members[member_id]
         self._rebalances.expect(group, member, member.session_timeout_ms)
         return ErrorCode.NONE
+
+    def create_group(self, group_id: str) -> Group:
+        """Return a group, and create it if necessary. As in Kafka, an offset in an open transaction is enough."""
+        group = self._groups.get(group_id)
+        if group is None:
+            group = self._groups[group_id] = ClassicGroup(group_id)
+        return group
 
     def commit(
         self, group_id: str, commits: dict[TopicPartition, CommittedOffset], producer: tuple[int, int] | None = None
@@ -256,6 +278,7 @@ class Offsets:
             self._replace(key for key, _ in offsets)
             self._learn(offsets)
         else:
+            self.create_group(group_id)
             index = partition_of(group_id, self._journal.partitions())
             self.open.add(index, producer[0], self._journal.end_offset(group_id), offsets)
         return ErrorCode.NONE
@@ -274,9 +297,7 @@ class Offsets:
 
     def _learn(self, offsets: Iterable[tuple[OffsetKey, CommittedOffset]]) -> None:
         for key, committed in offsets:
-            group = self._groups.get(key.group_id)
-            if group is None:
-                group = self._groups[key.group_id] = ClassicGroup(key.group_id)
+            group = self.create_group(key.group_id)
             partitions = group.offsets.get(key.topic)
             if partitions is None:
                 partitions = group.offsets[key.topic] = {}

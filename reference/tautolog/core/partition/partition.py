@@ -395,6 +395,8 @@ class Partition:
 
     def _append_built(self, data: bytearray, now: Instant, *, hold: bool = False) -> int:
         batch = parse(data)
+        if self.log.local.config.message_timestamp_type == "LogAppendTime":
+            stamp(data, batch, now.wall_ms, log_append_time=True)
         assign(data, batch, self.log.local.end_offset, self.leader_epoch)
         self.log.append(data, [batch], now)
         self._appended([batch], hold=hold)

@@ -190,8 +190,7 @@ class TransactionCoordinator:
             # A producer that was replaced must not take the id back from its successor by recovering from an error (KIP-360).
             then(ProducerIdentity(ErrorCode.PRODUCER_FENCED))
         elif known_as[0] != NO_ID and known_as != transaction.identity and transaction.epoch <= self._highest_epoch:
-            # The producer has its new epoch already. The answer was lost, or this is a late copy, which must not abort anything.
-            then(ProducerIdentity(ErrorCode.NONE, *transaction.identity))
+            self._init_again(transaction, timeout_ms, then)
         elif transaction.state is State.ONGOING:
             # Nobody knows whether the open transaction is whole, so it is aborted. The client tries again, and gets its epoch then.
             self._fence(transaction, last_epoch=known_as[1])
@@ -206,6 +205,19 @@ class TransactionCoordinator:
                 following = transaction
             last_epoch = transaction.epoch if known_as[0] != NO_ID else NO_EPOCH
             self._begin(attrs.evolve(following, last_epoch=last_epoch), timeout_ms, then)
+
+    def _init_again(self, transaction: Transaction, timeout_ms: int, then: Then) -> None:
+        """The producer has its new epoch already: from the end of its last transaction, or with a lost response.
+
+        The request may also be a late copy. So it changes nothing once a transaction has begun in the new epoch.
+        """
+        is_unused = transaction.state is State.EMPTY or (
+            transaction.new_epochs and transaction.state is not State.ONGOING
+        )
+        if is_unused and (transaction.state, transaction.timeout_ms) != (State.EMPTY, timeout_ms):
+            self._begin(transaction, timeout_ms, then)
+        else:
+            then(ProducerIdentity(ErrorCode.NONE, *transaction.identity))
 
     def _with_new_id(self, then: Then, action: Callable[[int], None]) -> None:
         def taken(new_id: int | ErrorCode) -> None:
@@ -349,7 +361,7 @@ class TransactionCoordinator:
             then(_repeated_end(transaction, commit=commit))
 
     def _abort_empty(self, transaction: Transaction, then: Then) -> None:
-        empty = attrs.evolve(transaction, state=State.ONGOING, partitions=())
+        empty = attrs.evolve(transaction, state=State.ONGOING, partitions=(), started_ms=self._runtime.now.wall_ms)
         self._decide(empty, then, commit=False, new_epoch=True)
 
     def _decide(self, transaction: Transaction, then: Then, *, commit: bool, new_epoch: bool) -> None:

@@ -226,10 +226,16 @@ def _of_commit(node: Node, group: ClassicGroup | EpochGroup, body: OffsetCommitR
         return _ACCEPTED
     if epoch < current.epoch:
         return stale
+    members = group.members.values()
+    held = {part for given in group.assignments.values() for part in (*given.assigned, *given.revoking)}
+    subscribed = {name for member in members for name in group.topics_of(member)}
+    is_searching = any(member.pattern and member.pattern not in group.matches for member in members)
     for known, parts in topics:
         assert known is not None
         for part in parts:
             partition = known.topic_id, part.partition_index
+            if partition not in held and known.name not in subscribed and not is_searching:
+                continue
             stored = node.broker.groups.offsets.fetch(group.group_id, known.name, *partition)
             offset = None if stored is None else stored.offset
             # `offsets` compares this position with the log.

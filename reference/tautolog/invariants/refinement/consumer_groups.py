@@ -9,7 +9,8 @@ request changes something. A record is processed in the trace when its offset is
 A member that gets no response sends its request again, with its old epoch. In the trace, it has got the response.
 
 All processes of a static member are one member of the model. The model assigns each partition, so it has one more
-member, which never sends a heartbeat: its target has the partitions to which nobody subscribes.
+member, which never sends a heartbeat: its target has the partitions to which nobody subscribes. A member
+with its current epoch may commit for one of those, as an administrator may for an empty group. The trace has neither.
 
 Each part begins with the steps that lead the model to an observed state of the group.
 """
@@ -24,7 +25,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, Assignment
+from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, NOTHING, Assignment
 from tautolog.invariants.refinement.groups import Kept, LogEnd
 from tautolog.invariants.refinement.lines import Line
 from tautolog.invariants.refinement.subjects import SubjectTrace
@@ -102,6 +103,13 @@ def _offsets(broker: Any, group: ConsumerGroup) -> dict[TopicIdPartition, Any]:
     }
 
 
+def _in_use(broker: Any, group: ConsumerGroup, offsets: dict[TopicIdPartition, int]) -> dict[TopicIdPartition, int]:
+    """Leave out the partitions that no member has, and to whose topic no member subscribes."""
+    held = {partition for given in group.assignments.values() for partition in (*given.assigned, *given.revoking)}
+    topics = {topic for member in group.members.values() for topic in group.topics_of(member)}
+    return {at: offset for at, offset in offsets.items() if at in held or broker.image.by_id[at[0]].name in topics}
+
+
 class ConsumerGroupsTrace:
     """The traces of one run."""
 
@@ -143,6 +151,8 @@ class ConsumerGroupsTrace:
         before, known.offsets = known.offsets, _offsets(broker, group)
         if before is not None and isinstance(message, OffsetCommitRequest) and message.group_id == group.group_id:
             committed = {at: new.offset for at, new in known.offsets.items() if before.get(at) is not new}
+            if message.generation_id_or_member_epoch == group.assignments.get(message.member_id, NOTHING).epoch:
+                committed = _in_use(broker, group, committed)
             if committed and message.generation_id_or_member_epoch >= 0:
                 events.append(Commit(*at, message.member_id, message.generation_id_or_member_epoch, committed))
 

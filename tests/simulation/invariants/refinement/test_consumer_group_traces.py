@@ -96,6 +96,14 @@ def test_group_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch, p
     assert found.reason.startswith(reason)
 
 
+def test_commit_for_a_topic_that_nobody_reads_is_no_step_of_the_model(monkeypatch):
+    group = Group(monkeypatch, ())
+    member = group.members[0]
+    member.epoch = member.request(member.epoch, (), subscribed_topic_names=[]).member_epoch
+    assert member.commit(2, 0, topic="orders") == 0
+    assert (group.validated().verdict, group.validated().reason) == ("holds", "")
+
+
 def conforming(seeds, profile):
     runs = {seed: run_seed(seed, profile, traced=True).traces.get("groups-848") for seed in seeds}
     found = {seed: validated(trace.decode().splitlines()) for seed, trace in runs.items() if trace is not None}

@@ -315,6 +315,47 @@ def test_commit_that_no_newer_epoch_can_mend_gets_a_final_error():
     assert (first.beat().error_code, first.commit(1, 0)) == (0, 0)
 
 
+def test_member_may_commit_for_a_topic_that_nobody_in_its_group_reads():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    first.beat()
+    old = first.epoch
+    settle(first, second)
+    assert first.commit(5, 0, topic="u", epoch=old) == ErrorCode.STALE_MEMBER_EPOCH
+    assert first.commit(6, 0, topic="u") == 0
+    assert world.groups.offsets.fetch("g", "u", bytes(16), 0).offset == 6
+
+
+@pytest.mark.parametrize(
+    "subscription",
+    [
+        {"subscribed_topic_names": ["t", "u"]},
+        pytest.param(
+            {"subscribed_topic_regex": "u"}, marks=pytest.mark.skipif(not patterns.AVAILABLE, reason="needs google-re2")
+        ),
+    ],
+    ids=["name", "unresolved pattern"],
+)
+def test_subscription_alone_keeps_other_members_from_committing(subscription):
+    world = world_of(settings={"group.consumer.assignment.interval.ms": "10000"})
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t", **subscription)
+    first.beat()
+    second.beat()
+    assert not second.owned
+    assert first.commit(6, 0, topic="u") == ErrorCode.UNKNOWN_MEMBER_ID
+
+
+def test_partition_of_a_former_subscription_is_free_only_after_its_revocation():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "u")
+    settle(first, second)
+    second.request(second.epoch, second.owned, subscribed_topic_names=[])
+    first.beat()
+    assert first.commit(6, 0, topic="u") == ErrorCode.UNKNOWN_MEMBER_ID
+    second.request(second.epoch, ())
+    assert first.commit(6, 0, topic="u") == 0
+
+
 def test_lost_partition_does_not_refuse_the_other_offsets_of_a_commit():
     world = world_of()
     first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")

@@ -23,6 +23,7 @@ from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.record import Pair
+from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
 
@@ -59,9 +60,16 @@ class ConsumerGroup(ExclusiveGroup):
     def is_subscribed(self, topic: str) -> bool:
         return topic in self.topics or any(topic in self.matches.get(one, ()) for one in self.patterns)
 
+    def is_unread(self, topic: str, partition: TopicIdPartition) -> bool:
+        """Whether no member subscribes to a topic, or still has this partition of it."""
+        return partition not in self.in_use and self._knows_its_topics() and not self.is_subscribed(topic)
+
+    def _knows_its_topics(self) -> bool:
+        return self.patterns.keys() <= self.matches.keys()
+
     def offsets_can_expire(self) -> bool:
         """Offsets do not expire while the topics of a regular expression are unknown."""
-        return self.patterns.keys() <= self.matches.keys()
+        return self._knows_its_topics()
 
     def _count(self, member: Subscription, step: int) -> None:
         super()._count(member, step)

@@ -24,7 +24,6 @@ from tautolog.core.coordinator.partitioned import unlink
 from tautolog.core.groups.assignors import Readers, Target, assign_shared
 from tautolog.core.groups.epoch_member import LEFT, NOTHING, Subscription, by_topic
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, HeartbeatSteps, Refused
-from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.records import too_long
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.partitions import SharePartitions
@@ -62,11 +61,9 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         groups: Groups,
         journal: Journal,
         states: ShareStates,
-        open_offsets: OpenOffsets,
     ) -> None:
         super().__init__(runtime, metadata, config, groups, journal)
         self._states = states
-        self._open_offsets = open_offsets
         self._asked: dict[ShareGroup, set[TopicIdPartition]] = {}  # partitions whose initialization has no answer yet
         self._groups_of: dict[bytes, dict[str, None]] = {}  # by topic id
         self._orphans = Backlog(runtime, "the removal of share-partitions", self._remove_orphans, journal.reload)
@@ -105,11 +102,8 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         self._check_coordinator(body.group_id)
 
     def new_group(self, group_id: str) -> ShareGroup | None:
-        """A group without members that is not yet in the coordinator's table, or None if the id is in use.
-
-        The offsets of an open transaction will belong to a group of another type.
-        """
-        if group_id in self._groups or self._open_offsets.of_group(group_id):
+        """A group without members that is not yet in the coordinator's table, or None if the id is in use."""
+        if group_id in self._groups:
             return None
         return ShareGroup(group_id, self._runtime.without)
 

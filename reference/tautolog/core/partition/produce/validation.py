@@ -260,32 +260,28 @@ def _parsing(body: Buffer, batch: Batch, config: LogConfig, now_ms: int, *, limi
     earliest = now_ms - config.message_timestamp_before_max_ms
     latest = now_ms + config.message_timestamp_after_max_ms
     keyed, bounded = config.compacts, config.message_timestamp_type != "LogAppendTime"
-    without_key: list[tuple[int, str]] = []
-    outside: list[tuple[int, str]] = []
+    errors: list[tuple[int, str]] = []
+    code = ErrorCode.INVALID_RECORD  # as in Kafka, one wrong timestamp decides the error of the batch
     newest = NO_TIMESTAMP
     try:
         for index, (start, _, delta, _, _, _, key_end, *_) in enumerate(all_fields(body, batch)):
             if limited and read_varint(body, start)[0] > config.max_decompressed_message_bytes:
                 return _INVALID
-            if keyed and key_end < 0 and len(without_key) < _MOST_ERRORS:
-                without_key.append((index, "A record of a compacted topic needs a key"))
             timestamp = wrapped(batch.base_timestamp + delta)
             newest = max(newest, timestamp)
-            if (
-                not earliest <= timestamp <= latest
-                and bounded
-                and timestamp != NO_TIMESTAMP
-                and len(outside) < _MOST_ERRORS
-            ):
-                outside.append((index, f"Timestamp {timestamp} is not within [{earliest}, {latest}]"))
+            if keyed and key_end < 0:
+                if len(errors) < _MOST_ERRORS:
+                    errors.append((index, "A record of a compacted topic needs a key"))
+            elif not earliest <= timestamp <= latest and bounded and timestamp != NO_TIMESTAMP:
+                code = ErrorCode.INVALID_TIMESTAMP
+                if len(errors) < _MOST_ERRORS:
+                    errors.append((index, f"Timestamp {timestamp} is not within [{earliest}, {latest}]"))
             if index & 0xFF == 0xFF:
                 yield 0x100 * 2 * ENTRY
     except RecordsError:
         return _INVALID
     yield (batch.record_count & 0xFF) * 2 * ENTRY
-    if without_key:
-        return _named(ErrorCode.INVALID_RECORD, without_key)
-    return _named(ErrorCode.INVALID_TIMESTAMP, outside) if outside else newest
+    return _named(code, errors) if errors else newest
 
 
 def _named(code: ErrorCode, record_errors: list[tuple[int, str]]) -> InvalidBatch:
