@@ -14,6 +14,7 @@ import pytest
 
 from support.command import command
 from support.servers import apache_kafka
+from tautolog.experiments.systems.kafka import download
 from tautolog.testing import ExternalKafka, KafkaMachine
 
 pytestmark = [
@@ -56,6 +57,16 @@ def test_aborted_offsets_make_the_java_producer_hang_as_the_bug_report_says(work
         java = ["java", "-cp", f"{apache_kafka.cache_of('4.4.0')}/*", "AbortedOffsets.java", kafka.bootstrap]
         program = subprocess.run(java, cwd=folder, stdout=subprocess.PIPE, text=True, check=False)
     assert printed in program.stdout.splitlines()
+
+
+@pytest.mark.parametrize(("name", "program"), [("fenced_producer", "FencedProducer"), ("late_batch", "LateBatch")])
+def test_valid_transaction_fails_as_the_bug_report_says(name, program, tmp_path):
+    folder = Path(__file__).parents[2] / "examples" / "found_bugs" / name
+    assert download("3.9.1") is None
+    with apache_kafka.running("4.4.0", tmp_path, brokers=1) as kafka:
+        java = ["java", "-cp", f"{apache_kafka.cache_of('3.9.1')}/*", f"{program}.java", kafka.bootstrap]
+        printed = subprocess.run(java, cwd=folder, stdout=subprocess.PIPE, text=True, check=True).stdout
+    assert f"```text\n{printed}```" in (folder / "README.md").read_text(encoding="utf-8"), printed
 
 
 def test_late_end_of_a_transaction_is_found_with_an_address_alone(tmp_path):
