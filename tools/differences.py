@@ -454,38 +454,44 @@ OTHERS: dict[str, list[Other]] = {
         Other("Broker loggers", "one, named `root`", "one for each class", Why.MISSING),
     ],
 }
-"""Heading -> differences."""
+"""By subject. The page groups them by reason."""
+
+UNUSUAL = {
+    "Produce without records (null)",
+    "One partition twice in a Produce request",
+    "The cleaner removes all records from a segment's last batch",
+    "The cleaner removes all records from the first batch of a leader epoch",
+    "A peer without ClusterAction on the controller listener",
+    "A request to describe groups or transactions lists the same one twice",
+    "A member sends a second JoinGroup or SyncGroup, or leaves",
+    "A JoinGroup names one protocol twice",
+    "A record in `__consumer_offsets` has a later version",
+    "WriteShareGroupState with a later epoch",
+    "A node sends a quorum epoch that is 2^30 or more and is not the next epoch",
+    "DescribeConfigs has more than four identical entries",
+    "AlterConfigs names a resource twice",
+}
+"""The page leaves out these cases, because no ordinary client or operator meets them."""
 
 HEAD = """# Differences from Apache Kafka
 
 If a program works with Apache Kafka 4.4.0 and not with Tautolog, or the reverse, look for its case here. Missing
 details are under [Not built](#not-built), and missing features in [Compatibility](compatibility.md#features).
 
-Each difference has a reason: Kafka loses data, hangs or stops there, or the difference protects security, a proved
-guarantee, a limit, or the users of earlier releases.
-
-The tables leave out two kinds of differences, which matter only to a program that expects one exact response:
-
-- An invalid request, such as a batch with an unknown codec, can get a specific error where Kafka returns UNKNOWN_SERVER_ERROR.
-- While a coordinator loads, a leader changes or a topic is deleted, a request can get a different retriable error than in Kafka, or succeed.
-
-`python -m tools` generates the page from `tools/differences.py` and `tests/conformance/differences.py`, which include these cases too.
+The page leaves out requests that no client library sends, and the choice among retriable errors. `python -m tools`
+generates it from `tools/differences.py` and `tests/conformance/differences.py`, which have those cases too.
 """
 
-RECORDED = """
-## Other differences
-
-The tests replay conversations recorded against Apache Kafka, and find these differences.
-"""
-
-WITHOUT_ROW = (Why.INVALID, Why.ALSO, Why.MISSING)
-"""A correct client does not notice the first two, and the last one has a section of its own."""
-
-NOT_BUILT = """
-## Not built
-
-Tautolog lacks these details of Kafka's behaviour, for none of the reasons above.
-"""
+HEADINGS = {
+    Why.LOSS: "Where Tautolog keeps more records",
+    Why.HANG: "Where Kafka hangs or stops",
+    Why.GUARANTEE: "For a proved guarantee",
+    Why.SECURITY: "For security",
+    Why.LIMIT: "Limits",
+    Why.RELEASE: "As in earlier releases",
+    Why.MISSING: "Not built",
+}
+"""A correct client does not notice the differences that have another reason."""
 
 COLUMNS = ("case", "Tautolog", "Apache Kafka")
 
@@ -497,14 +503,10 @@ def _recorded(why: Why) -> str:
 
 def render() -> str:
     """Return the page."""
+    others = [other for of_subject in OTHERS.values() for other in of_subject]
+    assert {other.case for other in others} >= UNUSUAL, "a case was reworded"
     parts = [HEAD]
-    for heading, others in OTHERS.items():
-        rows = [other for other in others if other.why not in WITHOUT_ROW]
-        parts += [f"## {heading}", table((*COLUMNS, "why"), rows)]
-    parts.append(RECORDED)
-    for why in Why:
-        if why not in WITHOUT_ROW and (recorded := _recorded(why)):
-            parts += [f"### Reason: {why}", recorded]
-    missing = [one[:3] for others in OTHERS.values() for one in others if one.why is Why.MISSING]
-    parts += [NOT_BUILT, table(COLUMNS, missing), _recorded(Why.MISSING)]
-    return "\n\n".join(part.strip() for part in parts) + "\n"
+    for why, heading in HEADINGS.items():
+        rows = [other[:3] for other in others if other.why is why and other.case not in UNUSUAL]
+        parts += [f"## {heading}", table(COLUMNS, rows), _recorded(why)]
+    return "\n\n".join(part.strip() for part in parts if part) + "\n"
