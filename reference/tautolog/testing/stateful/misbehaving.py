@@ -1,7 +1,8 @@
 """Clients that send what no client library would: requests that are repeated, stale, out of order or invalid.
 
-They are the operators of `swarm`, and each works on its own topics and groups. Most know the error that each of their
-requests must get. The others leave that to the checks inside the brokers, which know the state that a request meets.
+They are the operators of `swarm`, and each works on its own topics and groups. `accept_loss` does not cover those.
+They use any version of an API. Most know the error that each of their requests must get. The others leave that to the
+checks inside the brokers, which know the state that a request meets.
 
 They look into the brokers to aim their requests, so only the simulator has them.
 

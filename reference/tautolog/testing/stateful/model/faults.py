@@ -2,6 +2,19 @@
 
 A fault counts from its beginning until the cluster is whole again. On real brokers each fault may explain everything,
 because the test knows neither their settings nor what its functions do to them.
+
+Among several simulated brokers, any fault but those of `_LEAVE_NO_STALE_BROKER` can leave a *stale* broker: a deposed
+leader or coordinator that still responds. The simulator excuses these observations:
+
+* OFFSET_OUT_OF_RANGE, if retention or a deletion may have passed the position, if a stale leader may lack it, or after
+  `wipe` or the loss of unsynced writes.
+* A `read` that misses a record which a consumer has got, beyond the end that a stale leader has reported.
+* An old offset from `committed`, if the coordinator may be stale.
+* A tombstone that a consumer misses, after any fault but those of `OF_CLIENTS`. Tombstones are assumed to expire only
+  if the test has set `delete.retention.ms`.
+* A record or an offset that expires `CLOCK_JUMP_MS` early, while a clock is ahead, or if it was written while a clock
+  was behind. What is written after such a fault has no excuse.
+* An offset that expires after `offsets.retention.minutes`, if its group was empty, or no member read its topic.
 """
 
 from __future__ import annotations

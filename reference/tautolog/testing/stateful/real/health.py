@@ -2,6 +2,10 @@
 
 Clients retry, so a broker that is slow or dead looks like one that makes no progress, and only after minutes. The connections know
 more. One failure proves nothing, because a broker may be collecting garbage; a diagnosis needs an unbroken series of them.
+
+A run ends without a verdict if a broker needs a second for a round trip, lets one API time out for 20 s, throttles one
+wait for 90 s, or is silent for 40 s without a fault (90 s after its start). It also does if work stays unfinished after
+requests have timed out during 15 s of the last minute.
 """
 
 from __future__ import annotations

@@ -103,7 +103,11 @@ class Totals:
         return self.findings[before:]
 
     def _without_repeated_cause(self, example: Example) -> Example:
-        """One defect in a step that most tests have is one violation, and says nothing about their subjects."""
+        """One defect in a step that most tests have is one violation, and says nothing about their subjects.
+
+        If the first test with that step is skipped, and `--known` expects it to be violated, the others keep their
+        recorded `not tested`. Only a whole pass shows whether the defect is still the same.
+        """
         if example.failure is None or example.test is None:
             return example
         cause, sharing = wording(example.failure.finding), _tests_with_the_failed_step(example)
