@@ -15,7 +15,7 @@ from support.sizes import size
 from tautolog.worker.handling import limits
 from tautolog.worker.handling.limits import ConcurrencyLimit, RateLimit
 from tautolog.worker.handling.scheduler import Scheduler
-from tautolog.worker.handling.waiting import TURN_SECONDS
+from tautolog.worker.handling.waiting import TURN_SECONDS, WaitingJobs
 
 
 @attrs.define(eq=False)
@@ -153,6 +153,21 @@ def test_quick_jobs_of_a_partition_share_its_turn():
         order.append(scheduler.popleft().partition)
         now += TURN_SECONDS / 24.5
     assert [len(list(turn)) for _, turn in groupby(order)] == [25] * 8
+
+
+@drawn(size(50, 1000))
+def test_first_attempts_of_a_partition_start_with_the_lowest_offset(draws):
+    jobs, partition = WaitingJobs(1, lambda: 0.0), Partition(Topic("orders"))
+    unused, waiting = list(range(40)), set()
+    while unused or waiting:
+        if unused and (not waiting or draws.below(3)):
+            offset = unused.pop(draws.below(min(len(unused), 4)))
+            waiting.add(offset)
+            jobs.append(Job(partition, offset=offset))
+        else:
+            assert jobs.popleft().offset == min(waiting)
+            waiting.remove(min(waiting))
+        assert jobs.has_next == bool(waiting)
 
 
 class Model:

@@ -12,7 +12,6 @@ tasks. So the retries also pause for as long as they have used the tasks, but on
 
 from __future__ import annotations
 
-import itertools
 import math
 from collections import deque
 from collections.abc import Callable
@@ -26,14 +25,20 @@ between two saves, and each of them may cost a transaction."""
 
 
 class _Queue:
-    """A heap of the first attempts or of the retries of a partition. No two jobs have the same number."""
+    """The first attempts or the retries of a partition.
 
-    __slots__ = ("has_retries", "jobs", "partition")
+    Most first attempts arrive in the order of their offsets. A heap for all would slow down quick handlers, so
+    `late` has only those that arrive after a higher offset. `in_order` has the others, up to `highest`, or the retries.
+    """
+
+    __slots__ = ("has_retries", "highest", "in_order", "late", "partition")
 
     def __init__(self, partition: Assigned, *, has_retries: bool) -> None:
         self.partition = partition
         self.has_retries = has_retries
-        self.jobs: list[tuple[int, Job]] = []
+        self.in_order: deque[Job] = deque()
+        self.highest = -1
+        self.late: list[tuple[int, Job]] = []
 
 
 class WaitingJobs:
@@ -46,12 +51,12 @@ class WaitingJobs:
 
     def __init__(self, tasks: int, clock: Callable[[], float]) -> None:
         self.has_next = False
+        self._count = 0
         self._tasks = tasks
         self._clock = clock
         self._first_attempts: dict[Assigned, _Queue] = {}
         self._retries: dict[Assigned, _Queue] = {}
-        self._arrivals = itertools.count()
-        self._current: _Queue | None = None
+        self._current: _Queue | None = None  # only this queue may be empty
         self._next: deque[_Queue] = deque()
         self._turn_ends = -math.inf
         self._running_retries: dict[Job, float] = {}  # with the time of their start
@@ -59,32 +64,38 @@ class WaitingJobs:
 
     def append(self, job: Job) -> None:
         partition = job.partition
-        number = job.messages[0].offset
-        queues = self._first_attempts
-        if number in partition.pending:
-            number = next(self._arrivals)
-            queues = self._retries
-        queue = queues.get(partition)
-        if queue is None:
-            queue = queues[partition] = _Queue(partition, has_retries=queues is self._retries)
-            self._next.append(queue)
-            if not self.has_next:  # no job has waited for the earlier retries
-                self._pause_ends = -math.inf
+        offset = job.messages[0].offset
+        if offset in partition.pending:
+            queue = self._retries.get(partition) or self._add_queue(partition, has_retries=True)
+            queue.in_order.append(job)
+        else:
+            queue = self._first_attempts.get(partition) or self._add_queue(partition, has_retries=False)
+            if offset > queue.highest:
+                queue.highest = offset
+                queue.in_order.append(job)
+            else:
+                heappush(queue.late, (offset, job))
+        if not self._count:
             self.has_next = True
-        heappush(queue.jobs, (number, job))
+            self._pause_ends = -math.inf  # no job has waited for the earlier retries
+        self._count += 1
 
     def popleft(self) -> Job:
         """Take the job that starts next."""
         now = self._clock()
         queue = self._current
-        if queue is None or now >= self._turn_ends:
+        if queue is None or now >= self._turn_ends or not (queue.in_order or queue.late):
             queue = self._begin_turn(now)
-        _, job = heappop(queue.jobs)
+        late, in_order = queue.late, queue.in_order
+        if late and (not in_order or late[0][0] < in_order[0].messages[0].offset):
+            _, job = heappop(late)
+        else:
+            job = in_order.popleft()
         if queue.has_retries:
             self._running_retries[job] = now
-        if not queue.jobs:
-            self._forget(queue)
-            self._current = None
+        self._count -= 1
+        if not self._count:
+            self.has_next = False
         return job
 
     def ended(self, job: Job) -> None:
@@ -99,8 +110,16 @@ class WaitingJobs:
         self._end_turn()
         for queue in self._next:
             if queue.partition.revoked:
+                self._count -= len(queue.in_order) + len(queue.late)
                 self._forget(queue)
         self._next = deque(queue for queue in self._next if not queue.partition.revoked)
+        self.has_next = self._count > 0
+
+    def _add_queue(self, partition: Assigned, *, has_retries: bool) -> _Queue:
+        queues = self._retries if has_retries else self._first_attempts
+        queue = queues[partition] = _Queue(partition, has_retries=has_retries)
+        self._next.append(queue)
+        return queue
 
     def _begin_turn(self, now: float) -> _Queue:
         self._end_turn()
@@ -112,11 +131,14 @@ class WaitingJobs:
         return self._current
 
     def _end_turn(self) -> None:
-        if self._current is not None:
-            self._next.append(self._current)
-            self._current = None
+        if (queue := self._current) is None:
+            return
+        self._current = None
+        if queue.in_order or queue.late:
+            self._next.append(queue)
+        else:
+            self._forget(queue)
 
     def _forget(self, queue: _Queue) -> None:
         queues = self._retries if queue.has_retries else self._first_attempts
         del queues[queue.partition]
-        self.has_next = bool(self._first_attempts or self._retries)
