@@ -1,6 +1,9 @@
 """`concurrency=` and `rate=` of one handler. The scheduler asks them before it gives out a job, so no task waits here.
 
 They last for a whole run of the worker, because the long handlers of one membership run on beside the next one.
+
+Each call of the handler counts once against `rate=`, even a probe or a batch. A message that never reaches the handler
+does not count, but still waits for its turn.
 """
 
 from __future__ import annotations

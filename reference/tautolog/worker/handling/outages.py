@@ -11,6 +11,7 @@ The worker cannot tell an outage from many messages for one dead URL. Three rule
 * Only the first failure of a job counts as a failure in a row.
 
 A held job is an unfinished job with a timer, like one before a retry. So it occupies no task, and ends with its partition.
+The next owner tries it again, and its waiting time starts again.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A child has one attempt at a time. So its end fails only that attempt, and a cancelled attempt can be ended with its process. Python's
 `ProcessPoolExecutor` can do neither: one crash fails all its calls.
+
+Exceptions work as in any handler, and one that cannot be pickled keeps its name and message. The wait for a free child
+does not count against `timeout=`. After Ctrl-C or SIGTERM, the children finish their attempts.
 """
 
 from __future__ import annotations
