@@ -473,7 +473,8 @@ def main() -> None:
         names = [name for row in chosen for name in row.titles]
         if postgresql and any(name.startswith(("inbox", "outbox")) or name.endswith("postgresql") for name in names):
             servers.enter_context(postgresql)
-        fill(broker.bootstrap, options.messages)
+        have_own_topics = all(name.startswith(("live", "keys", "retries", "rejects")) for name in names)
+        fill(broker.bootstrap, 1 if have_own_topics else options.messages)
         Table(options, ["messages/s", "per CPU second"]).describe(chosen, broker.bootstrap, options.messages)
         for row in chosen if options.profile else ():
             profile(row, partial(row.measure, broker.bootstrap, options.messages))
