@@ -15,13 +15,13 @@ from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.drawing.themes import APIS
 from tautolog.testing.compare.playing import Pace, Played, Player
 from tautolog.testing.compare.requests import Request
-from tautolog.testing.compare.script import LONGEST_SECONDS, Script
+from tautolog.testing.compare.script import Script
 from tautolog.testing.compare.sides.brokers import Side
 from tautolog.testing.compare.sides.client import Client
 from tautolog.testing.compare.sides.offer import discover, require_life
 
 QUICK: Final = Pace(pause=0, retries=1.5, response=5)
-REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=3, response=8))
+REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=15, response=10))
 """A difference counts only if it returns at each of these paces, so that a race with the test is none."""
 _REFERENCE: Final = threading.Lock()
 """The simulator was not made for threads, and one at a time loses nothing under Python's own lock."""
@@ -32,7 +32,7 @@ class BrokerComparison:
 
     def __init__(self, brokers: Side, max_versions: Mapping[str, int | None] | None = None) -> None:
         self._brokers = brokers
-        self.offer, self._layout = discover(brokers, APIS, max_versions or {})
+        self.offer, self.layout = discover(brokers, APIS, max_versions or {})
         self.stopping = threading.Event()
         """If it is set, each example ends at once, and still cleans up."""
         self.left: list[str] = []
@@ -58,8 +58,8 @@ class BrokerComparison:
         if has_used_ids:
             with suppress(IndexError):
                 used_prefix = self._used_ids.pop()
-        client = Client(self._brokers, self._layout, used_prefix)
-        end_ms = self._brokers.wall_ms() + 1000 * LONGEST_SECONDS
+        client = Client(self._brokers, self.layout, used_prefix)
+        end_ms = self._brokers.wall_ms() + 1000 * script.longest_seconds
         player = Player(script, client, pace, known, lambda: self.stopping.is_set() or self._brokers.wall_ms() > end_ms)
         played = player.played
         try:

@@ -230,6 +230,6 @@ def _word(field: str, value: Any) -> str:
         return str(value).lower()
     if value in _EMPTY:
         return "empty"
-    if value == -1 or (field.endswith("state") and str(value).isalpha()):
+    if value == -1 or (field.endswith(("state", "source")) and str(value).isalpha()):
         return str(value)
     return "a value"

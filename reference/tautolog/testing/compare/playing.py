@@ -62,7 +62,7 @@ class Played:
 
 
 class Player:
-    """Plays one script. It ends early when `is_over` says so. A barrier hardly waits for a difference that is `known`."""
+    """Plays one script, or stops when `is_over` says so. A barrier hardly waits for a difference that is `known`."""
 
     def __init__(
         self, script: Script, client: Client, pace: Pace, known: Container[str], is_over: Callable[[], bool]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import struct
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -123,7 +124,7 @@ def read(text: str) -> tuple[str, list[Request]]:
         for request in requests:
             _check(request)
         return str(content["difference"]), requests
-    except (LookupError, TypeError, AttributeError, ProtocolError, RecordsError) as error:
+    except (LookupError, TypeError, AttributeError, ProtocolError, RecordsError, struct.error) as error:
         raise ValueError(f"it is not the file of a difference ({error!r})") from None
 
 
@@ -131,6 +132,8 @@ def _check(request: Request) -> None:
     """An edited file must not make the run touch what belongs to others."""
     if request.api not in APIS:
         raise ValueError(f"the comparison does not send {request.api!r}")
+    if request.api == "elect_leaders" and request.values.get("topic_partitions") is None:
+        raise ValueError("ElectLeaders without partitions would concern all topics")
     fields = ("name", "topic", "topic_name", "topic_names", "group_id", "groups_names", "transactional_id")
     names = list(find(request.values, *fields, "resource_name", "entity_name")) if request.is_change else []
     protocols = list(find(request.values.get("protocols"), "name"))

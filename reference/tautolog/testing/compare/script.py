@@ -1,4 +1,4 @@
-"""The first phase of an example: its steps go to a new reference, which says what each response is, and when it comes."""
+"""The first phase of an example: a new reference says what each response is, and when it comes."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tautolog.testing.compare.sides.client import Client, Pending
 from tautolog.testing.compare.sides.offer import Offer, layout_of, start_coordinators
 from tautolog.testing.compare.sides.reference import Reference
 
-LONGEST_SECONDS: Final = 25
-"""No example lasts longer on either side, because a share group's lock on a record ends after 30 seconds."""
+_LONGEST_SECONDS: Final = {"share_fetch": 25, "consumer_group_heartbeat": 40, "share_group_heartbeat": 40, "": 100}
+"""By the APIs of an example. It must end before the lock on a record, a session or a transaction times out."""
 _RESPONSE_SECONDS: Final = 0.3
 """A request without a response after this time waits for another one."""
 _SETTLING_SECONDS: Final = 0.04
@@ -52,6 +52,11 @@ class Script:
         """All that `rehearse` needs to write this script again, without the generator."""
         return [exchange.request for exchange in self.exchanges if exchange.request.purpose != "barrier"]
 
+    @property
+    def longest_seconds(self) -> int:
+        """How long the target may take for it."""
+        return min(_LONGEST_SECONDS.get(api, _LONGEST_SECONDS[""]) for api in ("", *(step.api for step in self.steps)))
+
     def until(self, index: int) -> Script:
         """The part up to the step that ends the request with this index."""
         exchange = self.exchanges[index]
@@ -82,7 +87,7 @@ class _Rehearsal:
         self._has_coordinators = False
 
     def run(self, steps: Callable[[ExampleState], Iterable[DrawnStep | Request]]) -> Script:
-        end_ms = self._reference.now_ms + 1000 * LONGEST_SECONDS
+        end_ms = self._reference.now_ms + 1000 * min(_LONGEST_SECONDS.values())
         for step in steps(self._state):
             if self._can_take(step) and self._reference.now_ms < end_ms:
                 self._take(step)

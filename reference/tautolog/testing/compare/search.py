@@ -72,6 +72,7 @@ class Search:
                 self._turn(_TURN_SECONDS, on_turn)
             self.phase = "shrinking"
             end = time.monotonic() + max(_MIN_SHRINKING_SECONDS, seconds / 2)
+            self._turn(0, on_turn)
             while self._tasks and time.monotonic() < end:
                 self._turn(_TURN_SECONDS, on_turn)
         finally:
@@ -101,10 +102,12 @@ class Search:
             self._submit(shrinker.run, partial(self._shrunk, finding))
 
     def _needs_shrinking(self, finding: RepeatedDifference) -> bool:
-        """A known one is shrunk only to learn what to avoid."""
+        """The search learns from one that parts the states what to avoid. The others can wait until its time is over."""
         if finding.is_shrunk or finding in self._shrinkers or finding.kind == Kind.MINOR:
             return False
-        return not self._is_known(finding.name) or finding.seen.difference.parts_states
+        if self.phase == "comparing":
+            return finding.seen.difference.parts_states
+        return not self._is_known(finding.name)
 
     def _begin(self, script: Script) -> None:
         self.playing.append(script)
@@ -158,7 +161,8 @@ class Search:
         finding.played = self._shrinkers.pop(finding).best
         finding.is_shrunk = True
         for other in self.findings.values():  # the same few requests often show several differences
-            if self._needs_shrinking(other) and finding.played.first(other.name):
+            is_open = not other.is_shrunk and other not in self._shrinkers and other.kind != Kind.MINOR
+            if is_open and finding.played.first(other.name):
                 other.played = finding.played
                 other.is_shrunk = True
         if finding.played.parted_by is not None:

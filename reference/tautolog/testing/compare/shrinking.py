@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeVar
 
-from tautolog.testing.compare.comparison import BrokerComparison
+from tautolog.testing.compare.comparison import REPEATS, BrokerComparison
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import Choices
 from tautolog.testing.compare.drawing.draw import DrawnStep
@@ -36,11 +36,11 @@ def remove_parts(items: Sequence[_Item], works: Callable[[list[_Item]], bool]) -
 class Shrinker:
     """`best` is the smallest run so far that shows the difference with this `name`."""
 
-    def __init__(self, comparison: BrokerComparison, played: Played, name: str, known: Container[str]) -> None:
+    def __init__(self, comparison: BrokerComparison, played: Played, name: str, known: Iterable[str]) -> None:
         self.best = played
         self._comparison = comparison
         self._name = name
-        self._known = known
+        self._others = set(known) - {name}
         self._tries = 0
 
     @property
@@ -55,6 +55,16 @@ class Shrinker:
 
     def run(self) -> None:
         """Shrink until nothing more can go, or until the comparison stops."""
+        original = self.best
+        self._shrink()
+        if self.best is not original and not self._comparison.stopping.is_set():
+            # At the quick pace of the tries, a race can look like the difference.
+            script = self.best.script.until(self._seen.exchange)
+            has_returned = self._comparison.play(script, REPEATS[0], self._others).first(self._name) is not None
+            if not has_returned and not self._comparison.stopping.is_set():
+                self.best = original
+
+    def _shrink(self) -> None:
         steps = self._steps
         self._try([step for step in steps[:-1] if not is_read(step.api) or step.client == "session"] + steps[-1:])
         self._try([*map(_plain, self._steps[:-1]), self._steps[-1]])
@@ -104,7 +114,7 @@ class Shrinker:
         candidates = [exchange.expected for exchange in script.exchanges if exchange.request.api == wanted.request.api]
         if not any(error == "NONE" or error in errors_of(expected) for expected in candidates):
             return False  # the target need not be asked
-        played = self._comparison.play(script, _PACE, self._known)
+        played = self._comparison.play(script, _PACE, self._others)
         seen = played.first(self._name)
         if seen is None or (seen.difference.kind == Kind.MINOR and wanted.kind != Kind.MINOR):
             return False

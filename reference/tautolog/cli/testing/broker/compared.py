@@ -44,7 +44,7 @@ def is_known(name: str, known: Sequence[str]) -> bool:
 
 
 def save(finding: RepeatedDifference, stem: Path, command: str, known: Sequence[str] = ()) -> Cause:
-    """Write the report and the requests of a finding. `command` is the beginning of a line that tests the same Kafka."""
+    """Write the report and the requests of a finding. `command` begins a line that tests the same Kafka."""
     text, steps = stem.with_name(f"{stem.name}.txt"), stem.with_name(f"{stem.name}.json")
     repeat = f"{command} {shlex.join(['--replay', str(steps)])}"
     runs.write(text, report.text_of(finding, repeat).encode())
@@ -97,8 +97,11 @@ class Compared:
 
     def lines(self) -> Iterator[str]:
         """The mildest first, so that the failures stay on the screen."""
-        for entry, examples in sorted(self._search.allowed.items(), key=lambda item: (item[0].status, item[0].name)):
-            if entry.status != Status.LEGAL or entry.ends_example:
+        allowed = sorted(self._search.allowed.items(), key=lambda item: (item[0].status, item[0].name))
+        if legal := [f"{entry.name} ({examples})" for entry, examples in allowed if entry.status == Status.LEGAL]:
+            yield f"{Status.LEGAL}, with the number of examples: {', '.join(legal)}"
+        for entry, examples in allowed:
+            if entry.status != Status.LEGAL:
                 yield f"{entry.status}, in {count(examples, 'example')}: {entry.reason}"
         for text in self._known_but_not_shown():
             yield f"a known difference did not show: {text}"

@@ -174,7 +174,7 @@ class Run:
                 tests = [test for test in tests if test.name != totals.tests[0].name]
             is_alive = self._run_tests(tests, totals)
             if is_alive and compares:
-                self._compare(seconds, seed, known.differences)
+                self._compare(seconds, seed, known.differences, totals)
             elif is_alive and seconds:
                 try:
                     self._run_examples(seconds, seed, totals, jobs, dask)
@@ -284,9 +284,10 @@ class Run:
         self._on_turn()
         return BrokerComparison(SocketBrokers(self._target), self._target.max_versions)
 
-    def _compare(self, seconds: float, seed: int, known: Sequence[str]) -> None:
+    def _compare(self, seconds: float, seed: int, known: Sequence[str], totals: Totals) -> None:
         assert isinstance(self._target, ExternalKafka)
         search = self._search = Search(self._comparison(), seed, partial(compared.is_known, known=known))
+        totals.advertised.update(search.comparison.layout.advertised)
         announced: set[str] = set()
 
         def on_turn() -> None:
@@ -307,7 +308,7 @@ class Run:
             raise
         if self._target.keep_topics:
             search.keep_topics()
-        if not search.counts["examples"] > search.counts["ended early"] and not search.findings:
+        if search.counts["examples"] == search.counts["ended early"] and not search.findings:
             raise UnusableKafkaError("each example of the comparison has ended early, so it has tested too little")
 
     def _repeat_difference(self, path: Path, text: str, tries: int, seconds: float) -> int:

@@ -108,9 +108,9 @@ class Draw:
         """True once in so many times."""
         return bool(self(*[False] * (times - 1), True))  # noqa: FBT003  # the values to choose from
 
-    def several(self, item: Callable[[], Any], *, is_single: bool = False) -> list[Any]:
+    def several(self, item: Callable[[], Any]) -> list[Any]:
         """A few different items. With several brokers there is one, because each could belong to another broker."""
-        if is_single or (self.offer.brokers > 1 and self.api not in {"metadata", "create_topics", "delete_topics"}):
+        if self.offer.brokers > 1 and self.api not in {"metadata", "create_topics", "delete_topics"}:
             return [item()]
         return list(dict.fromkeys([item() for _ in range(self(1, 1, 1, 2, 3, unusual=[5]))]))
 

@@ -31,7 +31,8 @@ THEMES: Final = {
     "sessions": [
         _WRITER,
         Actions(4, "session", "fetch " * 9 + "again"),
-        Actions(1, "waiter admin", "fetch"),
+        Actions(1, "waiter", "fetch"),
+        Actions(1, "admin", "fetch delete_records"),
     ],
     "idempotence": [
         Actions(5, "idempotent-1 idempotent-1 idempotent-2", "produce " * 9 + "again again again init_producer_id"),
@@ -44,7 +45,8 @@ THEMES: Final = {
             "produce produce produce end_txn end_txn txn_offset_commit again " * 3
             + "add_partitions_to_txn add_partitions_to_txn add_offsets_to_txn init_producer_id init_producer_id",
         ),
-        Actions(3, "reader", "fetch fetch fetch list_offsets list_offsets offset_fetch offset_fetch"),
+        Actions(2, "reader", "fetch fetch list_offsets list_offsets offset_fetch offset_fetch"),
+        Actions(1, "reader reader waiter", "fetch"),
         Actions(1, "admin", "describe_producers describe_transactions list_transactions delete_records"),
     ],
     "topics": [
@@ -59,7 +61,7 @@ THEMES: Final = {
         Actions(
             7,
             "classic-1 classic-1 classic-1 classic-2 classic-2 classic-3",
-            "join_group join_group sync_group heartbeat heartbeat heartbeat offset_commit offset_commit leave_group again",
+            "join_group heartbeat offset_commit " * 2 + "heartbeat sync_group leave_group again",
         ),
         Actions(2, "admin", f"describe_groups describe_groups leave_group {_OFFSETS}"),
     ],
@@ -146,6 +148,8 @@ def steps(state: ExampleState) -> Iterator[DrawnStep]:
         elif actor.due is not None and chance.random() < 0.7:
             api = actor.due
         yield DrawnStep(api, client)
+        if "~a" not in state.knowledge.partitions and chance.random() < 0.3:
+            yield DrawnStep("create_topics", "founder")  # otherwise the rest of the example would find no topic
         audits.update(_EFFECTS.get(api, ()))
         if api in _EFFECTS and chance.random() < 0.25:
             yield DrawnStep(chance.choice(_EFFECTS[api]), chance.choice(["reader", "auditor"]))

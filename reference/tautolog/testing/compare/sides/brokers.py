@@ -1,4 +1,4 @@
-"""What the comparison needs from brokers. It reads no other clock and no other chance, so a recording can stand here."""
+"""What an example needs from brokers. It reads no other clock and no other chance, so a recording can stand here."""
 
 from __future__ import annotations
 

@@ -48,6 +48,8 @@ class Layout:
     addresses: Mapping[int, Address] = attrs.field(factory=dict)
     controller_id: int = -1
     find_coordinator: int = 0
+    advertised: Mapping[int, tuple[int, int]] = attrs.field(factory=dict)
+    """The first and the last version of each API key, for the report."""
 
 
 @attrs.frozen

@@ -121,6 +121,8 @@ class Normalizer:
         if name in _NODE_LISTS:
             brokers = set(items) & self._addresses.keys()
             return [BROKER] * len(brokers) + ["<unknown or repeated>"] * (len(items) - len(brokers))
+        if name == "values":  # the keys of quotas are no names
+            return sorted(items, key=identity)
         if name in _LISTINGS:
             items = [item for item in items if not self._is_foreign(item)]
         normal = [self._field(name, item, group) for item in items]
@@ -182,8 +184,9 @@ def _configs(configs: list[Values]) -> Values:
 def _config(config: Values) -> Values:
     """The reference gets the target's defaults as static configs, so only the topic's own level can be compared."""
     normal = dict(config)
-    if config["config_source"] > definitions.Source.DYNAMIC_TOPIC:
-        normal["config_source"] = "inherited"
+    if config["config_source"] >= definitions.Source.DYNAMIC_TOPIC:
+        is_own = config["config_source"] == definitions.Source.DYNAMIC_TOPIC
+        normal["config_source"] = "topic" if is_own else "inherited"
     if "synonyms" in config:
         own = [synonym for synonym in config["synonyms"] if synonym["source"] == definitions.Source.DYNAMIC_TOPIC]
         normal["synonyms"] = own

@@ -69,11 +69,13 @@ def require_life(brokers: Side) -> None:
 
 def discover(brokers: Side, apis: Collection[str], max_versions: Mapping[str, int | None]) -> tuple[Offer, Layout]:
     """Ask the target about these APIs. `max_versions` is that of `ExternalKafka`. Raises `UnusableKafkaError`."""
-    versions = _common_versions(brokers, apis, max_versions)
+    entries = _required(brokers, Request("api_versions", 0, "admin", {}))["api_keys"]
+    advertised = {entry["api_key"]: (entry["min_version"], entry["max_version"]) for entry in entries}
+    versions = _common_versions(brokers, advertised, apis, max_versions)
     for api in _ESSENTIAL:
         if api not in versions:
             raise MissingApiError(f"the comparison needs {Request(api, 0, '', {}).title}, which this Kafka lacks")
-    layout = layout_of(brokers, versions)
+    layout = attrs.evolve(layout_of(brokers, versions), advertised=advertised)
     client = Client(brokers, layout)
     offer = Offer(len(layout.addresses), versions, {}, len(client.symbols.prefix))
     try:
@@ -106,10 +108,12 @@ def _required(brokers: Side, request: Request) -> Values:
 
 
 def _common_versions(
-    brokers: Side, apis: Collection[str], max_versions: Mapping[str, int | None]
+    brokers: Side,
+    advertised: Mapping[int, tuple[int, int]],
+    apis: Collection[str],
+    max_versions: Mapping[str, int | None],
 ) -> dict[str, list[int]]:
-    advertised = _required(brokers, Request("api_versions", 0, "admin", {}))["api_keys"]
-    theirs = {entry["api_key"]: range(entry["min_version"], entry["max_version"] + 1) for entry in advertised}
+    theirs = {key: range(first, last + 1) for key, (first, last) in advertised.items()}
     ours = handlers.handlers()
     versions = {}
     for api in apis:

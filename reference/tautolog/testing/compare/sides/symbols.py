@@ -1,7 +1,7 @@
 """What the symbols of one example stand for on one side. A side learns its ids from its own responses, as clients do.
 
-An id gets its symbol when it first appears. So a broker that reuses an id, or changes one, shows another symbol than the
-reference.
+An id gets its symbol when it first appears. So a broker that reuses an id, or changes one, shows another symbol than
+the reference.
 
 Epochs are numbers, but two kinds may begin anywhere: that of a consumer group, and that of a transactional id that
 earlier examples have used. The target's are shifted, so that the first one equals the reference's.

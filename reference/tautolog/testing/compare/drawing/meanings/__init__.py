@@ -1,7 +1,7 @@
 """One table says what each field of a request means: which values clients put there, and which would be wrong.
 
 A key is the name of a field, perhaps after its API or the field that contains it; the most specific key wins. A meaning
-returns a value in symbols. For a list of structures it returns a dict for each item, with the fields that it has already
+returns a value in symbols. For a list of structures it returns a dict for each item, with the fields that it has
 decided. The keys `TOPIC` and `PARTITION` there tell the inner fields what they are about.
 """
 
@@ -26,7 +26,6 @@ FIELDS_LEFT_OUT: Final = {
             "only a follower sets it"
         ),
         "api_versions.cluster_id api_versions.node_id": "it names the cluster, which no symbol stands for",
-        "enable2_pc keep_prepared_txn": "the reference refuses two-phase commits",
     }.items()
     for name in names.split()
 }

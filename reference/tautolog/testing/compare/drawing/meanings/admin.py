@@ -44,9 +44,9 @@ def _resources(draw: Draw) -> list[Values]:
     return [{"TOPIC": name} for name in draw.several(lambda: topics.topic(draw))]
 
 
-def _configuration_keys(draw: Draw) -> list[str] | None:
+def _configuration_keys(draw: Draw) -> Any:
     unusual = [[], [_UNKNOWN], [_UNKNOWN, "retention.ms"]]
-    return draw(None, None, list(OF_RECORDS), [draw(*TOPIC_CONFIGS)], unusual=unusual)  # type: ignore[no-any-return]  # one of these
+    return draw(None, None, list(OF_RECORDS), [draw(*TOPIC_CONFIGS)], unusual=unusual)
 
 
 def _client_id(draw: Draw) -> str:

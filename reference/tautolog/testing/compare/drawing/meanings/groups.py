@@ -24,11 +24,11 @@ def group_of(draw: Draw, member: str) -> str:
     return f"~{role_of(member)}" if member else "~simple"
 
 
-def instance_of(draw: Draw, member: str) -> str | None:
+def instance_of(draw: Draw, member: str) -> Any:
     """The instance id of a static member. Two members can have the same one."""
     if role_of(member) not in {"classic", "consumer"} or not draw.trait("static", False, False, True):  # noqa: FBT003  # values
         return None
-    return draw.trait(f"instance of {member}", "s1", "s2", "s3", None)  # type: ignore[no-any-return]  # one of these
+    return draw.trait(f"instance of {member}", "s1", "s2", "s3", None)
 
 
 def _speaker(draw: Draw) -> Actor:
@@ -104,7 +104,7 @@ def _protocols(draw: Draw) -> list[Values]:
 
 
 def _assignments(draw: Draw) -> list[Values]:
-    """The leader deals the partitions of one topic to the members. Unusual is to leave one out, or to add a stranger."""
+    """The leader deals the partitions of one topic to the members. It may leave one out, or add a stranger."""
     members = draw.actor.followers
     members = draw(members, unusual=[members[1:], members[:-1], [*members, "nobody#0"]], weight=3)
     indexes = range(draw.known.partitions.get("~a", 1))
@@ -141,19 +141,19 @@ def when_joining(draw: Draw, value: Any, unchanged: Any = None) -> Any:
     return draw(sent, unusual=[unchanged])
 
 
-def _regex(draw: Draw) -> str | None:
+def _regex(draw: Draw) -> Any:
     """A valid one could match the topics of other users, and a broker resolves it in its own time."""
-    return draw(None, unusual=["(", ""])  # type: ignore[no-any-return]  # one of these
+    return draw(None, unusual=["(", ""])
 
 
-def _assignor(draw: Draw) -> str | None:
+def _assignor(draw: Draw) -> Any:
     own = draw.trait("assignor", "range", "range", "range", None, "uniform")
-    return draw(when_joining(draw, own), unusual=["odd"])  # type: ignore[no-any-return]  # one of these
+    return draw(when_joining(draw, own), unusual=["odd"])
 
 
-def _owned(draw: Draw) -> list[Values] | None:
+def _owned(draw: Draw) -> Any:
     if draw.entry["member_epoch"] == 0:
-        return draw([], unusual=[None, draw.actor.owned[-1] if draw.actor.owned else []])  # type: ignore[no-any-return]  # one of these
+        return draw([], unusual=[None, draw.actor.owned[-1] if draw.actor.owned else []])
     current = draw.latest(draw.actor.owned, [], [], weight=4)
     return None if draw.rarely() else list(current)
 
@@ -162,9 +162,9 @@ def _fetching_member_id(draw: Draw) -> str | None:
     return _member_id(draw) if draw.role == "consumer" else None
 
 
-def _metadata(draw: Draw) -> str | None:
+def _metadata(draw: Draw) -> Any:
     note = f"é{len(draw.actor.sent)}"
-    return draw("", "", None, note, note, unusual=["m" * 4096, "m" * 4097], weight=2)  # type: ignore[no-any-return]  # one of these
+    return draw("", "", None, note, note, unusual=["m" * 4096, "m" * 4097], weight=2)
 
 
 MEANINGS: Final[dict[str, Callable[[Draw], Any]]] = {

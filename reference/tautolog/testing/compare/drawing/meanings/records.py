@@ -60,7 +60,10 @@ def _batch(draw: Draw) -> Values:
     actor = draw.actor
     is_transactional = draw.role == "transactional"
     epoch = draw.latest(actor.epochs, 0, weight=6)
-    sequence = actor.sequences.get(draw.place, 0)
+    # A broker that has forgotten a producer takes any first number, so one can begin just before they wrap around.
+    may_begin_late = first > 0 and not is_transactional and not actor.epochs[1:]
+    first_sequence = draw.trait("first sequence number", 0, 0, 0, 2**31 - 3) if may_begin_late else 0
+    sequence = actor.sequences.get(draw.place, first_sequence)
     if not is_transactional and draw.rarely(12):  # it bumps its own epoch (KIP-360)
         epoch += 1
         sequence = 0
@@ -73,11 +76,11 @@ def _batch(draw: Draw) -> Values:
     }
 
 
-def _timestamp(draw: Draw) -> int | str:
+def _timestamp(draw: Draw) -> Any:
     special = [lookup for lookup, version in _FIRST_WITH_LOOKUP.items() if draw.version >= version]
     if draw.rarely(2):
         times = [f"t+{ms}" for ms in range(0, 100, 5)]
-        return draw(*times, 0, "t-5", "t+200", unusual=[_FUTURE, 2**62])  # type: ignore[no-any-return]  # one of these
+        return draw(*times, 0, "t-5", "t+200", unusual=[_FUTURE, 2**62])
     return int(draw(-1, -1, -1, -2, -2, *special[:1] * 2, *special, unusual=[*_FIRST_WITH_LOOKUP, -9]))
 
 

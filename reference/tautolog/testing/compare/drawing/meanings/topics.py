@@ -30,14 +30,15 @@ def topic(draw: Draw) -> str:
         strange = ["~A", "~x.y", "~x_y", "~b@d", "~b d", "~é", longest, longest + "l"]
         return str(draw("~a", "~a", "~b", "~c", "~c", unusual=strange))
     names = [f"~{letter}" for letter in draw.trait("topics", "a", "aab", "aaaaabbbc")]
+    names = [name if name in draw.known.named else "~a" for name in names]
     focus = draw.known.focus[0] if draw.known.focus[0] in names else "~a"
-    return str(draw(*names, focus, focus, unusual=["~c", "~c", "~b@d"]))
+    return str(draw(*names, focus, focus, unusual=["~c", "~b@d"]))
 
 
 def topics(draw: Draw) -> list[Values] | None:
     """The topics of a request. Null means all of them."""
     if draw.role == "founder":
-        return [{"TOPIC": f"~{letter}"} for letter in draw("a", "ab", "ab", "ab", "ab")]
+        return [{"TOPIC": f"~{letter}"} for letter in draw("a", "ab", "ab", "ab")]
     if draw.role == "auditor" and draw.offer.brokers == 1:
         return [{"TOPIC": name} for name in sorted(draw.known.partitions)]
     if draw.is_nullable and draw.rarely(3):
@@ -47,7 +48,7 @@ def topics(draw: Draw) -> list[Values] | None:
 
 def named_topics(draw: Draw) -> list[Values]:
     """The same where null would change the topics of other users."""
-    names = draw.several(lambda: topic(draw), is_single=draw.role == "waiter")
+    names = draw.several(lambda: topic(draw))
     unusual = [[], names * 2] if draw.api in _MAY_REPEAT else [[]]
     return [{"TOPIC": name} for name in draw(names, unusual=unusual if draw.role == "admin" else ())]
 
@@ -74,10 +75,7 @@ def partitions(draw: Draw) -> list[Values]:
     if draw.role == "auditor" and draw.offer.brokers == 1:
         return [{"PARTITION": index} for index in range(count)]
     focus = draw.known.focus[1] % count
-    indexes = draw.several(
-        lambda: draw(0, 0, focus, focus, 1 % count, count - 1, unusual=[count, count, -1]),
-        is_single=draw.role == "waiter",
-    )
+    indexes = draw.several(lambda: draw(0, 0, focus, focus, 1 % count, count - 1, unusual=[count, count, -1]))
     return [{"PARTITION": index} for index in indexes]
 
 
@@ -113,10 +111,10 @@ def _cursor(draw: Draw) -> Values | None:
     return {"topic_name": draw(first, last, unusual=["~z"]), "partition_index": draw(0, 1, 2, unusual=[9, -1])}
 
 
-def _replicas(draw: Draw) -> list[Any] | None:
+def _replicas(draw: Draw) -> Any:
     """A true move would take time, and change leader epochs in ways that depend on the placement."""
     same = ["broker#0"] if draw.offer.brokers == 1 else None
-    return draw(None, same, unusual=[[], [9999], ["broker#0"] * 2])  # type: ignore[no-any-return]  # one of these
+    return draw(None, same, unusual=[[], [9999], ["broker#0"] * 2])
 
 
 MEANINGS: Final[dict[str, Callable[[Draw], Any]]] = {

@@ -1,0 +1,331 @@
+"""The comparison of `test-broker --compare`, with a second simulated cluster as its target."""
+
+import itertools
+import re
+from functools import cache
+
+import pytest
+
+from support.sizes import size, sweep
+from support.wire import defects
+from tautolog.core import api as handlers
+from tautolog.protocol import codec, schema
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys as keys
+from tautolog.testing.compare import report
+from tautolog.testing.compare.allowed import Status
+from tautolog.testing.compare.comparison import BrokerComparison
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.drawing.choices import Chooser, by_site
+from tautolog.testing.compare.drawing.draw import DrawnStep
+from tautolog.testing.compare.drawing.meanings import APIS_LEFT_OUT, FIELDS_LEFT_OUT, MEANINGS, key_of
+from tautolog.testing.compare.drawing.themes import APIS
+from tautolog.testing.compare.findings import RepeatedDifference, causes
+from tautolog.testing.compare.requests import Request
+from tautolog.testing.compare.shrinking import Shrinker
+from tautolog.testing.compare.sides.reference import Reference
+from tautolog.testing.compare.sides.wire import name_of
+from tautolog.testing.stateful.entries import entries
+
+pytestmark = pytest.mark.slow
+FOUNDER = DrawnStep("create_topics", "founder", {})
+
+
+class Changed(Reference):
+    """A target whose messages pass hooks like those of `OtherBroker`. `on_response` may also take the request."""
+
+    def __init__(self, brokers=1, settings=None, **hooks):
+        super().__init__(brokers, settings)
+        self.hooks = hooks
+
+    def connect(self, address):
+        connection = super().connect(address)
+        send, receive, sent = connection.send, connection.receive, {}
+
+        def changing_send(frame):
+            key, version, number, client, request = codec.decode_request(bytearray(frame[4:]))
+            self.hooks.get("on_request", lambda *_: None)(key, request)
+            sent[number] = key, version, request
+            send(b"".join(codec.encode_request(key, version, number, client, request)))
+
+        def changing_receive(seconds):
+            if (frame := receive(seconds)) is None:
+                return None
+            key, version, request = sent[int.from_bytes(frame[:4])]
+            number, response = codec.decode_response(key, version, frame)
+            self.hooks.get("on_response", lambda *_: None)(key, response)
+            self.hooks.get("on_exchange", lambda *_: None)(key, request, response)
+            return b"".join(codec.encode_response(key, version, number, response))[4:]
+
+        connection.send, connection.receive = changing_send, changing_receive
+        return connection
+
+
+@cache
+def drawing():
+    return BrokerComparison(Reference()), Chooser(0), []
+
+
+def scripts():
+    """The examples of one seed, which the tests share."""
+    comparison, chooser, drawn = drawing()
+    for number in itertools.count():
+        if number == len(drawn):
+            drawn.append(comparison.draw(chooser))
+        yield drawn[number]
+
+
+def failing(played):
+    return [seen.difference for seen in played.observations if not seen.allowed and seen.difference.kind != Kind.MINOR]
+
+
+def shrunk(comparison, played, name):
+    shrinker = Shrinker(comparison, played, name, {name})
+    shrinker.run()
+    return RepeatedDifference(name, shrinker.best, is_shrunk=True)
+
+
+# the table
+
+
+def keys_of_fields(api, versions, fields, parent=""):
+    for field in fields:
+        if present := [version for version in versions if version in field.versions]:
+            yield (key := key_of(api, parent, name_of(field)))
+            if key in MEANINGS and field.array:
+                yield from keys_of_fields(api, present, field.fields, name_of(field))
+
+
+def test_each_field_of_each_api_of_clients_has_a_meaning_or_a_reason():
+    assert sorted([*APIS, *APIS_LEFT_OUT]) == sorted([*handlers.CLIENTS, *handlers.CONTROLLER])
+    versions = drawing()[0].offer.versions
+    assert list(versions) == APIS
+    used = {key for api in APIS for key in keys_of_fields(api, versions[api], schema.load(api).request.fields)}
+    assert used == {*MEANINGS, *FIELDS_LEFT_OUT}
+
+
+# Tautolog against itself
+
+
+@pytest.mark.parametrize(("brokers", "examples"), [(1, size(12, 300)), (3, size(4, 100))])
+def test_tautolog_equals_the_reference_and_keeps_no_topic_or_group(brokers, examples):
+    target = Reference(brokers, {"num.partitions": "3", "log.message.timestamp.after.max.ms": "9000000000"})
+    comparison, chooser = BrokerComparison(target), Chooser(brokers)
+    assert comparison.offer.settings["num.partitions"] == "3"
+    compared = 0
+    for _ in range(examples):
+        played = comparison.play(comparison.draw(chooser))
+        compared += len(played.responses)
+        for seen in played.observations:
+            assert seen.allowed, report.text_of(RepeatedDifference(seen.difference.name, played), "")
+            assert seen.allowed.status == Status.LEGAL
+    assert compared > 40 * examples
+    assert comparison.left == []
+    listings = [Request("metadata", 4, "admin", {"topics": None}), Request("list_groups", 4, "admin", {})]
+    names = [name for listing in listings for node_id in target.up for name in listed(target, node_id, listing)]
+    assert [name for name in names if not name.startswith("__")] == []
+
+
+def listed(target, node_id, request):
+    from tautolog.testing.compare.sides import wire
+
+    connection = target.connect((f"node-{node_id}", 0))
+    connection.send(wire.encode(request.api, request.version, 1, "test", request.values))
+    response = wire.decode(request.api, request.version, connection.receive(5))
+    return [entry.get("name") or entry["group_id"] for entry in response.get("topics") or response.get("groups", ())]
+
+
+def test_seed_decides_the_examples_and_their_requests_are_enough_to_write_them_again():
+    comparison, chooser = BrokerComparison(Reference()), Chooser(0)
+    for script in itertools.islice(scripts(), 3):
+        assert comparison.draw(chooser) == script
+        assert comparison.rehearse(script.steps, script.traits).exchanges == script.exchanges
+        again = comparison.rehearse(report.read(report.file_of("", script))[1])
+        assert [exchange.expected for exchange in again.exchanges] == [
+            exchange.expected for exchange in script.exchanges
+        ]
+
+
+def test_examples_share_transactional_ids():
+    def note(key, request):
+        if key == keys.INIT_PRODUCER_ID:
+            names.add(request.transactional_id)
+
+    names = set()
+    comparison = BrokerComparison(Changed(on_request=note))
+    steps = [DrawnStep(api, "transactional-1", {}) for api in ("init_producer_id", "produce", "end_txn", "produce")]
+    script = comparison.rehearse([FOUNDER, *steps, DrawnStep("fetch", "reader", {})])
+    assert len(script.exchanges[-1].expected["responses"][0]["partitions"][0]["records"]) == 3
+    assert [comparison.play(script).observations for _ in range(3)] == [[], [], []]
+    assert len(names) == 2
+
+
+def test_changes_name_only_the_runs_own_topics_groups_and_ids():
+    def note(key, request):
+        if re.match(r"Create|Delete|Alter|Incremental|Elect|Produce|Init|Join|\w*Commit", type(request).__name__):
+            texts.append(repr(request))
+
+    texts = []
+    comparison = BrokerComparison(Changed(on_request=note))
+    for script in itertools.islice(scripts(), 8):
+        comparison.play(script)
+    fields = r"Topic(?:State|ProduceData)?\(name|topic|topic_name|group_id|transactional_id|resource_name|entity_name"
+    names = re.findall(rf"(?:{fields})='([^']+)'", "\n".join(texts))
+    assert len(names) > 200
+    assert [name for name in names if not re.match(r"r+\d+-", name)] == []
+    assert not re.search(r"(topics|topic_partitions)=None", "\n".join(texts))
+
+
+# defects
+
+
+def deleted_offset_by_time():
+    def change(key, request, response):
+        asked = entries(request, "topics.partitions") if key == keys.LIST_OFFSETS else ()
+        if len(asked) == 1 and asked[0].timestamp >= 0:
+            for partition in entries(response, "topics.partitions"):
+                if partition.offset > 0 and partition.offset == starts.get(response.topics[0].name):
+                    partition.offset = 0
+        for topic in response.topics if key == keys.DELETE_RECORDS else ():
+            starts.update({topic.name: partition.low_watermark for partition in topic.partitions})
+
+    starts = {}
+    return {"on_exchange": change}
+
+
+def retried_commit_fails():
+    def change(key, request, response):
+        if key == keys.END_TXN and not response.error_code and request.committed and last[-1:] == [request]:
+            response.error_code = ErrorCode.INVALID_TXN_STATE
+        if key in {keys.END_TXN, keys.PRODUCE, keys.ADD_PARTITIONS_TO_TXN, keys.ADD_OFFSETS_TO_TXN}:
+            last.append(request)
+
+    last = []
+    return {"on_exchange": change}
+
+
+def aborted_list_for_read_uncommitted():
+    from tautolog.protocol.messages.fetch import AbortedTransaction
+
+    def change(key, request, response):
+        if key == keys.END_TXN and not request.committed and not response.error_code:
+            aborted[:] = [AbortedTransaction(request.producer_id, 0)]
+        if key == keys.FETCH and not request.isolation_level:
+            for partition in entries(response, defects.FETCHED):
+                if partition.records:
+                    partition.aborted_transactions = aborted
+
+    aborted = []
+    return {"on_exchange": change}
+
+
+def fenced(partition):
+    is_stale = partition.error_code == ErrorCode.INVALID_PRODUCER_EPOCH
+    return ErrorCode.PRODUCER_FENCED if is_stale else partition.error_code
+
+
+def merging_alter_configs():
+    def change(key, request):
+        for resource in request.resources if key == keys.ALTER_CONFIGS and not request.validate_only else ():
+            named = {config.name for config in resource.configs}
+            resource.configs += [config for config in kept.get(resource.resource_name, ()) if config.name not in named]
+            kept[resource.resource_name] = resource.configs
+
+    kept = {}
+    return {"on_request": change}
+
+
+DEFECTS = {
+    "ListOffsets topics.partitions.offset: is too low": (deleted_offset_by_time, "delete_records"),
+    "EndTxn error_code: INVALID_TXN_STATE instead of NONE": (retried_commit_fails, "end_txn"),
+    "Fetch responses.partitions.aborted_transactions: has more items": (aborted_list_for_read_uncommitted, "end_txn"),
+    "Produce responses.partition_responses.error_code: PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH": (
+        lambda: defects.response(keys.PRODUCE, defects.PRODUCED, error_code=fenced),
+        "init_producer_id",
+    ),
+    "DescribeConfigs results.configs.config_source: topic instead of inherited": (
+        merging_alter_configs,
+        "alter_configs",
+    ),
+    "CreateTopics topics.configs: lacks items": (
+        lambda: defects.response(keys.CREATE_TOPICS, "topics", configs=lambda topic: (topic.configs or [])[:4]),
+        "create_topics",
+    ),
+    "OffsetDelete topics: repeats items": (
+        lambda: defects.response(keys.OFFSET_DELETE, topics=lambda response: response.topics * 2),
+        "offset_delete",
+    ),
+}
+"""Seven defects from public reports that the fixed tests miss: the difference that shows each, and an API of it."""
+
+
+@sweep()
+@pytest.mark.parametrize("name", DEFECTS, ids=lambda name: name.split()[0])
+def test_defect_is_found_and_shrunk_to_a_few_requests(name):
+    hooks, api = DEFECTS[name]
+    comparison = BrokerComparison(Changed(**hooks()))
+    useful = (script for script in itertools.islice(scripts(), 150) if any(step.api == api for step in script.steps))
+    runs = (comparison.play(script, known={name}) for script in useful)
+    played = next(played for played in runs if name in [difference.name for difference in failing(played)])
+    finding = shrunk(comparison, played, name)
+    assert len(report.steps_of(finding)) <= 7, report.text_of(finding, "")
+
+
+def test_one_cause_with_two_signs_is_reported_once_and_another_cause_beside_it():
+    def change(key, request):
+        for partition in entries(request, "topics.partitions") if key == keys.OFFSET_COMMIT else ():
+            if partition.committed_metadata:
+                partition.committed_metadata, partition.committed_offset = "", 7
+
+    def too_high(key, response):
+        for partition in entries(response, defects.FETCHED) if key == keys.FETCH else ():
+            partition.high_watermark += 1
+
+    comparison = BrokerComparison(Changed(on_request=change, on_response=too_high))
+    commit = DrawnStep("offset_commit", "admin", {"topics.0.partitions.0.committed_metadata#0": 3})
+    reads = [DrawnStep(api, "reader", {}) for api in ("fetch", "offset_fetch")]
+    played = comparison.play(comparison.rehearse([FOUNDER, commit, *reads]))
+    findings = causes(shrunk(comparison, played, difference.name) for difference in failing(played))
+    assert sorted((finding.name.split()[0], len(finding.others)) for finding in findings) == [
+        ("Fetch", 0),
+        ("OffsetFetch", 1),
+    ]
+
+
+def test_transient_errors_and_late_metadata_are_no_differences():
+    def change(key, response):
+        if key == keys.METADATA and response.topics and next(turns) % 3 < 2:
+            response.topics[0].error_code, response.topics[0].partitions = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, []
+        if key == keys.OFFSET_FETCH and next(turns) % 3 < 2:
+            response.groups[0].error_code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+
+    turns = itertools.count()
+    comparison = BrokerComparison(Changed(on_response=change))
+    played = comparison.play(comparison.rehearse([FOUNDER, DrawnStep("offset_fetch", "reader", {})]))
+    assert (played.observations, len(played.responses), next(turns)) == ([], 4, 6)
+
+
+def test_group_epochs_may_begin_elsewhere():
+    def shift(step):
+        def change(key, message):
+            if key == keys.CONSUMER_GROUP_HEARTBEAT and message.member_epoch > 0:
+                message.member_epoch += step
+
+        return change
+
+    comparison = BrokerComparison(Changed(on_request=shift(-5), on_response=shift(5)))
+    steps = [DrawnStep("consumer_group_heartbeat", client, {}) for client in ("consumer-1", "consumer-2") * 3]
+    played = comparison.play(comparison.rehearse([FOUNDER, *steps]))
+    assert played.observations == []
+    assert len({response.get("member_epoch") for response in played.responses.values()} - {None}) > 1
+
+
+def test_avoided_choice_is_not_drawn_again():
+    def versions(script):
+        steps = [step for step in script.steps if step.api == "create_topics"]
+        return {index for step in steps for site, index in by_site(step.choices) if site == "num_partitions#0"}
+
+    comparison, chooser = BrokerComparison(Reference()), Chooser(0)
+    chooser.avoid("create_topics", [("num_partitions#0", 1)])
+    assert 1 in set().union(*map(versions, itertools.islice(scripts(), 5)))
+    assert 1 not in set().union(*(versions(comparison.draw(chooser)) for _ in range(5)))
