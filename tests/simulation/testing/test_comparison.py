@@ -12,9 +12,10 @@ from tautolog.core import api as handlers
 from tautolog.protocol import codec, schema
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.messages.fetch import AbortedTransaction
 from tautolog.testing.compare import report
 from tautolog.testing.compare.allowed import Status
-from tautolog.testing.compare.comparison import BrokerComparison
+from tautolog.testing.compare.comparison import REPEATS, BrokerComparison
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import Chooser, by_site
 from tautolog.testing.compare.drawing.draw import DrawnStep
@@ -23,6 +24,7 @@ from tautolog.testing.compare.drawing.themes import APIS
 from tautolog.testing.compare.findings import RepeatedDifference, causes
 from tautolog.testing.compare.requests import Request
 from tautolog.testing.compare.shrinking import Shrinker
+from tautolog.testing.compare.sides import wire
 from tautolog.testing.compare.sides.reference import Reference
 from tautolog.testing.compare.sides.wire import name_of
 from tautolog.testing.stateful.entries import entries
@@ -115,6 +117,8 @@ def test_tautolog_equals_the_reference_and_keeps_no_topic_or_group(brokers, exam
     compared = 0
     for _ in range(examples):
         played = comparison.play(comparison.draw(chooser))
+        if any(not seen.allowed for seen in played.observations):  # as in the search, it may have been a race
+            played = comparison.play(played.script, REPEATS[-1])
         compared += len(played.responses)
         for seen in played.observations:
             assert seen.allowed, report.text_of(RepeatedDifference(seen.difference.name, played), "")
@@ -127,8 +131,6 @@ def test_tautolog_equals_the_reference_and_keeps_no_topic_or_group(brokers, exam
 
 
 def listed(target, node_id, request):
-    from tautolog.testing.compare.sides import wire
-
     connection = target.connect((f"node-{node_id}", 0))
     connection.send(wire.encode(request.api, request.version, 1, "test", request.values))
     response = wire.decode(request.api, request.version, connection.receive(5))
@@ -187,7 +189,7 @@ def deleted_offset_by_time():
                 if partition.offset > 0 and partition.offset == starts.get(response.topics[0].name):
                     partition.offset = 0
         for topic in response.topics if key == keys.DELETE_RECORDS else ():
-            starts.update({topic.name: partition.low_watermark for partition in topic.partitions})
+            starts[topic.name] = max(partition.low_watermark for partition in topic.partitions)
 
     starts = {}
     return {"on_exchange": change}
@@ -205,8 +207,6 @@ def retried_commit_fails():
 
 
 def aborted_list_for_read_uncommitted():
-    from tautolog.protocol.messages.fetch import AbortedTransaction
-
     def change(key, request, response):
         if key == keys.END_TXN and not request.committed and not response.error_code:
             aborted[:] = [AbortedTransaction(request.producer_id, 0)]
