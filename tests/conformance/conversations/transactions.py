@@ -6,6 +6,7 @@ from typing import Any
 
 from conformance.batches import batch
 from conformance.conversations import consumer_groups
+from conformance.conversations import groups as classic
 from conformance.conversations import offsets as committed
 from conformance.talk import Talk, conversation
 from tautolog.protocol.messages._base import Message
@@ -478,3 +479,14 @@ def txn_marker_with_log_append_time(talk: Talk) -> None:
     producer.end(commit=True, version=5)
     producer.wait_until_complete()
     read(talk, topic, committed=True)
+
+
+@conversation
+def txn_offsets_before_the_assignment(talk: Talk) -> None:
+    """Between JoinGroup and SyncGroup, a transaction may commit with the new generation. A plain commit may not."""
+    topic, producer, group = talk.topic(), Producer(talk), talk.group()
+    member, generation = classic.joined(talk, group)
+    committed.commit(talk, group, topic, 1, generation=generation, member=member)
+    for version in (5, 6):
+        producer.offsets(group, topic, 2, version, generation=generation, member=member)
+    producer.end(commit=True, version=5)

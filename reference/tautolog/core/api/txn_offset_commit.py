@@ -118,9 +118,12 @@ def _refusal(broker: Services, body: TxnOffsetCommitRequest, version: int) -> Er
     named = [(topic.topic_id, index) for topic, index, _ in _positions(broker, body)]
     partitions = [partition for partition in named if partition not in unchanged]
     like = SENDS_EPOCHS if version >= _IDS_SINCE else OF_TRANSACTION
-    return broker.groups.offsets.check_commit(
+    error = broker.groups.offsets.check_commit(
         like, body.group_id, body.generation_id_or_member_epoch, body.member_id, body.group_instance_id, partitions
     )
+    # The member has the new generation, and nobody has its assignment yet. The next owners will wait for the end of
+    # the transaction (KIP-447), and this error would be fatal for the Java producer.
+    return ErrorCode.NONE if error is ErrorCode.REBALANCE_IN_PROGRESS else error
 
 
 def _answer(broker: Services, request: Request, error: ErrorCode) -> TxnOffsetCommitResponse:

@@ -24,6 +24,8 @@ KEYS: Final = PRODUCED, CONSUMED, REQUESTS, CONNECTIONS, MUTATIONS
 def quota_records(entity: Entity, changes: Sequence[OpData]) -> list[MetadataRecord] | Refusal:
     """Return the records for the changes of one entity."""
     problem = _entity_problem(entity) or next(filter(None, (_problem(entity, change) for change in changes)), None)
+    if problem is None and len({change.key for change in changes}) < len(changes):
+        problem = "The request changes one quota of this entity twice."
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REQUEST, problem)
     if entity[0].entity_type == IP and entity[0].entity_name:

@@ -377,7 +377,10 @@ class InFlight:
         if size >= request.records or self.end_offset - self.start_offset >= self.limits.records:
             return False
         first = self.end_offset
-        enough = min(first + min(request.batch_size, request.records - size), self.start_offset + self.limits.records)
+        wanted = request.records - size
+        if not request.strict:  # as in Kafka, a strict limit leaves the records of a fetch in one batch
+            wanted = min(wanted, request.batch_size)
+        enough = min(first + wanted, self.start_offset + self.limits.records)
         new = log[bisect_left(log, first, key=attrgetter("last_offset")) :]
         if not new:
             return False
