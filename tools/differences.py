@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from tests.conformance.differences import DIFFERENCES, Why
 
+from tautolog.testing.compare.allowed import ALLOWED, Status
 from tools.markdown import table
 
 
@@ -479,7 +480,15 @@ If a program works with Apache Kafka 4.4.0 and not with Tautolog, or the reverse
 details are under [Not built](#not-built), and missing features in [Compatibility](compatibility.md#features).
 
 The page leaves out requests that no client library sends, and the choice among retriable errors. `python -m tools`
-generates it from `tools/differences.py` and `tests/conformance/differences.py`, which have those cases too.
+generates it from `tools/differences.py`, `tests/conformance/differences.py` and `tautolog.testing.compare.allowed`,
+which have those cases too.
+"""
+
+BUGS = """
+## Bugs of Apache Kafka
+
+`tautolog test-broker --compare` finds these in Kafka, and they fail no broker. Tautolog has none of them. The first two
+have reports in `examples/found_bugs/`, which need only the Java client.
 """
 
 HEADINGS = {
@@ -505,7 +514,8 @@ def render() -> str:
     """Return the page."""
     others = [other for of_subject in OTHERS.values() for other in of_subject]
     assert {other.case for other in others} >= UNUSUAL, "a case was reworded"
-    parts = [HEAD]
+    bugs = "\n".join(f"- {entry.reason}" for entry in ALLOWED if entry.status == Status.BUG)
+    parts = [HEAD, BUGS, bugs]
     for why, heading in HEADINGS.items():
         rows = [other[:3] for other in others if other.why is why and other.case not in UNUSUAL]
         parts += [f"## {heading}", table(COLUMNS, rows), _recorded(why)]

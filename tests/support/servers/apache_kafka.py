@@ -21,6 +21,14 @@ SETTINGS = {
     "log.cleaner.dedupe.buffer.size": str(8 << 20),
 }
 """With the default intervals, no example would last long enough for retention or compaction."""
+FOR_COMPARISONS = {
+    "group.initial.rebalance.delay.ms": "0",
+    "offsets.topic.num.partitions": "2",
+    "transaction.state.log.num.partitions": "2",
+    "share.coordinator.state.topic.num.partitions": "2",
+    "log.cleaner.dedupe.buffer.size": str(8 << 20),
+}
+"""They only save time and memory."""
 
 
 class Release(ApacheKafka):
@@ -46,11 +54,11 @@ class Release(ApacheKafka):
 
 
 @contextmanager
-def running(version, folder, brokers=1):
+def running(version, folder, brokers=1, settings=SETTINGS):
     """Yield an `ExternalKafka` that can kill and pause the brokers."""
     if (why := download(version)) is not None:
         raise RuntimeError(f"Apache Kafka cannot run: {why}")
-    settings = SETTINGS | {
+    settings = settings | {
         "offsets.topic.replication.factor": str(brokers),
         "transaction.state.log.replication.factor": str(brokers),
         "transaction.state.log.min.isr": str(min(2, brokers)),

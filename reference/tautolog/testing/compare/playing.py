@@ -9,7 +9,7 @@ import attrs
 
 from tautolog.testing.compare.allowed import Allowed, Case, entry_for
 from tautolog.testing.compare.differences import FieldDifference, Kind, differences
-from tautolog.testing.compare.requests import FAILURE, Values, errors_of
+from tautolog.testing.compare.requests import FAILURE, Request, Values, errors_of, find
 from tautolog.testing.compare.script import Script, ScriptedExchange
 from tautolog.testing.compare.sides.client import SILENT, Client, Pending
 
@@ -18,7 +18,6 @@ _FIRST_POLL_SECONDS: Final = 0.002
 _POLL_OF_KNOWN_SECONDS: Final = 0.03
 _ARRIVAL_SECONDS: Final = 0.005
 """The time for a request that waits to arrive, before the one that may end its wait is sent."""
-_SETUP_SECONDS: Final = 0.01
 _REBALANCE_DELAY_SECONDS: Final = 6
 """By default, the first JoinGroup of a group waits 3 seconds, and once more if another member has come."""
 
@@ -81,15 +80,23 @@ class Player:
             if self.played.parted_by is not None or self._is_over():
                 return
             request = exchange.request
-            self._waiting[index] = self._client.send(request)
+            self._waiting[index] = self._client.send(self._with_time_to_load(exchange))
             self.played.sent += 1
             if exchange.ends_after != index:
                 self._client.brokers.pause(_ARRIVAL_SECONDS + self._pace.pause)
             self._collect(index)
-            if request.purpose == "setup" and request.api != "init_producer_id":
-                self._client.brokers.pause(_SETUP_SECONDS + self._pace.pause)
-            elif self._pace.pause and request.is_change:
+            if self._pace.pause and request.is_change:
                 self._client.brokers.pause(self._pace.pause)
+
+    def _with_time_to_load(self, exchange: ScriptedExchange) -> Request:
+        """A ShareFetch must not end while the broker loads a state. It returns early with records, so this is cheap."""
+        request = exchange.request
+        if request.api != "share_fetch" or not request.values["max_wait_ms"]:
+            return request
+        has_records = any(find(exchange.expected, "acquired_records"))
+        seconds = self._pace.response / 2 if has_records else 10 * self._pace.pause
+        wait_ms = request.values["max_wait_ms"] + round(1000 * seconds)
+        return attrs.evolve(request, values=request.values | {"max_wait_ms": wait_ms})
 
     def _collect(self, last: int) -> None:
         """Take each response that the reference had by now, and each that has come too early."""
@@ -110,8 +117,11 @@ class Player:
         for index, raw in ended.items():
             self._client.learn(self._exchanges[index].request, raw, self._exchanges[index].expected)
         for index, raw in ended.items():
-            if self._exchanges[index].request.purpose != "setup":
+            request = self._exchanges[index].request
+            if request.purpose != "setup":
                 self._compare(index, raw, last)
+            elif request.api == "incremental_alter_configs" and set(find(raw, "error_code")) == {0}:
+                self._client.await_config(request.values["resources"][0], self._pace.retries)
 
     def _has_parted(self, last: int, ended: dict[int, Values]) -> bool:
         exchange = self._exchanges[last]

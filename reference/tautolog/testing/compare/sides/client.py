@@ -37,6 +37,8 @@ AT_LEADER: Final = frozenset(
     ]
 )
 _AT_ALL_BROKERS: Final = {"list_groups": "groups", "list_transactions": "transaction_states"}
+_DESCRIBE_CONFIGS: Final = 4
+"""This version is older than the configs of groups."""
 _FIRST_BACKOFF_SECONDS: Final = 0.004
 _LONGEST_BACKOFF_SECONDS: Final = 0.25
 
@@ -140,6 +142,20 @@ class Client:
         pending = self.send(request)
         raw = self.receive(pending, seconds)
         return {FAILURE: SILENT} if raw is None else self.settle(pending, raw, seconds, final)
+
+    def await_config(self, resource: Values, seconds: float) -> None:
+        """Wait until each broker describes the one config that was set, but at most for this time."""
+        (config,) = resource["configs"]
+        values = {"resources": [resource | {"configuration_keys": [config["name"]]}]}
+        waited = 0.0
+        for index in range(len(self._layout.addresses)):
+            request = Request("describe_configs", _DESCRIBE_CONFIGS, "admin", values, route=index)
+            while waited < seconds:
+                configs = [entry for entries in find(self.ask(request, seconds), "configs") for entry in entries]
+                if all(entry["value"] == config["value"] for entry in configs):
+                    break
+                self.brokers.pause(backoff := max(_FIRST_BACKOFF_SECONDS, waited / 2))
+                waited += backoff
 
     def learn(self, request: Request, raw: Values, expected: Values | None = None) -> None:
         """Remember the ids and the leaders in a response."""
