@@ -270,7 +270,7 @@ HEADLINES = {
     "Unexpected": ("the results have …, which is not among",),
     "Duplicated": ("was processed twice",),
     "Reordered": ("was processed after", "has its result in another partition"),
-    "Different": ("the results differ", "the results of … differ"),
+    "Different": ("the results differ",),
     "Circling": ("circles without a result",),
     "Blocked": ("is blocked at offset",),
     "NotRecovered": ("the service has not recovered", "the service hung after"),

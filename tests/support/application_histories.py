@@ -45,6 +45,8 @@ class Script:
     def _begin(self):
         self.sent = self.fetched = self.committed = 0
         self.run, self.results, self.dead_letters = 1, [], []
+        self.is_read = True
+        """Whether a living process has fetched from the partition."""
         self.others = []
         """The standings in other partitions."""
 
@@ -101,7 +103,7 @@ class Script:
 
     def look(self):
         reached = "read" if self.fetched < self.sent else "fetched" if self.committed < self.sent else "done"
-        backlog = [standing("orders", self.sent, reached, self.committed), *self.others]
+        backlog = [standing("orders", self.sent, reached if self.is_read else "dead", self.committed), *self.others]
         self.add(entries.Position, backlog, written=[other.topic for other in self.others])
         return self._read()
 

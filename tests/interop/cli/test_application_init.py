@@ -27,6 +27,11 @@ ORDER = ["--topic", "orders", "--value", '{"id": "{uuid}"}']
 HOOKED = [*ORDER, "--id", "id", "--results", "got", "--dead-letters", "none", "--reset", ": > got"]
 RESET = ["--faults", "reset", "--moments", "before_request", "--seeds", "1", "--timeout", "8"]
 traces = pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows short connections")
+LISTS_TOPICS = """if True:
+    import os, confluent_kafka
+    producer = confluent_kafka.Producer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]})
+    producer.list_topics().topics["orders"]
+"""
 QUICK = ["--faults", "kill", "--moments", "after_commit", "--seeds", "1"]
 
 
@@ -173,6 +178,7 @@ def test_login_is_offered_with_its_user_and_then_accepted(tautolog_test, tmp_pat
         ),
         (["true"], "true ends with exit code 0 at its start, again and again", "write 127.0.0.1:PORT"),
         (["--start-timeout", "1", "sh", "-c", "echo waiting; sleep 600"], "the program has not connected", "  waiting"),
+        ([sys.executable, "-c", LISTS_TOPICS], "python ends with exit code 1", "name that topic with --topic"),
     ],
 )
 def test_trouble_comes_first_with_its_evidence(tautolog_test, tmp_path, arguments, first, evidence):

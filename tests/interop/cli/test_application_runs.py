@@ -54,7 +54,7 @@ def tautolog_test(folder, *words):
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize(("option", "code", "resets"), [("--compare", 2, 1), ("--outage=3", 64, 0)])
+@pytest.mark.parametrize(("option", "code", "resets"), [("--compare", 2, 1), ("--records=3", 64, 0)])
 def test_reset_runs_once_before_the_first_run_and_only_if_the_options_are_right(tmp_path, option, code, resets):
     """A reset such as `rm state` works once after each run, and it deletes the user's data."""
     (log := tmp_path / "resets").touch()
@@ -71,10 +71,11 @@ def test_lazy_forwarder_is_reset_first_and_stopped_while_kafka_is_away(tmp_path,
     options = ["--load-command", "echo {n} >> input && echo {n}", "--results-topic", "events", "--records", "10"]
     options += ["--reset", needs_a_table, "--faults", "stop-during-outage", "--allow", "duplicates", "--seeds", "1"]
     options += ["--dead-letters", "none", "--timeout", size("6", "15"), "--start-timeout", "3600", "--verbose"]
+    options += ["--outage", "3"]
     done = tautolog_test(tmp_path, *options, "--", sys.executable, "-c", FORWARDER, habit)
     assert done.returncode == code, done.stdout + done.stderr
     assert ("gets SIGTERM while Kafka is away" in done.stdout) == (habit != "careful")
-    assert ("Kafka has been away for 6 s" in done.stdout) == (habit == "timed")
+    assert ("late in an outage of Kafka" in done.stdout) == (habit == "timed")
     assert not (tmp_path / "has-seen-left").exists()
     assert "It may need tables that the program creates" in done.stderr
     assert " s  the end of stop-during-outage at before_produce" in done.stderr

@@ -102,13 +102,20 @@ LOSSES = [
 def test_record_that_is_skipped_at_sigterm_or_at_the_next_start_is_lost(billing, check, loss):
     mode, moment, story = loss
     with pytest.raises(Different if check else Lost, match=story):
-        billing(mode, faults="stop-during-outage", moments=moment, timeout=2, **check)
+        billing(mode, faults="stop-during-outage", moments=moment, timeout=2, outage=3, **check)
+
+
+@pytest.mark.parametrize("check", size([{}], [{}, COMPARE]))
+def test_consumer_whose_retries_run_out_at_its_start_hangs(billing, check):
+    options = {"faults": "stop-during-outage", "moments": "after_fetch", "outage": 6, "start_timeout": 10}
+    with pytest.raises(NotRecovered, match=r"(?s)hung after stop-during-outage.*has not fetched.*--start-timeout"):
+        billing("dies-at-start", require="recovery", **options, **check)
 
 
 @pytest.mark.parametrize("mode", size(["crashes"], ["crashes", "stoppable"]))
 def test_correct_service_holds_under_a_pair_however_often_it_exits(billing, kafka, monkeypatch, mode):
     monkeypatch.setattr("tautolog.testing.application.giving_up.EXITS", 2)
-    struck = billing(mode, faults="stop-during-outage", timeout=10)
+    struck = billing(mode, faults="stop-during-outage", timeout=10, outage=3)
     assert struck == {("stop_during_outage", "after_fetch"): 1, ("stop_during_outage", "from_request"): 1}
     assert (kafka.programs[0].output.count("has ended") > 2) == (mode == "crashes")
 

@@ -58,6 +58,12 @@ def test_produce_is_held_until_the_timer_commits(shipping):
         shipping("timer-unawaited", *TIMER, faults="kill", moments="before_produce")
 
 
+def test_commit_after_a_flush_that_has_timed_out_is_a_loss(shipping):
+    """The flush outlasts the 3 s of `refuse-produce`."""
+    with pytest.raises(Lost, match=r"(?s)has its produces refused.*which is past it.*gets SIGTERM"):
+        shipping("flush-times-out", faults="stop-during-outage", outage=6, dead_letters="none", **SHORT)
+
+
 def test_quick_handler_is_frozen_when_its_timer_commits(shipping, tmp_path):
     with pytest.raises(Lost, match=r"(?s)which is past it.*is killed just after a commit"):
         shipping("timer-quick", *TIMER, results=tmp_path / "parcels", faults="kill", moments="after_commit", seeds=7)
@@ -173,7 +179,7 @@ def test_armed_faults_strike_their_requests_one_after_the_other(kafka):
                         return None
 
             faults = ["reset@before_request:db#2", "reset@before_response:db#1"]
-            program._control("arm", "", faults, 30, 0, 60)
+            program._control("arm", "", faults, 0, 60)
             assert [ask(b"%c\n" % letter) for letter in b"abcd"] == [b"A\nend", None, None, b"D\nend"]
             assert server.lines == [b"a\n", b"c\n", b"d\n"]
             state = program._state()

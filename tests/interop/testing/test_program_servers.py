@@ -68,7 +68,7 @@ def test_program_without_tracing_has_the_servers_of_a_sample_and_of_its_settings
     program = kafka.run([sys.executable, "-c", f"{code}; print('closed'); import time; time.sleep(600)"], env=env)
     with server.accept()[0]:
         until_done(program)
-        program._control("arm", "", [], 30, 0, 60)
+        program._control("arm", "", [], 0, 60)
     wait_for(lambda: "closed" in program.output)
     assert [server.described for server in program._servers_without_faults()] == [
         f"127.0.0.1:{used}, which the program uses",

@@ -76,7 +76,7 @@ def test_shop_takes_the_stock_once_and_reminds_once(kafka, postgresql, tmp_path)
     assert struck["reset", "before_response"]
 
 
-@needs_minutes(10)
+@needs_minutes(15)
 @pytest.mark.parametrize("guarantee", size(["transactional"], ["transactional", "at-least-once", "lease", "inbox"]))
 def test_worker_loses_nothing_when_it_is_stopped_during_an_outage(kafka, request, tmp_path, guarantee):
     """With `kill`, the outage lasts until the process has ended. Without it, the worker can stop cleanly."""
@@ -100,7 +100,9 @@ def test_worker_loses_nothing_when_it_is_stopped_during_an_outage(kafka, request
             faults=faults,
             moments=["before_produce", *(["from_request"] if dependencies else [])],
             seeds=1,
+            outage=size(3, None),
         )
+        assert struck[PAIR, "before_produce"] == 2
         assert sum(kind == PAIR for kind, _ in struck) == 1 + len(dependencies)
 
 

@@ -7,6 +7,7 @@
 * `crashes` ends at each error.
 * `stoppable` retries until SIGTERM, and then ends. `commits-at-stop` first commits the order that has failed.
 * `skips-at-start` begins at the end of its partitions if Kafka was away at its start.
+* `dies-at-start` lives on without its consumer if Kafka is away for the first 4 s of its start.
 * `bypasses` greets the proxy, and then uses the server at $REAL_PORT, as a client of MongoDB does.
 * `pauses` never resumes the partition of an error.
 * `unawaited` sends a failed order to the topic `dead`, and does not read the delivery report.
@@ -34,9 +35,11 @@ def skip_all(_consumer, partitions):
 
 
 try:
-    if mode == "skips-at-start":
-        consumer.list_topics(timeout=2)
+    if mode.endswith("-at-start"):
+        consumer.list_topics(timeout=2 if mode == "skips-at-start" else 4)
 except KafkaException:
+    if mode == "dies-at-start":
+        signal.pause()
     consumer.subscribe(["orders"], on_assign=skip_all)
 else:
     consumer.subscribe(["orders"])

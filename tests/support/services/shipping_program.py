@@ -86,6 +86,9 @@ while True:
         continue
     if mode == "timer-unawaited":
         producer.produce("parcels", order.value(), order.key())
+    elif mode == "flush-times-out":
+        producer.produce("parcels", order.value(), order.key())
+        producer.flush(4)
     elif mode == "timer-quick":
         time.sleep(0.005)
         append("parcels", order)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -56,6 +57,7 @@ def test_only_a_command_with_work_for_the_party_is_stopped():
     chosen = possible(pairs(*choose(None, None), ["ledger"]), ProgramState(commands=commands))
     assert chosen == [
         OF_KAFKA._replace(command="relay"),
+        OF_KAFKA._replace(command="relay", is_late=True),  # its flush may time out
         OF_SINK._replace(command="sink"),
         OF_LEDGER._replace(command="api"),
         OF_LEDGER._replace(command="api", is_late=True),  # it may save its position on a timer
@@ -70,53 +72,68 @@ def test_pairs_end_the_first_seed_each_in_a_part_with_errors():
     planned = outages(kinds, moments, ["ledger"], 30) + pairs(kinds, moments, ["ledger"])
     sequence = FaultSequence(lambda: state, Coverage(), 7, planned)
     steps = [step.fault.kind if isinstance(step, Strike) else step for step in sequence.of_seed(0, kinds, moments)]
-    assert steps == ["dependencies", "outage", "kafka", PAIR, "dependencies", PAIR]
+    assert steps == ["dependencies", "outage", "kafka", PAIR, "kafka", PAIR, "dependencies", PAIR]
     assert not list(sequence.of_seed(1, kinds, moments))
 
 
 class Course:
     """A pair on an imitated clock. The old run ends at `ends_at`, and the new one first tries at `tries_at`."""
 
-    def __init__(self, monkeypatch, fault, ends_at, tries_at):
+    def __init__(self, monkeypatch, fault, ends_at, tries_at, exits_at=math.inf, outage_s=30):
         self.now = 0.0
         self.old = Mock(command="billing", has_ended=False)
-        self.new = Mock(command="billing")
+        self.new = Mock(command="billing", has_ended=False)
         self.program = Mock(runs={("billing", 1): self.old})
         self.blocked = {self.old: [], self.new: []}
         """The times at which each run could not reach the party."""
         self._fault, self._ends_at, self._tries_at = fault, ends_at, tries_at
+        self._exits_at = exits_at
         monkeypatch.setattr(pair, "time", SimpleNamespace(monotonic=lambda: self.now))
         monkeypatch.setattr(pair, "asyncio", SimpleNamespace(sleep=self._sleep))
         self._pair = pair.Pair(self.program, self.old, fault, commits=False)
         self._pair.begin()
-        asyncio.run(self._pair.outlast(start_timeout_s=60))
+        asyncio.run(self._pair.outlast(outage_s, start_timeout_s=60))
 
     async def _sleep(self, _seconds):
         self.now += 0.25
         self.old.has_ended = self.now >= self._ends_at
+        self.new.has_ended = self.now >= self._exits_at
         run = self.new if self.old.has_ended else self.old
         if (run is self.old or self.now >= self._tries_at) and self._pair.blocks(run, self._fault.dependency):
             self.blocked[run].append(self.now)
 
 
-@pytest.mark.parametrize("fault", [OF_KAFKA, OF_LEDGER], ids=str)
-def test_party_is_away_until_the_end_of_the_process_and_for_three_seconds_of_the_next(monkeypatch, fault):
-    course = Course(monkeypatch, fault, ends_at=31, tries_at=50)
+@pytest.mark.parametrize(
+    ("fault", "options", "returns_at"),
+    [
+        (OF_KAFKA, {}, 80),
+        (OF_KAFKA, {"outage_s": 100}, 150),
+        (OF_KAFKA, {"outage_s": 1}, 53),
+        (OF_KAFKA, {"exits_at": 60}, 60),
+        (OF_KAFKA, {"exits_at": 51}, 53),
+        (OF_KAFKA._replace(is_late=True), {}, 53),
+        (OF_LEDGER, {}, 53),
+    ],
+    ids=str,
+)
+def test_party_is_away_until_the_end_of_the_process_and_then_for_the_next(monkeypatch, fault, options, returns_at):
+    course = Course(monkeypatch, fault, ends_at=31, tries_at=50, **options)
     course.program.strike.assert_called_once_with(course.old, "stop", f"while {fault.party} is away")
-    assert (course.blocked[course.old][-1], course.blocked[course.new][0], course.now) == (30.75, 50, 53)
+    assert (course.blocked[course.old][-1], course.blocked[course.new][0], course.now) == (30.75, 50, returns_at)
 
 
-@pytest.mark.parametrize(("is_late", "is_stopped"), [(False, True), (True, False)])
-def test_late_pair_outlasts_a_timer_of_five_seconds_before_sigterm(monkeypatch, is_late, is_stopped):
-    course = Course(monkeypatch, OF_KAFKA._replace(is_late=is_late), ends_at=5.5, tries_at=6)
-    assert course.program.strike.called == is_stopped
+@pytest.mark.parametrize(("fault", "outage_s", "stop_s"), [(OF_KAFKA, 30, 30), (OF_KAFKA, 1, 6), (OF_LEDGER, 30, 6)])
+def test_late_pair_outlasts_flushes_and_timers_before_sigterm(monkeypatch, fault, outage_s, stop_s):
+    for ends_at, is_stopped in ((stop_s - 0.5, False), (stop_s + 0.5, True)):
+        course = Course(monkeypatch, fault._replace(is_late=True), ends_at, tries_at=40, outage_s=outage_s)
+        assert course.program.strike.called == is_stopped
 
 
 def test_party_returns_for_a_clean_stop_and_is_away_again_for_the_next_start(monkeypatch):
     course = Course(monkeypatch, OF_KAFKA._replace(is_clean=True), ends_at=25, tries_at=26)
     assert 10 < course.blocked[course.old][-1] < GRACE_S - 10
     course.old.renew_grace.assert_called_once_with()
-    assert (course.blocked[course.new][0], course.now) == (26, 29)
+    assert (course.blocked[course.new][0], course.now) == (26, 56)
 
 
 def test_process_that_never_tries_ends_the_pair_after_the_start_timeout(monkeypatch):
@@ -151,6 +168,13 @@ def test_comparison_names_the_pair():
     script = stopped(Compared(str(OF_KAFKA)), OF_KAFKA, commits=True).process(5).wait(TIMEOUT + 10).confirm()
     assert isinstance(failure := script.failure(), Different)
     assert "gets SIGTERM while Kafka is away (stop-during-outage at before_produce)" in str(failure)
+
+
+def test_commit_after_a_flush_that_has_timed_out_is_a_loss_at_the_late_stop():
+    late = OF_KAFKA._replace(is_late=True)
+    script = stopped(Compared(str(late)), late, commits=True, lasts_s=33).process(5).wait(33 + TIMEOUT + 5).confirm()
+    headline = "the results differ (1 missing) when the service gets SIGTERM late in an outage of Kafka"
+    assert str(script.failure()).startswith(headline)
 
 
 def test_service_may_back_off_for_as_long_as_the_pair_has_lasted():

@@ -20,6 +20,8 @@ ORDERS = {"topics": ["orders"], "value": "{n}"}
 class World:
     """A broker, a shell, and a program that begins to read at the end of `orders` after `start_s`, and stores a row for each record."""
 
+    connects = True
+
     def __init__(self, start_s=0, flush_s=0, partitions=3, groups=("shop",)):
         self.now, self.start_s, self.flush_s, self.partitions, self.groups = 0, start_s, flush_s, partitions, groups
 
@@ -29,6 +31,8 @@ class World:
     def kafka(self, service):
         self.service, self.reads_at, self.sent = service, self.now + self.start_s, []
         contacts = Contacts(connections=1, groups=list(self.groups), unknown_topics=["orders"])
+        if not self.connects:
+            contacts = Contacts()
         return nullcontext(Mock(ask=self.ask, bootstrap=":1", contacts=lambda: contacts, complaints=list, notices=list))
 
     def ask(self, command, *_):
@@ -85,6 +89,14 @@ def test_sleeping_program_gets_the_whole_start_timeout(surveyed):
 def test_member_that_never_fetches_may_have_an_old_client(surveyed):
     trouble = surveyed(World(start_s=math.inf)).trouble
     assert ("upgrade its Kafka client" in trouble, "--topic" in trouble) == (True, False)
+
+
+@pytest.mark.parametrize(("sample", "may_be_lazy"), [({}, True), (ORDERS, False)])
+def test_program_that_has_not_connected_may_wait_for_its_first_input(surveyed, sample, may_be_lazy):
+    world = World(start_s=math.inf)
+    world.connects = False
+    before, _, after = surveyed(world, **sample).trouble.partition("If its address is wrong")
+    assert ("--load-command" in before, "KAFKA_BOOTSTRAP_SERVERS" in after) == (may_be_lazy, True)
 
 
 def test_wait_for_a_flush_ends_when_the_results_are_there(surveyed):

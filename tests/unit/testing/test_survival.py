@@ -50,7 +50,7 @@ class Member:
             self.state |= {"struck": ["it"], "armed": 0}
 
     def control(self, command, _topic=None, faults=(), *_):
-        if command in {"arm", "disarm", "stop_waiting"}:
+        if command in {"arm", "disarm"}:
             self._strike_at, self.state["armed"] = None, len(faults)
         for text in faults:
             self.state["struck"] = []

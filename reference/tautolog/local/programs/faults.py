@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from tautolog.local.programs.names import (
     ALL_MOMENTS,
+    AWAY_AFTER_START_S,
     DEPENDENCY_ERRORS,
     DEPENDENCY_MOMENTS,
     ERRORS,
@@ -22,6 +23,8 @@ from tautolog.local.programs.names import (
 DEPENDENCY: Final = r"[A-Za-z][A-Za-z0-9_-]*"
 """The name of a dependency, or of one of several commands."""
 LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
+BEFORE_STOP_S: Final = 0.5
+"""The time in which a run notices that the party of a pair is away. A run with few retries exits soon after that."""
 _TEXT: Final = re.compile(
     rf"(\w+)@(\w+)(?::({DEPENDENCY}))?(?:#([1-9]\d*))?(?:~(0\.\d+))?(?:>([\w.-]+))?(?: of ({DEPENDENCY}))?( alone)?"
     r"(?: for (\d+(?:\.\d+)?) s)?(?: rejecting ([\w.-]+))?( cleanly)?( late)?"
@@ -123,6 +126,19 @@ class Fault(NamedTuple):
         """
         return max(self.lasts_s, 2 * outage_s - self.lasts_s) if self.lasts_s else 0.0
 
+    def before_stop_s(self, outage_s: float) -> float:
+        """Return for how long the party of a pair is away before SIGTERM."""
+        if not self.is_late:
+            return BEFORE_STOP_S
+        return LATE_STOP_S if self.dependency else max(LATE_STOP_S, outage_s)
+
+    def after_start_s(self, outage_s: float) -> float:
+        """Return for how long the party of a pair is away for a new process that keeps running.
+
+        Kafka has no `outage` of its own, so one pair has it before the stop, and the other one after the start.
+        """
+        return AWAY_AFTER_START_S if self.dependency or self.is_late else max(AWAY_AFTER_START_S, outage_s)
+
     @property
     def is_follow_up(self) -> bool:
         """Whether a test adds it only if the program's traffic calls for it, so that no deadline can plan for it."""
@@ -143,7 +159,7 @@ class Fault(NamedTuple):
         if self.is_lasting_error:
             what = f"gets error responses from {self.dependency} for {self.lasts_s:g} s"
         if self.is_late:
-            what = f"gets SIGTERM after {self.party} has been away for {LATE_STOP_S:g} s"
+            what = f"gets SIGTERM late in an outage of {self.party}"
         if len(moments_of(self.kind)) > 1 and not self.is_pair:
             what += f" {self.when}"
         return f"{what}, and has its produces to {self.dead_letters} rejected" if self.dead_letters else what

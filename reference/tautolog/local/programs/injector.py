@@ -83,7 +83,7 @@ class FaultInjector:
         """The time of day at which the program first had a reason for a dead letter."""
         self._program = program
         self._topic = ""
-        self._health_check_s = self._outage_s = self._start_timeout_s = 0.0
+        self._outage_s = self._start_timeout_s = 0.0
         self._waiting: deque[Fault] = deque()
         self._passed = 0
         """How often the moment of the first waiting fault has come."""
@@ -108,7 +108,6 @@ class FaultInjector:
         self._freezer = Freezer()
         self._thawing: asyncio.Task[None] | None = None
         """The task that thaws the program. It runs while the first waiting fault needs the freezer."""
-        self._watches: list[asyncio.Task[None]] = []
         self._most_delay_s, self._chance = 0.0, random.Random(0)  # noqa: S311  # no secret
 
     @property
@@ -121,16 +120,13 @@ class FaultInjector:
         """Whether a fault has begun, and is not over."""
         return bool(self._striking)
 
-    def arm(
-        self, topic: str, faults: Iterable[Fault], health_check_s: float, outage_s: float, start_timeout_s: float
-    ) -> None:
+    def arm(self, topic: str, faults: Iterable[Fault], outage_s: float, start_timeout_s: float) -> None:
         """Let faults wait for their moments.
 
-        The program reads `topic`. After an error, it must commit within `Fault.backoff_s` plus `health_check_s`.
-        A pair waits at most `start_timeout_s` for the new process.
+        The program reads `topic`. A pair waits at most `start_timeout_s` for the new process.
         """
         self._topic, self._waiting = topic, deque(faults)
-        self._health_check_s, self._outage_s = health_check_s, outage_s
+        self._outage_s = outage_s
         self._start_timeout_s = start_timeout_s
         self.struck, self.topics_after_error = [], set()
         for activity in self.activities.values():
@@ -138,19 +134,10 @@ class FaultInjector:
             activity.refusable.clear()
         self._prepare()
 
-    def stop_waiting(self) -> None:
+    def disarm(self) -> None:
         """Drop the faults that wait. One that has begun goes on to its end."""
         self._waiting.clear()
         self._end_freezing()
-
-    def disarm(self) -> None:
-        """Begin no more faults, and kill no run that hangs."""
-        self.stop_waiting()
-        self._end_watches()
-
-    def _end_watches(self) -> None:
-        while self._watches:
-            self._watches.pop().cancel()
 
     def hurry(self, paces: dict[str, Pace]) -> None:
         """Shorten the waits that prove nothing. `paces` outlives the program, so that a fresh start need not measure them again."""
@@ -454,13 +441,10 @@ class FaultInjector:
         self._program.forget_failures(run.command)
 
     async def _outlast_pair(self, pair: Pair, run: Run, fault: Fault) -> None:
-        """A backoff that doubles is at most as long as the pair has lasted."""
-        self._end_watches()
-        began = time.monotonic()
-        await pair.outlast(self._start_timeout_s)
+        await pair.outlast(self._outage_s, self._start_timeout_s)
         self.pair = None
         self._successor(run).note("fault", f"can reach {fault.party} again")
-        self._watch(self._program.runs.values(), time.monotonic() - began)
+        self._note_end_of_error(self._program.runs.values())
 
     def _successor(self, run: Run) -> Run:
         """Return this run, or the newest of its command if it has been replaced."""
@@ -468,8 +452,6 @@ class FaultInjector:
         return run if run in runs else max(runs, key=lambda other: other.started_at)
 
     async def _outlast_error(self, run: Run, fault: Fault) -> None:
-        if fault.lasts_s or fault.dead_letters:
-            self._end_watches()
         if fault.lasts_s:
             await self._outlast_outage(run, fault)
             runs = list(self._program.runs.values())
@@ -481,7 +463,7 @@ class FaultInjector:
             self._dead_letters = ""
         if self._refused is not None:
             await self._outlast_refusals(self._refused[0])
-        self._watch(runs, fault.backoff_s(self._outage_s))
+        self._note_end_of_error(runs)
 
     async def _outlast_refusals(self, run: Run) -> None:
         commits, was_refused = run.commits, self._refused is not None
@@ -514,32 +496,24 @@ class FaultInjector:
 
     # runs that hang
 
-    def _watch(self, runs: Iterable[Run], backoff_s: float) -> None:
-        """An error is over, so the program must get back to its work."""
+    def _note_end_of_error(self, runs: Iterable[Run]) -> None:
+        """An error is over, so these runs must get back to their work. The test decides whether they hang."""
         self._program.forget_failures()
-        consumers = [run for run in runs if self.activities[run.command].may_commit]
-        self._watches += [self._program.spawn(self._revive(consumer, backoff_s)) for consumer in consumers]
+        for run in runs:
+            run.commits_at_errors.append(run.commits)
 
-    async def _revive(self, run: Run, backoff_s: float) -> None:
-        """Kill a run that has given up after an error, as a health check would. Often only the thread of its consumer has ended."""
-        commits = run.commits
-        wait_s = backoff_s + max(self._health_check_s, self.activities[run.command].hold_s)
-        await asyncio.sleep(wait_s)
-        if run.commits == commits:
-            self._kill_hung(run, f"has committed nothing for {wait_s:.0f} s after an error")
-        elif run.has_left:  # a consumer that closes may commit a last time
-            self._kill_hung(run, "has left its group after an error")
+    def kill_hung(self, name: str, sign: str) -> None:
+        """Kill the run of this name, as a health check would. `sign` says what shows its hang."""
+        for run in self._program.runs.values():
+            if run.name == name and not run.has_ended and run.fault is None:
+                run.note("hung", sign)
+                self._program.strike(run, "kill", f"because it {sign}")
 
     def kill_readers(self, place: Place) -> None:
         """Kill the runs that read a partition which hangs. Only the test can know that, because it sees the results."""
         for activity in self.activities.values():
             if run := activity.readers.get(place):
-                self._kill_hung(run, f"has stopped working on partition {place[1]} of {place[0]} after an error")
-
-    def _kill_hung(self, run: Run, sign: str) -> None:
-        if not run.has_ended and run.fault is None:
-            run.note("hung", sign)
-            self._program.strike(run, "kill", f"because it {sign}")
+                self.kill_hung(run.name, f"has stopped working on partition {place[1]} of {place[0]} after an error")
 
 
 def _topics(exchange: Exchange) -> set[str]:

@@ -72,8 +72,8 @@ ERRORS_S: Final = 10
 GRACE_S: Final = 30.0
 """The time from SIGTERM to SIGKILL, as in Kubernetes."""
 LATE_STOP_S: Final = 6.0
-"""For how long the party of a late pair is away before SIGTERM. This outlasts the usual timer of a checkpoint."""
+"""The least time for which the party of a late pair is away before SIGTERM. This outlasts a timer of 5 s."""
 AWAY_AFTER_START_S: Final = 3.0
-"""For how long a pair goes on after the new process has tried to reach Kafka or the dependency."""
+"""The least time for which a pair goes on after the new process has tried to reach Kafka or the dependency."""
 MOST_REQUESTS: Final = 20
 """How many requests of a record to one dependency get their own faults."""

@@ -2,9 +2,11 @@
 
 People restart a service when it is sick, and then it cannot finish its work. A pair has three steps:
 
-1. The party goes away at a request or a fetch of the run, so the run has work in hand. Then the run gets SIGTERM.
+1. The party goes away at a request or a fetch of the run, so the run has work in hand. Then the run gets SIGTERM:
+   at once, or *late*, when its flushes have timed out and its timers have saved its position.
 2. The party stays away until the run has ended, if need be by kill -9. For a clean stop it returns before that.
-3. The party is away for the next run too, until that run has tried to reach it, and for a little longer.
+3. The party is away for the next run too, until that run has tried to reach it, and for a little longer. After an early
+   stop, Kafka stays away for a whole outage or until that run exits, so that the retries of its client run out.
 
 A run that commits to Kafka loses only its produces, because its commit must be able to show the loss.
 """
@@ -17,7 +19,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from tautolog.local.programs.names import AWAY_AFTER_START_S, GRACE_S, LATE_STOP_S
+from tautolog.local.programs.names import AWAY_AFTER_START_S, GRACE_S
 from tautolog.local.programs.process_tree import POLL_S
 
 if TYPE_CHECKING:
@@ -26,8 +28,6 @@ if TYPE_CHECKING:
     from tautolog.local.programs.state import PairStep
     from tautolog.local.programs.target import Target
 
-BEFORE_STOP_S: Final = 0.5
-"""The time in which the run notices that the party is away. A run with few retries exits soon after that."""
 RETURN_S: Final = GRACE_S / 2
 """How long after SIGTERM the party returns for a clean stop. This outlasts the usual timeouts of a last flush."""
 
@@ -43,14 +43,15 @@ class Pair:
         self._earlier_runs = set(program.runs.values())
         self._has_returned = False
         """Whether the earlier runs can reach the party again."""
-        self._tried_at = math.inf
+        self._successor: Run | None = None
+        """The first new run that has tried to reach the party."""
 
     @property
     def step(self) -> PairStep:
         """How far the pair is."""
         if not self._run.has_ended:
             return "stopping"
-        return "starting" if self._tried_at == math.inf else "tried"
+        return "starting" if self._successor is None else "tried"
 
     def begin(self) -> None:
         """Take the party away."""
@@ -73,14 +74,14 @@ class Pair:
         if run in self._earlier_runs:
             return not (self._only_refuses or self._has_returned)
         if run.command == self._run.command and self.step == "starting":
-            self._tried_at = time.monotonic()
+            self._successor = run
             run.note("outage", f"has started, and cannot reach {self._fault.party}")
         return True
 
-    async def outlast(self, start_timeout_s: float) -> None:
+    async def outlast(self, outage_s: float, start_timeout_s: float) -> None:
         """Stop the run, and wait until the party may return for good."""
         run, party = self._run, self._fault.party
-        await _until(lambda: run.has_ended, LATE_STOP_S if self._fault.is_late else BEFORE_STOP_S)
+        await _until(lambda: run.has_ended, self._fault.before_stop_s(outage_s))
         if not run.has_ended:
             when = "while Kafka refuses produces" if self._only_refuses else f"while {party} is away"
             self._program.strike(run, "stop", when)
@@ -91,7 +92,10 @@ class Pair:
                 run.renew_grace()  # its client may back off before it connects again
                 run.note("noted", f"can reach {party} again")
         await _until(lambda: run.has_ended, math.inf)
-        await _until(lambda: time.monotonic() >= self._tried_at + AWAY_AFTER_START_S, start_timeout_s)
+        await _until(lambda: self._successor is not None, start_timeout_s)
+        if (successor := self._successor) is not None:
+            await _until(lambda: False, AWAY_AFTER_START_S)
+            await _until(lambda: successor.has_ended, self._fault.after_start_s(outage_s) - AWAY_AFTER_START_S)
 
 
 async def _until(is_over: Callable[[], bool], limit_s: float) -> None:

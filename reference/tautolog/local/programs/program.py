@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Mapping
+import math
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
@@ -19,7 +20,7 @@ from tautolog.local.programs.names import NAMES
 from tautolog.local.programs.peers import Peers
 from tautolog.local.programs.process_tree import POLL_S
 from tautolog.local.programs.run import Run
-from tautolog.local.programs.state import CommandState, ProgramState
+from tautolog.local.programs.state import CommandState, Consumer, ProgramState
 
 RESTART_S: Final = (0.2, 2.0)
 """The shortest and the longest wait after a run has ended by itself."""
@@ -98,7 +99,21 @@ class Program:
             reads=[(*place, offset) for activity in activities for place, offset in activity.starts.items()],
             starts_at_end=any(activity.starts_at_end for activity in activities),
             skips=[skip for activity in activities for skip in activity.skips],
+            consumers=list(self._consumers()),
         )
+
+    def _consumers(self) -> Iterator[Consumer]:
+        for run in self.runs.values():
+            activity = self.injector.activities[run.command]
+            if (activity.may_commit or activity.readers) and not run.has_ended:
+                yield Consumer(
+                    run.name,
+                    has_fetched=run.has_fetched,
+                    errors=len(run.commits_at_errors),
+                    is_silent=activity.may_commit and run.commits_at_errors[-1:] == [run.commits],
+                    has_left=run.has_left,
+                    commit_s=math.ceil(activity.hold_s),
+                )
 
     def _state_of(self, command: str) -> CommandState:
         activity = self.injector.activities[command]

@@ -44,10 +44,12 @@ class Run:
         """Whether the run has left its group, and has not joined again."""
         self.commits = 0
         """The number of the run's commits that Kafka has stored."""
+        self.commits_at_errors: list[int] = []
+        """That number at the end of each error that the run has met."""
+        self.has_fetched = False
         self._traffic = traffic
         self._kill_at = 0.0
         self._up_at: float | None = None
-        self._has_fetched = False
         self._searched_at = time.monotonic()
 
     def connected(self) -> None:
@@ -56,12 +58,12 @@ class Run:
 
     def joined(self) -> None:
         """Note that it has joined a group."""
-        if not self._has_fetched:
+        if not self.has_fetched:
             self._up_at = time.monotonic() + JOINED_S
 
     def fetched(self) -> None:
         """Note that it asks for records."""
-        self._has_fetched = True
+        self.has_fetched = True
 
     def is_up(self) -> bool:
         """Whether its start is over, as far as one can see from outside."""
@@ -71,7 +73,7 @@ class Run:
             if self.tree.has_socket():
                 self.connected()
             self._searched_at = time.monotonic()
-        return self._has_fetched or (self._up_at is not None and time.monotonic() >= self._up_at)
+        return self.has_fetched or (self._up_at is not None and time.monotonic() >= self._up_at)
 
     def has_commit(self, place: Place) -> bool:
         """Whether any run of its command has committed an offset in a partition."""

@@ -26,6 +26,22 @@ class Skip:
     """Whether a commit would have prevented it."""
 
 
+@attrs.frozen
+class Consumer:
+    """A living process of a command that reads from Kafka."""
+
+    name: str
+    has_fetched: bool = False
+    errors: int = 0
+    """How many errors it has outlived."""
+    is_silent: bool = False
+    """Whether it has committed nothing since the end of the last of them, although its command commits."""
+    has_left: bool = False
+    """Whether it has left its group, and has not joined again."""
+    commit_s: int = 0
+    """After so long without a commit, it is clear that no timer will send one."""
+
+
 @attrs.frozen(kw_only=True)
 class CommandState:
     """One command of a program, with all its instances."""
@@ -84,6 +100,7 @@ class ProgramState:
     starts_at_end: bool = False
     """Whether the program seems to have `auto.offset.reset=latest`."""
     skips: list[Skip] = attrs.field(factory=list)
+    consumers: list[Consumer] = attrs.field(factory=list)
 
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> ProgramState:
@@ -93,7 +110,8 @@ class ProgramState:
             for name, command in fields["commands"].items()
         }
         reads, skips = list(map(tuple, fields["reads"])), [Skip(**skip) for skip in fields["skips"]]
-        return cls(**fields | {"commands": commands, "reads": reads, "skips": skips})
+        consumers = [Consumer(**consumer) for consumer in fields["consumers"]]
+        return cls(**fields | {"commands": commands, "reads": reads, "skips": skips, "consumers": consumers})
 
     @property
     def seen(self) -> set[str]:

@@ -215,9 +215,7 @@ class Programs:
         """Cause a fault now."""
         await self._get(log).strike_all(fault)
 
-    async def arm(
-        self, log: str, topic: str, faults: list[str], health_check_s: float, outage_s: float, start_timeout_s: float
-    ) -> None:
+    async def arm(self, log: str, topic: str, faults: list[str], outage_s: float, start_timeout_s: float) -> None:
         """Let faults wait for their moments, one after the other, and count the requests from 0."""
         program = self._get(log)
         try:
@@ -230,15 +228,15 @@ class Programs:
         if parsed:  # the runs until now show the servers, so later ones are spared the side effects of tracing
             self._peers[log].may_trace = False
         self._peers[log].sample_if_due(program.processes)  # now, because the pause must not fall into a fault
-        program.injector.arm(topic, parsed, health_check_s, outage_s, start_timeout_s)
+        program.injector.arm(topic, parsed, outage_s, start_timeout_s)
 
     async def disarm(self, log: str) -> None:
         """Begin no more faults."""
         self._get(log).injector.disarm()
 
-    async def stop_waiting(self, log: str) -> None:
-        """Drop the faults that wait for their moments. Unlike after `disarm`, a run that hangs after an earlier error is still killed."""
-        self._get(log).injector.stop_waiting()
+    async def kill_hung(self, log: str, name: str, sign: str) -> None:
+        """Kill a run, because a `sign` shows that it hangs."""
+        self._get(log).injector.kill_hung(name, sign)
 
     async def kill_readers(self, log: str, places: list[tuple[str, int]]) -> None:
         """Kill the runs that read these partitions, because the partitions hang."""

@@ -11,7 +11,7 @@ from itertools import count
 from typing import Any, Final
 
 from tautolog.local.programs.faults import Fault
-from tautolog.local.programs.names import GRACE_S, LATE_STOP_S, NAMES
+from tautolog.local.programs.names import GRACE_S, NAMES
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import giving_up
 from tautolog.testing.application.check import Interrupted
@@ -62,6 +62,7 @@ def _supervised(now: float, state: ProgramState, used: set[str]) -> Supervised:
         moments=sorted(state.seen),
         uncommitted=sorted({place for command in state.commands.values() for place in command.uncommitted}),
         unused=sorted(state.requests.keys() - used),
+        consumers=state.consumers,
     )
 
 
@@ -234,7 +235,7 @@ class Driver(Monitor):
         return state
 
     def look(self) -> None:
-        """Record how far the service is, and its new events."""
+        """Record how far the service is, and its new events. Kill each process that has given up after an error."""
         __tracebackhide__ = True
         backlog = self.backlog()
         self.refresh()
@@ -243,6 +244,9 @@ class Driver(Monitor):
             self._reads = reads
             self.expect_change()
         self.record_position(backlog, is_starting=bool(self._starts.starting), written=sorted(self._written))
+        for name, sign in self.check.hangs.given_up(self.now()).items():
+            self.control("kill_hung", name, sign)
+            self.collect_events()
 
     # faults
 
@@ -267,7 +271,7 @@ class Driver(Monitor):
         topics = list(self.settings.topics)
         topic = topics[0] if len(topics) == 1 else ""
         settings = self.settings
-        self.control("arm", topic, faults, settings.timeout_s, settings.outage_s, settings.start_timeout_s)
+        self.control("arm", topic, faults, settings.outage_s, settings.start_timeout_s)
 
     @property
     def waited_s(self) -> float:
@@ -290,7 +294,8 @@ class Driver(Monitor):
         if fault.lasts_s:
             self.deadline.extend(fault.lasts_s + fault.backoff_s(self.settings.outage_s))
         elif fault.is_pair:
-            self.deadline.extend(LATE_STOP_S + 2 * GRACE_S + self.settings.start_timeout_s)
+            away_s = fault.before_stop_s(self.settings.outage_s) + fault.after_start_s(self.settings.outage_s)
+            self.deadline.extend(away_s + 2 * GRACE_S + self.settings.start_timeout_s)
         if fault.lasts_s or (fault.is_pair and fault.dependency):
             send()
         self.expect_change()
@@ -301,7 +306,7 @@ class Driver(Monitor):
                     self.stopwatch.wait_for(moment)
                     self.record(FaultEnded(self.now(), fault, has_struck=False))
             elif next(feed, StopIteration) is StopIteration:
-                self.control("stop_waiting")
+                self.control("disarm")
         self.collect_events()
         self.record(FaultEnded(self.now(), fault, has_struck=bool(self.state.struck)))
         if self.state.struck:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from tautolog.common.text import count
 from tautolog.local.programs.faults import Fault
-from tautolog.local.programs.names import AWAY_AFTER_START_S, ERRORS, LATE_STOP_S
+from tautolog.local.programs.names import ERRORS, OUTAGE_S
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.schedule import COMMITS, command_of, possible, runs_of
 
@@ -49,6 +49,7 @@ class Forecast(NamedTuple):
     moments: Sequence[str]
     outages: Sequence[Fault] = ()
     deadline_s: float = math.inf
+    outage_s: float = OUTAGE_S
 
     def words(self, state: ProgramState, speed: Speed) -> str:
         """Return the estimate. `state` has the requests of one input."""
@@ -57,10 +58,7 @@ class Forecast(NamedTuple):
         )
         first, later = _costs([[], [], *runs], state, speed), _costs(later_runs, state, speed)  # two have no faults
         costs = {cause: first[cause] + (len(self.seeds) - 1) * later[cause] for cause in first}
-        pair_s = OTHER_FAULT_S + speed.start_s + AWAY_AFTER_START_S + speed.run_s
-        outages = possible(self.outages, state)
-        outages_s = sum(pair_s if fault.is_pair else fault.lasts_s for fault in outages)
-        outages_s += sum(LATE_STOP_S for fault in outages if fault.is_late)
+        outages_s = sum(self._length_s(fault, speed) for fault in possible(self.outages, state))
         total_s = sum(costs.values()) + outages_s
         text = (
             f"The test will take about {_rounded(total_s)} for {count(len(self.seeds), 'seed')}, unless it finds a bug."
@@ -75,6 +73,12 @@ class Forecast(NamedTuple):
             if costs[cause] > max(WORTH_ADVICE_S * len(self.seeds), total_s / 4):
                 text += f"\nAbout {_rounded(costs[cause])} will be spent {words}"
         return text + self._of_deadline(runs, state, speed)
+
+    def _length_s(self, outage: Fault, speed: Speed) -> float:
+        if not outage.is_pair:
+            return outage.lasts_s
+        away_s = outage.before_stop_s(self.outage_s) + outage.after_start_s(self.outage_s)
+        return away_s + FAULT_S["stop"] + speed.start_s + speed.run_s
 
     def _of_deadline(self, runs: list[list[Fault]], state: ProgramState, speed: Speed) -> str:
         """The deadline is for each run of the comparison, but for a whole seed of the check by ids."""

@@ -278,8 +278,8 @@ class Program:
             records: the number of records or requests per run with `compare`.
             start_timeout: the program's startup timeout, in seconds. By default 60, or `timeout` if that is longer.
             exclude_faults: the faults to leave out, such as `outage` or `stop-during-outage`.
-            outage: how long each dependency is down in its outage, in seconds. By default 30. Its error responses last
-                as long, but at most 10 s.
+            outage: how long Kafka and each dependency are down in an outage, in seconds. By default 30. The error
+                responses of a dependency last as long, but at most 10 s.
             require: `recovery` fails the test if the program hangs after a fault, or gives up healthy inputs. Otherwise that is only
                 named, in `not_recovered`.
 
@@ -296,8 +296,9 @@ class Program:
         faults, moments = (one if one is None or isinstance(one, str) else list(one) for one in (faults, moments))
         excluded = [exclude_faults] if isinstance(exclude_faults, str) else list(exclude_faults)
         kinds, times = choose(faults, moments, excluded, has_dependencies=bool(self._dependencies))
-        if outage is not None and not self._dependencies:
-            raise ValueError("outage is injected at a dependency, but the program has none")
+        planned_pairs = pairs(kinds, times, self._dependencies, excluded)
+        if outage is not None and not (self._dependencies or planned_pairs):
+            raise ValueError("outage has no effect: the program has no dependency, and stop-during-outage is left out")
         numbers = list(range(seeds) if isinstance(seeds, int) else seeds)
         if not numbers:
             raise ValueError("seeds: expected at least one")
@@ -330,9 +331,9 @@ class Program:
         self._passwords |= Passwords(line for line in (reset, load_command) if isinstance(line, str))
         hide, say = self._passwords.hide, self._say or _log.info
         limit = Deadline(deadline, self._progress or _logging(), lambda text: say(hide(text)))
-        planned_outages = outages(kinds, times, self._dependencies, arguments.outage_length_s)
-        planned_outages += pairs(kinds, times, self._dependencies, excluded)
-        forecast = Forecast(options.seeds(numbers), kinds, times, planned_outages, deadline)
+        outage_s = arguments.outage_length_s
+        planned_outages = outages(kinds, times, self._dependencies, outage_s) + planned_pairs
+        forecast = Forecast(options.seeds(numbers), kinds, times, planned_outages, deadline, outage_s)
         setting = checks.Setting(
             self._kafka,
             self,
@@ -372,7 +373,7 @@ class Program:
             self._times = list(map(hide, limit.stopwatch.lines()))
             self.not_recovered = list(map(hide, sentences(driver.check.setbacks)))
         check.conclude()
-        for text in coverage.warnings(driver.state):
+        for text in coverage.warnings(driver.state) + driver.check.kill_warnings:
             warnings.warn(hide(text), stacklevel=2)
         self.not_tried = [server.not_tried for server in self._servers_without_faults()]
         self.not_tried += arguments.not_tried(

@@ -9,6 +9,7 @@
 * Each new result or commit is *progress*, and so is work that a fault repeats.
 * No timeout runs during a fault. After an outage or lasting errors, it begins only when `Fault.backoff_s` has passed.
   After a pair, the service may back off for as long as that pair has lasted.
+* A consumer that is still starting at the end of an error first gets the start timeout, from that end.
 """
 
 from __future__ import annotations
@@ -80,6 +81,11 @@ class Progress:
         """The last fault that has struck, unless the next one is armed."""
         self.armed_at: float | None = None
         """When the last fault was armed."""
+        self.fetching_since: dict[str, float] = {}
+        """When each living consumer was first seen to fetch. Infinite if it has not fetched yet."""
+        self.unread_since = math.inf
+        """Since when the service has a partition that no living process reads. Infinite if it has none."""
+        self._read_since = -math.inf
         self._changelogs: Changelogs = earlier._changelogs if earlier else Changelogs(settings)  # noqa: SLF001  # same class
         self._ids: set[str] = set()
         self._first_ends: dict[Place, int] = {}
@@ -94,7 +100,7 @@ class Progress:
         """Take the next entry of the history."""
         match entry:
             case Event():
-                self.events.append(entry)
+                self._note_event(entry)
             case Skipped():
                 self.skips.append(entry.skip)
             case Sent():
@@ -102,7 +108,7 @@ class Progress:
             case Position():
                 self._note_position(entry)
             case Supervised():
-                self.supervised = entry
+                self._note_supervised(entry)
             case Awaited():
                 self.awaited.append(entry)
             case Commits():
@@ -122,6 +128,18 @@ class Progress:
     def moved(self, now: float) -> None:
         """Begin the timeout again. Each check decides which change of its results is progress."""
         self._moved_at, self.advanced_at = max(now, self._moved_at), max(now, self.advanced_at)
+
+    def _note_event(self, event: Event) -> None:
+        self.events.append(event)
+        if event.kind == "hung" and event.actor in self.fetching_since:
+            self._starts_since = None  # the killed process may have used up the start timeout
+            self.moved(event.seconds)
+
+    def _note_supervised(self, supervised: Supervised) -> None:
+        self.supervised, before = supervised, self.fetching_since
+        self.fetching_since = {consumer.name: math.inf for consumer in supervised.consumers}
+        for name in (consumer.name for consumer in supervised.consumers if consumer.has_fetched):
+            self.fetching_since[name] = min(supervised.seconds, before.get(name, math.inf))
 
     def _note_input(self, record: Sent) -> None:
         place = record.topic, record.partition
@@ -148,6 +166,10 @@ class Progress:
         if [standing[:3] for standing in backlog] != [standing[:3] for standing in self.backlog]:
             self.grown_at = now
         self.backlog, self.backlog_at = backlog, now
+        if all(standing.is_read for standing in backlog):
+            self._read_since, self.unread_since = min(now, self._read_since), math.inf
+        else:
+            self._read_since, self.unread_since = math.inf, min(now, self.unread_since)
         if not position.is_starting and all(standing.is_read for standing in backlog):
             self._moved_at, self._starts_since = self._quiet_since(now), None
         elif self._starts_since is None:
@@ -191,6 +213,11 @@ class Progress:
             return self.backs_off_until
         open_s = max(last.fault.lasts_s + settings.timeout_s, 2 * settings.outage_s)
         return max(self.backs_off_until, last.ended_at + open_s)
+
+    def must_work_from(self, error: Struck, consumer: str) -> float:
+        """Return the time from which neither a backoff nor a start excuses a living consumer after an error."""
+        started_at = max(self.fetching_since[consumer], self._read_since)
+        return max(error.excuses_until, min(started_at, error.ended_at + self.settings.start_timeout_s))
 
     def undisturbed_since(self, now: float) -> float:
         """Return the time from which no fault is an excuse. Repetitions count only from then on."""
@@ -249,8 +276,10 @@ class Progress:
 
     def is_stuck(self, now: float) -> bool:
         """Whether waiting is of no more use. A service that has just begun to rest gets the time until `is_overdue`."""
-        kill_s = self.settings.timeout_s + self.settings.settle_s
-        if any(now < struck.excuses_until + kill_s for struck in self.struck if struck.fault.kind in ERRORS):
+        errors = [struck for struck in self.struck if struck.fault.kind in ERRORS]
+        excuses = [error.excuses_until for error in errors]
+        excuses += [self.must_work_from(error, name) for error in errors[-1:] for name in self.fetching_since]
+        if now < max(excuses, default=-math.inf) + self.settings.timeout_s + self.settings.settle_s:
             return False  # the kill of a process that hangs must come first
         will_know = self._rests_since is not None and not self.is_overdue(now)
         return self.waited_s(now) >= self.settings.timeout_s * (2 if will_know else 1)

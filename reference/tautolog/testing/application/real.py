@@ -47,6 +47,10 @@ class Check(Protocol):
     def setbacks(self) -> list[Setback]:
         """The faults from which it has not recovered."""
 
+    @property
+    def kill_warnings(self) -> list[str]:
+        """A sentence for each kill for a hang that is not among them."""
+
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
 

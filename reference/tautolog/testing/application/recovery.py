@@ -13,21 +13,23 @@ Dead letters do not count while a circuit breaker may be open, which is until `P
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from tautolog.client.backlog import Place
 from tautolog.history.consumption import Event
 from tautolog.local.programs.names import ERRORS
+from tautolog.local.programs.state import Consumer
 from tautolog.testing.application import blocked, fixes
 from tautolog.testing.application.check import RECOVERY, ROUNDS, NotRecovered
-from tautolog.testing.application.history import Entry, FaultEnded, Position
+from tautolog.testing.application.history import Entry, FaultEnded, Position, SeedEnded
 from tautolog.testing.application.progress import Progress, Struck
 from tautolog.testing.application.story import named, tell_run
 
 SLACK_SHARE: Final = 0.25
 """The share of the timeout after an error within which input must have begun to wait, if a later kill is to count as a hang."""
 ONLY_SLOW: Final = "If the service is only slow, or backs off for so long, raise --timeout."
+STARTS_SLOWLY: Final = "If the service only starts slowly, raise --start-timeout."
 
 
 class Setback(NamedTuple):
@@ -37,6 +39,8 @@ class Setback(NamedTuple):
     advice: str
     struck: Struck
     events: list[Event]
+    killed: str = ""
+    """The process that the test had to kill."""
 
     def failure(self) -> NotRecovered:
         """Return it as a violation."""
@@ -46,8 +50,15 @@ class Setback(NamedTuple):
 
 
 def sentences(setbacks: Sequence[Setback]) -> list[str]:
-    """Return the first setback of each kind, because the others usually have the same cause."""
-    return list({setback.advice: setback.text for setback in reversed(setbacks)}.values())
+    """Return the first setback of each kind, because the others usually have the same cause. Name each kill."""
+    kinds: dict[str, list[Setback]] = {}
+    for setback in setbacks:
+        kinds.setdefault(setback.advice, []).append(setback)
+    texts = []
+    for first, *others in kinds.values():
+        killed = ", ".join(other.killed for other in others if other.killed)
+        texts.append(f"{first.text}, and later {killed}" if killed else first.text)
+    return texts
 
 
 def dead_letters_after(progress: Progress, number: int) -> Setback:
@@ -91,8 +102,19 @@ class _Wait(NamedTuple):
     """Since when it has records that are not fetched, or have come after the last error. Infinite if it has none."""
 
 
+def _sign(consumer: Consumer, waited_s: float) -> str:
+    """Say what shows that a consumer has given up, or return nothing."""
+    if not consumer.has_fetched:
+        return f"has started, but has not fetched for {waited_s:.0f} s after an error"
+    if consumer.is_silent:
+        return f"has committed nothing for {waited_s:.0f} s after an error"
+    if consumer.has_left:  # a consumer that closes may commit a last time
+        return "has left its group after an error"
+    return ""
+
+
 class Hangs:
-    """Finds the partitions that hang after an error, and the kills of their readers.
+    """Decides which processes the runner kills after an error, and which of these kills count against recovery.
 
     It takes each entry after `progress`.
 
@@ -101,14 +123,23 @@ class Hangs:
     Work in another partition excuses it only if that partition has waited at least as long, because a slow service
     takes them in turn. The comparison cannot tell the partition of a result, so there any result excuses it.
 
-    The supervisor also kills a process that leaves its group after an error, or commits nothing for the timeout. Such a
-    process may have nothing to do. So a kill counts only if records have waited for three quarters of the timeout.
+    A consumer has given up if, a timeout after `Progress.must_work_from`, it has never fetched, has committed nothing
+    since the error, or has left its group. Often only the thread of its consumer has ended. But such a process may also
+    have nothing to do. So a kill counts only if records have waited for three quarters of the timeout, or wait in a
+    partition that no process has read for the start timeout. Each other kill gets a warning.
+
     `finished` returns the partitions whose records are known to need no more work.
     """
 
     def __init__(self, progress: Progress, finished: Callable[[], Collection[Place]] = tuple) -> None:
         self.setbacks: list[Setback] = []
+        self.warnings: list[str] = []
+        """A sentence for each kill that is no setback."""
         self._progress, self._finished = progress, finished
+        self._errors: dict[str, int] = {}
+        """How many errors each consumer had outlived at the end of the last one."""
+        self._watched: dict[str, Struck] = {}
+        """The consumers that have yet to show that they work, each with the last error that it has met."""
         self._ends: dict[Place, int] = {}
         """Where each partition has ended when the last error was over."""
         self._waiting: dict[Place, _Wait] = {}
@@ -124,13 +155,63 @@ class Hangs:
                 if self._may_kill:
                     self._ends = {standing[:2]: standing.end for standing in progress.backlog} | progress.ends
                     self._waiting = {}
-            case Position() if self._ends:
-                self._note_position(entry.seconds)
-            case Event(kind="hung") if self._hanging(entry.seconds, 1 - SLACK_SHARE):
-                self._may_kill = False
-                error = next(struck for struck in reversed(progress.struck) if struck.fault.kind in ERRORS)
-                text = f"the service hung after {named(error.fault)}: the test had to kill {entry.actor}, which {entry.text}"
-                self.setbacks.append(Setback(text, f"{ONLY_SLOW}\n{fixes.HANG}", error, progress.events))
+                    self._watch(progress.struck[-1])
+            case Position():
+                self._release(entry.seconds)
+                if self._ends:
+                    self._note_position(entry.seconds)
+            case Event(kind="hung"):
+                self._note_kill(entry)
+            case SeedEnded():
+                self._watched = {}
+
+    def _watch(self, error: Struck) -> None:
+        errors = {consumer.name: consumer.errors for consumer in self._progress.supervised.consumers}
+        self._watched |= {name: error for name, count in errors.items() if count > self._errors.get(name, 0)}
+        self._errors = errors
+
+    def _due(self, now: float) -> Iterator[tuple[Consumer, float]]:
+        """Yield each watched consumer whose time is over, with the length of that time."""
+        progress = self._progress
+        for consumer in progress.supervised.consumers:
+            if error := self._watched.get(consumer.name):
+                wait_s = max(progress.settings.timeout_s, consumer.commit_s)
+                if now >= (due_at := progress.must_work_from(error, consumer.name) + wait_s):
+                    yield consumer, due_at - error.ended_at
+
+    def _release(self, now: float) -> None:
+        """What a consumer does after its time says nothing about the error."""
+        for consumer, waited_s in self._due(now):
+            if not _sign(consumer, waited_s):
+                del self._watched[consumer.name]
+
+    def given_up(self, now: float) -> dict[str, str]:
+        """Return the processes that the runner must kill, each with the sign of its hang."""
+        if self._progress.supervised.is_striking:
+            return {}
+        return {consumer.name: sign for consumer, waited_s in self._due(now) if (sign := _sign(consumer, waited_s))}
+
+    def _note_kill(self, kill: Event) -> None:
+        progress = self._progress
+        self._watched.pop(kill.actor, None)
+        error = next((struck for struck in reversed(progress.struck) if struck.fault.kind in ERRORS), None)
+        is_unread = kill.actor in progress.fetching_since and self._has_unread_input(kill.seconds)
+        if error is None or not (is_unread or self._hanging(kill.seconds, 1 - SLACK_SHARE)):
+            self.warnings.append(
+                f"the test has killed {kill.actor}, which {kill.text}. That does not count against recovery, because "
+                "no input had waited for long. If this process had work, it hangs."
+            )
+            return
+        self._may_kill = False
+        text = f"the service hung after {named(error.fault)}: the test had to kill {kill.actor}, which {kill.text}"
+        advice = STARTS_SLOWLY if is_unread else ONLY_SLOW
+        self.setbacks.append(Setback(text, f"{advice}\n{fixes.HANG}", error, progress.events, kill.actor))
+
+    def _has_unread_input(self, now: float) -> bool:
+        progress = self._progress
+        if now < progress.unread_since + progress.settings.start_timeout_s:
+            return False  # another process may be starting
+        return any(not standing.is_read and standing.end > max(0, standing.committed) for standing in progress.backlog)
 
     def note_work(self, now: float, places: Collection[Place] | None = None) -> None:
         """Note a result, a dead letter or a commit in these partitions. Without `places`, it may belong to any."""

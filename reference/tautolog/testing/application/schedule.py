@@ -130,13 +130,16 @@ def possible(faults: Iterable[Fault], state: ProgramState) -> list[Fault]:
 
 
 def _pairs_of(command: CommandState, pair: Fault) -> list[Fault]:
-    """A command that does not commit to Kafka may save its position on a timer, and no proxy shows when.
+    """The pair comes again, late, for a command that may move past unfinished work after some time.
 
-    So the pair comes again, late. That cannot be the only one, because the command may have given up its work by then.
+    A producer's flush may time out. A command that does not commit to Kafka may save its position on a timer, and no
+    proxy shows when. The late pair cannot be the only one, because the command may have given up its work by then.
     """
     if not _has_work_for(command, pair):
         return []
-    return [pair] if command.may_commit else [pair, pair._replace(is_late=True)]
+    if pair.moment == "before_produce" or not command.may_commit:
+        return [pair, pair._replace(is_late=True)]
+    return [pair]
 
 
 def _has_work_for(command: CommandState, pair: Fault) -> bool:

@@ -251,8 +251,8 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
 @click.option(
     "--outage",
     type=option_types.Amount("seconds", 1, 86_400),
-    help=f"Seconds for which each dependency is down in its outage. Its error responses last as long, but at most "
-    f"{ERRORS_S} s.  [default: {OUTAGE_S}]",
+    help="Seconds for which Kafka and each dependency are down in an outage. The error responses of a dependency "
+    f"last as long, but at most {ERRORS_S} s.  [default: {OUTAGE_S}]",
 )
 @click.option(
     "--moments",

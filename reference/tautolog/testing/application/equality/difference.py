@@ -39,6 +39,15 @@ class Difference(NamedTuple):
         """Whether no other reference can explain it. Where sums are unknown, a line can be in all references by chance."""
         return bool(self) and not self.doubtful and not self.is_open
 
+    def size(self) -> str:
+        """Say how many results differ.
+
+        >>> Difference(Counter("a"), Counter("bb"), Counter()).size()
+        '1 missing, 2 too many'
+        """
+        numbers = {"missing": self.missing.total(), "too many": (self.extra + self.doubtful).total()}
+        return ", ".join(f"{number} {title}" for title, number in numbers.items() if number)
+
     def words(self, missing: str = "missing", extra: str = "too many") -> str:
         """Return some of its lines."""
         found = []

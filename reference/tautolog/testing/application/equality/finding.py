@@ -82,7 +82,8 @@ def failure(found: Found, source: Source, view: View, reference: Sequence[Line],
             )
         advice.append(waited_in_vain(waited_s))
     advice += filter(None, [_fix(found, source)])
-    return Different("\n".join([str(story), "Compared with a run without faults:", difference.words(), *advice]), story)
+    title = f"Compared with a run without faults, of the same {count(len(found.task.items), source.noun)}:"
+    return Different("\n".join([str(story), title, difference.words(), *advice]), story)
 
 
 def _fix(found: Found, source: Source) -> str:
@@ -125,8 +126,7 @@ def _has_other_last_values(view: View, difference: Difference) -> bool:
 
 
 def _story(found: Found, source: Source) -> Story:
-    size = count(len(found.task.items), source.noun)
-    headline = f"the results of {size} differ {when(found.outcome.struck)}"
+    headline = f"the results differ ({found.difference.size()}) {when(found.outcome.struck)}"
     outcome, events = found.outcome, found.outcome.all_events()
     suspects = [item.record for item in found.suspects() if item.record]
     if len(outcome.struck) > 1 and len(suspects) == 1:

@@ -162,6 +162,11 @@ class Runs:
         """The faults from which the service has not recovered."""
         return [setback for run in self.runs for setback in run.outcome.setbacks]
 
+    @property
+    def kill_warnings(self) -> list[str]:
+        """A sentence for each kill for a hang that is not among them."""
+        return [f"in {run.started.name}, {text}" for run in self.runs for text in run.hangs.warnings]
+
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
         self.history.entries.append(entry)

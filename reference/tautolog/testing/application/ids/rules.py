@@ -151,6 +151,11 @@ class IdCheck:
         """The faults from which the service has not recovered."""
         return self.facts.hangs.setbacks + self._given_up_after
 
+    @property
+    def kill_warnings(self) -> list[str]:
+        """A sentence for each kill for a hang that is not among them."""
+        return self.facts.hangs.warnings
+
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
         facts = self.facts

@@ -19,6 +19,10 @@ ADDRESS: Final = (
     "The address is in KAFKA_BOOTSTRAP_SERVERS. If the program takes it from another variable, give --env NAME={bootstrap}; if from "
     "an argument, write {bootstrap} there; and if from a config file, give --port PORT, and write 127.0.0.1:PORT in that file."
 )
+FIRST_INPUT: Final = (
+    "If it connects only for its first input, such as a request or a line in a file, send that with --load-command."
+)
+NEEDS_TOPIC: Final = "If it has ended because its input topic does not exist yet, name that topic with --topic."
 OLD_CLIENT: Final = (
     "If its output speaks of an unsupported version or feature, upgrade its Kafka client: like Apache Kafka 4, the broker lacks "
     "the oldest versions of the protocol."

@@ -20,6 +20,7 @@ from tautolog.testing.application.checks import decoder
 from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.load import Load, produce
 from tautolog.testing.application.places import lines_of, reader
+from tautolog.testing.application.setup import diagnosis
 from tautolog.testing.application.setup.service import Service
 from tautolog.testing.application.setup.watching import Watch
 from tautolog.testing.application.shell import REGISTRY, CommandFailed, Shell
@@ -105,7 +106,8 @@ class Sampling:
             records = sorted(self._input(), key=lambda record: record.partition, reverse=is_reversed)
             sent = produce(watch.kafka.ask, records)
         commit_s = self._until_quiet(sent, before)
-        watch.require_connection(" although it has accepted requests")
+        advice = f"If it is only slow, raise --timeout. If its address is wrong: {diagnosis.ADDRESS}"
+        watch.require_connection(" although it has accepted requests", advice)
         outputs = [
             Output(option, name, _added(before[name], self._read(name, read, may_fail=False)), is_chosen=True)
             for name, (option, read) in self._chosen().items()

@@ -157,6 +157,8 @@ class Watch:
             lines.append(
                 "It has never fetched. If it exits when it is idle, let it wait long enough to join its group."
             )
+        if self.contacts.connections and not (self._service.topics or self.backlog or self.start_s):
+            lines.append(diagnosis.NEEDS_TOPIC)  # a program that lists all topics does not show which one it misses
         return Trouble("\n".join(lines))
 
     def trouble(self, text: str) -> Trouble:
@@ -217,7 +219,8 @@ class Watch:
 
     def _require_input(self, topics: Collection[str], waited_s: float) -> None:
         longer = "If it needs longer for its start, give --start-timeout SECONDS."
-        self.require_connection(f" in {waited_s:.0f} s", longer)
+        advice = f"If its address is wrong: {diagnosis.ADDRESS} {longer}"
+        self.require_connection(f" in {waited_s:.0f} s", advice if topics else f"{diagnosis.FIRST_INPUT} {advice}")
         if not self.reads and (assigned := sorted({standing.topic for standing in self.backlog})):
             raise self.trouble(
                 f"the program has got partitions of {', '.join(assigned)}, but has not fetched from them in {waited_s:.0f} s. "
@@ -237,14 +240,10 @@ class Watch:
                 f"topics that exist, name one with --topic. If its input is a table or a file, fill that with --load-command. {longer}"
             )
 
-    def require_connection(self, when: str, advice: str = "") -> None:
-        """Raise if nobody has connected to the broker."""
+    def require_connection(self, when: str, advice: str) -> None:
+        """Raise if nobody has connected to the broker. Silence does not show that the address is wrong."""
         if not self.contacts.connections:
             if ends := [event for event in self.events if event.kind == "ended"]:
                 raise self._ended(ends[-1])
             seen = f" It has connected to {', '.join(self.servers)}." if self.servers else ""
-            if self.processes.ports:
-                advice += " If it is a web service that connects with its first request, give --load-command."
-            raise self.trouble(
-                f"the program has not connected to the broker of the test{when}.{seen} {diagnosis.ADDRESS} {advice}".strip()
-            )
+            raise self.trouble(f"the program has not connected to the broker of the test{when}.{seen} {advice}")

@@ -1,0 +1,139 @@
+"""Which consumers the test kills after an error, when it does, and what it says about each kill."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.application_histories import TIMEOUT, ById, Compared, standing
+from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.state import Consumer
+from tautolog.testing.application.check import NotRecovered
+from tautolog.testing.application.history import FaultArmed, FaultBegan, FaultEnded, SeedEnded, Supervised
+from tautolog.testing.application.recovery import sentences
+
+PAIR, RESET = "stop_during_outage@after_fetch", "reset@before_request:db#1"
+START, PAIR_S = 90, 33
+FIRST, SECOND = "billing #1", "billing #2"
+
+
+@pytest.fixture(params=["ids", "comparison"])
+def begin(request):
+    """Return a history in which two records are done."""
+
+    def script(fault, require=("recovery",)):
+        settings = {"require": list(require), "start_timeout_s": START}
+        return ById(**settings) if request.param == "ids" else Compared(fault, **settings)
+
+    return script
+
+
+def supervise(script, **facts):
+    """Record what the supervisor knows of the present process, which has outlived one error."""
+    consumer = Consumer(f"billing #{script.run}", **{"errors": 1, "is_silent": True, "has_fetched": True} | facts)
+    return script.add(Supervised, consumers=[consumer])
+
+
+def after_reset(script, **facts):
+    return script.fault(RESET, lambda: supervise(script, **facts))
+
+
+def after_pair(script):
+    """Six records wait for the second process, which has started during the outage, and has not fetched."""
+    script.add(FaultArmed, Fault.parse(PAIR)).add(FaultBegan).restart().send(6).now += PAIR_S
+    script.is_read = False
+    return supervise(script, has_fetched=False).add(FaultEnded, Fault.parse(PAIR))
+
+
+def run(script, seconds):
+    """Look once a second, and kill as the runner does. Return the second and the name of the first kill."""
+    for second in range(1, seconds + 1):
+        for name, sign in script.wait(1).check.hangs.given_up(script.now).items():
+            supervise(script.event("hung", sign).restart(), errors=0, is_silent=False, has_fetched=False)
+            return second, name
+        assert not script.check.progress.is_stuck(script.now) or script.check.progress.is_done
+    return None
+
+
+def work(script):
+    script.is_read = True
+    return supervise(script, is_silent=False).process().wait(3)
+
+
+@pytest.mark.parametrize("require", [[], ["recovery"]])
+def test_consumer_that_dies_at_its_start_hangs(begin, require):
+    script = after_pair(begin(PAIR, require))
+    assert run(script, 200) == (START + TIMEOUT, SECOND)
+    if not require:
+        assert run(script, START) is None  # the third process gets a start timeout of its own
+    failure = work(script).failure()
+    [sentence] = sentences(script.check.setbacks)
+    assert sentence.endswith(f"had to kill {SECOND}, which has started, but has not fetched for 120 s after an error")
+    assert isinstance(failure, NotRecovered) if require else failure is None
+    assert ("raise --start-timeout" in str(failure), script.check.kill_warnings) == (bool(require), [])
+
+
+def test_slow_start_after_a_pair_is_not_killed(begin):
+    script = after_pair(begin(PAIR))
+    assert run(script, START - 1) is None
+    script.is_read = True
+    assert run(supervise(script).fetch(), TIMEOUT - 2) is None
+    assert run(work(script), START + TIMEOUT) is None
+    assert (script.failure(), script.check.kill_warnings) == (None, [])
+
+
+def test_timeout_begins_with_the_first_fetch_of_a_slow_start(begin):
+    script = after_pair(begin(PAIR))
+    assert run(script, 50) is None
+    script.is_read = True
+    assert run(supervise(script).fetch().look(), 200) == (TIMEOUT, SECOND)
+    assert isinstance(work(script).failure(), NotRecovered)
+
+
+@pytest.mark.parametrize(
+    ("facts", "second", "sign"),
+    [
+        ({}, TIMEOUT, "has committed nothing for 30 s"),
+        ({"commit_s": 40}, 40, "has committed nothing for 40 s"),
+        ({"is_silent": False, "has_left": True}, TIMEOUT, "has left its group"),
+    ],
+)
+def test_kill_of_a_consumer_without_work_is_only_a_warning(begin, facts, second, sign):
+    script = after_reset(begin(RESET).process(6), **facts)
+    assert run(script, 200) == (second, FIRST)
+    assert work(script).failure() is None
+    [warning] = script.check.kill_warnings
+    assert f"the test has killed {FIRST}, which {sign} after an error. That does not count" in warning
+
+
+def test_kill_does_not_count_because_another_process_is_just_starting():
+    script = after_reset(ById(require=["recovery"], start_timeout_s=START))
+    script.others = [standing("payments", 5, "dead")]
+    assert run(script, 200) == (START + TIMEOUT, FIRST)
+    assert len(script.check.setbacks) == 1
+    script = after_reset(ById(require=["recovery"], start_timeout_s=START)).wait(START)
+    script.others = [standing("payments", 5, "dead")]
+    assert run(script, 200) == (TIMEOUT, FIRST)
+    assert (script.check.setbacks, len(script.check.kill_warnings)) == ([], 1)
+
+
+def test_consumer_that_has_not_met_the_error_is_left_alone(begin):
+    assert run(after_reset(begin(RESET), errors=0, has_left=True), 200) is None
+
+
+def test_consumer_may_leave_its_group_once_it_has_shown_that_it_works(begin):
+    script = after_reset(begin(RESET), is_silent=False)
+    assert run(script, TIMEOUT + 1) is None
+    assert run(supervise(script, is_silent=False, has_left=True), 200) is None
+
+
+def test_error_of_one_seed_causes_no_kill_in_the_next():
+    assert run(after_reset(ById()).add(SeedEnded, 0), 200) is None
+
+
+def test_each_kill_is_named():
+    script = ById()
+    for _ in range(3):
+        assert run(after_reset(script).send(2).fetch(), 200)
+        work(script)
+    [sentence] = sentences(script.check.setbacks)
+    assert sentence.endswith("has committed nothing for 30 s after an error, and later billing #2, billing #3")
