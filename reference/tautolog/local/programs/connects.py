@@ -2,11 +2,13 @@
 
 Sampling the open sockets misses a connection that lasts a millisecond, and a socket in TIME_WAIT no longer says whose it was. But
 Linux can notify a parent of the system calls of its descendants, without privileges (seccomp_unotify(2)). The filter here selects only
-`connect`, and every call continues unchanged.
+`connect`, and every call continues unchanged. It needs Linux 5.9 on x86-64 or ARM64, and does not see io_uring.
 
 This has two side effects, so only `--init` traces, unless the user asks for it. A traced process cannot gain privileges through a
 setuid program. And a signal that arrives before the notification is read cancels the `connect`, while the program believes, as POSIX
 says, that an interrupted `connect` continues. So a correct program with a profiler or with child processes loses connections.
+For that reason a test is traced only until its first fault. A command that fails before its first connection starts
+again untraced, because it may need `sudo`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Chooses the runs with faults of the comparison, and shrinks a difference. The `rules` give the verdict on each run."""
+"""Chooses the runs with faults of the comparison, and shrinks a difference. The `rules` give the verdict on each run.
+
+By default, a run gets 37 records or 45 requests. It needs at least 10 requests, because the first opens the
+connections, and the last 8 follow a restart.
+"""
 
 from __future__ import annotations
 

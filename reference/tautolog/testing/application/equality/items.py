@@ -1,4 +1,11 @@
-"""The inputs of the comparison, and how a result or a dead letter shows which input it comes from."""
+"""The inputs of the comparison, and how a result or a dead letter shows which input it comes from.
+
+Beside the value of its input, a dead letter may have any of these:
+
+* a number of four or more digits that is unique to the input, such as a request's `{n}`;
+* a `{uuid}`, or another word of at least eight characters with a digit, that is unique to the record;
+* a generated id of at least eight characters from an ignored field of the input's result row.
+"""
 
 from __future__ import annotations
 
