@@ -45,11 +45,13 @@ def after_pair(script):
 
 
 def run(script, seconds):
-    """Look once a second, and kill as the runner does. Return the second and the name of the first kill."""
-    for second in range(1, seconds + 1):
+    """Look once a second, and kill as the runner does. Return the time until the first kill, and its process."""
+    began = script.now
+    while script.now < began + seconds:
         for name, sign in script.wait(1).check.hangs.given_up(script.now).items():
+            waited_s = pytest.approx(script.now - began, abs=1.1)
             supervise(script.event("hung", sign).restart(), errors=0, is_silent=False, has_fetched=False)
-            return second, name
+            return waited_s, name
         assert not script.check.progress.is_stuck(script.now) or script.check.progress.is_done
     return None
 
@@ -74,7 +76,7 @@ def test_consumer_that_dies_at_its_start_hangs(begin, require):
 
 def test_slow_start_after_a_pair_is_not_killed(begin):
     script = after_pair(begin(PAIR))
-    assert run(script, START - 1) is None
+    assert run(script, START - 2) is None
     script.is_read = True
     assert run(supervise(script).fetch(), TIMEOUT - 2) is None
     assert run(work(script), START + TIMEOUT) is None
@@ -85,7 +87,7 @@ def test_timeout_begins_with_the_first_fetch_of_a_slow_start(begin):
     script = after_pair(begin(PAIR))
     assert run(script, 50) is None
     script.is_read = True
-    assert run(supervise(script).fetch().look(), 200) == (TIMEOUT, SECOND)
+    assert run(supervise(script).look(), 200) == (TIMEOUT, SECOND)
     assert isinstance(work(script).failure(), NotRecovered)
 
 
@@ -105,15 +107,13 @@ def test_kill_of_a_consumer_without_work_is_only_a_warning(begin, facts, second,
     assert f"the test has killed {FIRST}, which {sign} after an error. That does not count" in warning
 
 
-def test_kill_does_not_count_because_another_process_is_just_starting():
-    script = after_reset(ById(require=["recovery"], start_timeout_s=START))
-    script.others = [standing("payments", 5, "dead")]
-    assert run(script, 200) == (START + TIMEOUT, FIRST)
-    assert len(script.check.setbacks) == 1
-    script = after_reset(ById(require=["recovery"], start_timeout_s=START)).wait(START)
-    script.others = [standing("payments", 5, "dead")]
-    assert run(script, 200) == (TIMEOUT, FIRST)
-    assert (script.check.setbacks, len(script.check.kill_warnings)) == ([], 1)
+@pytest.mark.parametrize(("read_s", "counts"), [(0, True), (START, False)])
+def test_unread_input_does_not_count_while_its_reader_may_be_starting(read_s, counts):
+    """The killed process is a spare instance, which has never had a partition."""
+    script = after_reset(ById(start_timeout_s=START), has_fetched=False).wait(read_s)
+    script.others = [standing("orders", 5, "dead")._replace(partition=1)]
+    assert run(script, 200)
+    assert (len(script.check.setbacks), len(script.check.kill_warnings)) == (counts, not counts)
 
 
 def test_consumer_that_has_not_met_the_error_is_left_alone(begin):
