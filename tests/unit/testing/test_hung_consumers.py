@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from support.application_histories import TIMEOUT, ById, Compared, standing
+from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import Consumer
+from tautolog.testing.application import history_file
 from tautolog.testing.application.check import NotRecovered
 from tautolog.testing.application.history import FaultArmed, FaultBegan, FaultEnded, SeedEnded, Supervised
 from tautolog.testing.application.recovery import sentences
+from tautolog.testing.application.verdicts import verdict
 
+STORED = Path(__file__).parents[2] / "fixtures" / "application-histories"
 PAIR, RESET = "stop_during_outage@after_fetch", "reset@before_request:db#1"
 START, PAIR_S = 90, 33
 FIRST, SECOND = "billing #1", "billing #2"
@@ -137,3 +143,11 @@ def test_each_kill_is_named():
         work(script)
     [sentence] = sentences(script.check.setbacks)
     assert sentence.endswith("has committed nothing for 30 s after an error, and later billing #2, billing #3")
+
+
+@pytest.mark.parametrize("name", ["dead-start", "dead-start-compared"])
+def test_history_of_release_0_10_keeps_its_verdict(name):
+    """That release has killed a consumer that had died at its start, but also those that only started slowly."""
+    history = history_file.read(STORED / f"0.10-{name}.jsonl.gz")
+    assert any(isinstance(entry, Event) and entry.kind == "hung" for entry in history.entries)
+    assert (history.settings.require, verdict(history)) == (["recovery"], None)
