@@ -3,8 +3,6 @@
 An attempt does not read the clock, because that would slow down all handlers. Each look adds the time since the last one instead.
 The time in which an attempt waits for the store or for Kafka does not count, and neither does an outage: a restart would not help.
 Middleware counts, and so does a Django `on_commit` callback.
-
-The shutdown that a liveness probe causes is no failed attempt, because it looks like a deployment.
 """
 
 from __future__ import annotations
