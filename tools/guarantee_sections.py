@@ -256,8 +256,9 @@ PARTS: dict[str, dict[str, Section]] = {
     },
     "Other findings": {
         "broker-failed": Section(
-            'Search this page for the sentence after "broken guarantee:". If it is missing, it is one of the broker\'s '
-            'own assertions. But `test-failed` ("the test\'s own assertions must hold") is a failure of your test.'
+            'For this name, search the page for the sentence after "broken guarantee:". If it is missing, it is one of '
+            'the broker\'s own assertions. But `test-failed` ("the test\'s own assertions must hold") is a failure of '
+            "your test."
         ),
         "history-anomaly": Section("These are the anomalies with a †."),
         "nonlinearizable": Section("This is for registers, queues and other objects than Kafka's."),
