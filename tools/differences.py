@@ -308,7 +308,7 @@ OTHERS: dict[str, list[Other]] = {
     ],
     "Share groups": [
         Other(
-            "A topic is created after the group has subscribed to its name, or is recreated",
+            "A topic is created after a share group has subscribed to its name, or is recreated",
             "the group starts at offset 0, as for an added partition; it remembers up to 100 missing topic names",
             "`share.auto.offset.reset` decides, so `latest` can skip the first records",
             Why.LOSS,
@@ -332,13 +332,13 @@ OTHERS: dict[str, list[Other]] = {
             Why.HANG,
         ),
         Other(
-            "The dead-letter topic is not available",
+            "A share group's dead-letter topic is not available",
             "retries until the dead letter is written; the start offset does not advance",
             "tries at most five times, and then archives the record without a dead letter",
             Why.LOSS,
         ),
         Other(
-            "The dead-letter topic rejects the timestamp, because the clocks of two brokers differ",
+            "A share group's dead-letter topic rejects the timestamp, because the clocks of two brokers differ",
             "retries until the dead letter is written; the start offset does not advance",
             "archives the record without a dead letter",
             Why.LOSS,
@@ -347,7 +347,7 @@ OTHERS: dict[str, list[Other]] = {
     ],
     "Streams groups": [
         Other(
-            "The `sticky` assignor",
+            "The `sticky` assignor of streams groups",
             "has the same goals, but can choose different tasks for a member",
             "has its own order",
             Why.MISSING,
@@ -359,13 +359,13 @@ OTHERS: dict[str, list[Other]] = {
             Why.RELEASE,
         ),
         Other(
-            "A heartbeat has an old epoch or old tasks, because a response was lost",
+            "A heartbeat in a streams group has an old epoch or old tasks, because a response was lost",
             "sends the assignment again",
             "sends it only if it changes again",
             Why.HANG,
         ),
         Other(
-            "A member commits with its current epoch for a task that it does not own",
+            "A member of a streams group commits with its current epoch for a task that it does not own",
             "UNKNOWN_MEMBER_ID",
             "accepts the commit",
             Why.GUARANTEE,
@@ -462,9 +462,7 @@ UNUSUAL = {
     "One partition twice in a Produce request",
     "The cleaner removes all records from a segment's last batch",
     "The cleaner removes all records from the first batch of a leader epoch",
-    "A peer without ClusterAction on the controller listener",
     "A request to describe groups or transactions lists the same one twice",
-    "A member sends a second JoinGroup or SyncGroup, or leaves",
     "A JoinGroup names one protocol twice",
     "A record in `__consumer_offsets` has a later version",
     "WriteShareGroupState with a later epoch",
@@ -479,9 +477,10 @@ HEAD = """# Differences from Apache Kafka
 If a program works with Apache Kafka 4.4.0 and not with Tautolog, or the reverse, look for its case here. Missing
 details are under [Not built](#not-built), and missing features in [Compatibility](compatibility.md#features).
 
-The page leaves out requests that no client library sends, and the choice among retriable errors. `python -m tools`
-generates it from `tools/differences.py`, `tests/conformance/differences.py` and `tautolog.testing.compare.allowed`,
-which have those cases too.
+The page leaves out requests that no client library sends, and details of stored logs. It also leaves out that a request
+can succeed or get another retriable error where Kafka returns one. `python -m tools` generates it from
+`tools/differences.py`, `tests/conformance/differences.py` and `tautolog.testing.compare.allowed`, which have those
+cases too.
 """
 
 BUGS = """
@@ -497,7 +496,7 @@ HEADINGS = {
     Why.GUARANTEE: "For a proved guarantee",
     Why.SECURITY: "For security",
     Why.LIMIT: "Limits",
-    Why.RELEASE: "As in earlier releases",
+    Why.RELEASE: "For users of earlier Tautolog releases",
     Why.MISSING: "Not built",
 }
 """A correct client does not notice the differences that have another reason."""
