@@ -257,7 +257,7 @@ PARTS: dict[str, dict[str, Section]] = {
     "Other findings": {
         "broker-failed": Section(
             'For this name, search the page for the sentence after "broken guarantee:". If it is missing, it is one of '
-            'the broker\'s own assertions. But `test-failed` ("the test\'s own assertions must hold") is a failure of '
+            "the broker's own assertions. But `test-failed` (\"the test's own assertions must hold\") is a failure of "
             "your test."
         ),
         "history-anomaly": Section("These are the anomalies with a †."),
