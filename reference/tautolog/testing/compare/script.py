@@ -132,6 +132,7 @@ class _Rehearsal:
         ended = []
         if raw is None:
             self._waiting.append((exchange, pending))
+            self._state.knowledge.actors[request.client].is_waiting = True
         else:
             ended.append((exchange, self._client.settle(pending, raw, _RETRY_SECONDS)))
         if request.is_change:

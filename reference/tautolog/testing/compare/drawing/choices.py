@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from random import Random
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 Choices: TypeAlias = dict[str, int]
 """By the path of a field: the index of a usual value, or -1 - the index of an unusual one. The index 0 is left out."""
 Choice: TypeAlias = tuple[str, int]
+ANYWHERE: Final = "anywhere"
+"""A part of each context, with which a choice itself is counted."""
 
 
 def site_of(path: str) -> str:
@@ -59,6 +61,10 @@ class Chooser:
         for part in context:
             counts[options[best][0], part] += 1
         return best
+
+    def is_new(self, option: Hashable) -> bool:
+        """Whether `rarest` has chosen an option less than twice in the context `ANYWHERE`."""
+        return self._counts.get((option, ANYWHERE), 0) < 2
 
     def avoid(self, api: str, choices: Iterable[Choice]) -> None:
         """Draw no more requests of this API that have all these choices."""

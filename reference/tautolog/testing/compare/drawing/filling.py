@@ -9,9 +9,9 @@ import attrs
 
 from tautolog.core.configs.definitions import Resource
 from tautolog.protocol import schema
-from tautolog.testing.compare.drawing.choices import Chooser, site_of
+from tautolog.testing.compare.drawing.choices import ANYWHERE, Chooser, site_of
 from tautolog.testing.compare.drawing.draw import Draw, DrawnStep, ExampleState
-from tautolog.testing.compare.drawing.knowledge import JOINS
+from tautolog.testing.compare.drawing.knowledge import JANITOR, JOINS
 from tautolog.testing.compare.drawing.meanings import MEANINGS, groups, key_of, transactions
 from tautolog.testing.compare.requests import Request, Values, partitions_of
 from tautolog.testing.compare.sides.wire import name_of
@@ -32,9 +32,9 @@ def requests_of(state: ExampleState, step: DrawnStep) -> tuple[list[Request], Dr
     chooser = state.chooser if step.choices is None else None
     draw = Draw(state, step, step.choices or {}, chooser)
     request = _request(draw)
-    if chooser is not None and step.client not in {"founder", "auditor"}:
+    if chooser is not None and step.client not in {"founder", "auditor", JANITOR}:
         for _ in range(2):  # a request with two faults is rare, and either may decide its error
-            if draw.unusual_options and chooser.chance.random() < _share_of_unusual(draw):
+            if draw.unusual_options and chooser.chance.random() < _share_of_unusual(draw, chooser):
                 draw, request = _with_unusual_value(state, step, chooser, draw, request)
     step = step._replace(choices=draw.made)
     if request is None or (chooser is not None and chooser.is_avoided(step.api, situation_of(draw))):
@@ -51,9 +51,14 @@ def situation_of(draw: Draw) -> dict[str, int]:
     return draw.made | {f"{draw.role} after {draw.actor.outcome} and {draw.known.last_change}": 1}
 
 
-def _share_of_unusual(draw: Draw) -> float:
+def _share_of_unusual(draw: Draw, chooser: Chooser) -> float:
     if any(index < 0 for index in draw.made.values()):
         return 0.1
+    is_first = not draw.actor.sent and draw.role != "admin"  # a client must get started
+    if not is_first and any(
+        chooser.is_new((draw.api, site_of(path), index)) for path, index, _ in draw.unusual_options
+    ):
+        return 0.35
     weight = sum(weight for *_, weight in draw.unusual_options)  # an API with few unusual values needs few tries
     return float(draw.trait("unusual values", 0.3, 0.3, 0.1, 0.5)) * weight / (weight + 25)
 
@@ -66,7 +71,7 @@ def _with_unusual_value(
         {(site_of(path), index): (path, index, weight) for path, index, weight in _shuffled(draw, chooser)}.values()
     )
     weighted = [((step.api, site_of(path), index), weight) for path, index, weight in options]
-    path, index, _ = options[chooser.rarest(weighted, draw.context[:3])]
+    path, index, _ = options[chooser.rarest(weighted, [ANYWHERE, *draw.context[:3]])]
     choices = draw.made | {path: index}
     if chooser.is_avoided(step.api, choices):
         return draw, request
@@ -104,6 +109,10 @@ def _earlier_request(draw: Draw) -> Request | None:
 def _members(draw: Draw) -> list[str]:
     """Other clients name the group of a member, or one without members."""
     members = draw.known.members("classic", "consumer")
+    if draw.client == JANITOR:
+        return ["classic-1"]
+    if draw.api == "offset_commit":  # a group with members refuses it
+        return ["", "", *members[:1], "", *members[1:][-1:]]
     return [*members, *members, ""] if "group" in draw.api or "offset" in draw.api else [""]
 
 
@@ -119,6 +128,8 @@ def _version(draw: Draw) -> int:
     if draw.role == "transactional" and draw.api in _FIRST_OF_TRANSACTIONS_2:
         first = _FIRST_OF_TRANSACTIONS_2[draw.api]
         versions = [version for version in offered if (version >= first) == has_transactions_2(draw)]
+    elif draw.client == JANITOR:
+        return offered[-1]
     elif draw.role == "session":
         versions = [version for version in offered if version >= _FIRST_WITH_SESSIONS] or offered
         own = draw.trait("version of the session", *versions[::-1])

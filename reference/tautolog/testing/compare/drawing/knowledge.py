@@ -11,6 +11,8 @@ from tautolog.testing.compare.requests import Request, Values, errors_of, find, 
 
 JOINS: Final = {"classic": "join_group", "consumer": "consumer_group_heartbeat", "share": "share_group_heartbeat"}
 """The API with which each kind of member joins its group."""
+JANITOR: Final = "admin-of-members"
+"""It removes the members for which a rebalance would wait until their sessions end."""
 _FENCED: Final = frozenset(["INVALID_PRODUCER_EPOCH", "INVALID_PRODUCER_ID_MAPPING", "PRODUCER_FENCED"])
 _REMOVED: Final = frozenset(["UNKNOWN_MEMBER_ID", "FENCED_INSTANCE_ID", "FENCED_MEMBER_EPOCH", "GROUP_ID_NOT_FOUND"])
 
@@ -30,6 +32,7 @@ class Actor:
     ids: list[str] = attrs.field(factory=list)
     epochs: list[int] = attrs.field(factory=list)
     has_left: bool = False
+    is_waiting: bool = False
     sequences: dict[tuple[str, int], int] = attrs.field(factory=dict)
     added: set[object] = attrs.field(factory=set)
     """The partitions and groups of its open transaction."""
@@ -76,10 +79,21 @@ class Knowledge:
         """The clients with these roles that have been in a group."""
         return sorted(name for name, actor in self.actors.items() if role_of(name) in roles and actor.epochs)
 
+    def abandoned_member_ids(self) -> list[str]:
+        """The ids in the classic group that no client will use again."""
+        abandoned = []
+        for name, actor in sorted(self.actors.items()):
+            if role_of(name) == "classic":
+                is_current = not actor.has_left and (not actor.is_waiting or actor.sent[-1].values["member_id"])
+                abandoned += actor.ids[:-1] if is_current else actor.ids
+        removed = set(find([request.values for request in self.actors[JANITOR].sent], "member_id"))
+        return [member_id for member_id in abandoned if member_id not in removed]
+
     def learn(self, request: Request, response: Values) -> None:
         """Take note of a response."""
         actor = self.actors[request.client]
         errors = errors_of(response)
+        actor.is_waiting = False
         if request.purpose == "step":
             actor.outcome = " ".join([request.api, *sorted(errors)])
             if request.is_change:
@@ -100,7 +114,7 @@ class Knowledge:
                     _fetch_session(actor, request, response)
             case "init_producer_id" | "end_txn" if request.purpose == "step":
                 _producer(actor, response, errors)
-            case "join_group" | "sync_group" | "heartbeat" | "leave_group" if request.client != "admin":
+            case "join_group" | "sync_group" | "heartbeat" | "leave_group" if role_of(request.client) != "admin":
                 _classic_member(actor, request, response, errors)
             case "consumer_group_heartbeat" | "share_group_heartbeat":
                 _member(actor, request, response, errors)
@@ -163,12 +177,14 @@ def _producer(actor: Actor, response: Values, errors: set[str]) -> None:
 
 
 def _classic_member(actor: Actor, request: Request, response: Values, errors: set[str]) -> None:
+    if request.unusual and errors - {"MEMBER_ID_REQUIRED", "REBALANCE_IN_PROGRESS"}:
+        return  # it goes on with its true id and generation
     actor.due = "join_group" if errors or request.api == "leave_group" else None
+    if errors & _REMOVED or request.api == "leave_group":
+        actor.has_left = True
     if request.api != "join_group":
         return
-    if errors & _REMOVED:
-        actor.has_left = True
-    elif errors <= {"MEMBER_ID_REQUIRED"}:
+    if errors <= {"MEMBER_ID_REQUIRED"}:
         actor.has_left = False
         actor.note(response["member_id"])
     if not errors:
@@ -195,6 +211,7 @@ def _member(actor: Actor, request: Request, response: Values, errors: set[str]) 
 def _share_session(actor: Actor, request: Request, response: Values) -> None:
     if response["error_code"] == "SHARE_SESSION_NOT_FOUND":
         actor.session_epoch = 0
+    actor.due = None if actor.session_epoch or response["error_code"] == "NONE" else "share_fetch"
     if response["error_code"] != "NONE":
         return
     actor.session_epoch = request.values["share_session_epoch"] + 1

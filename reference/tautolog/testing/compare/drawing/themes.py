@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from tautolog.testing.compare.drawing.draw import DrawnStep, ExampleState
-from tautolog.testing.compare.drawing.knowledge import JOINS
+from tautolog.testing.compare.drawing.knowledge import JANITOR, JOINS
 from tautolog.testing.compare.requests import role_of
 
 
@@ -32,7 +32,7 @@ THEMES: Final = {
         _WRITER,
         Actions(4, "session", "fetch " * 9 + "again"),
         Actions(1, "waiter", "fetch"),
-        Actions(1, "admin", "fetch delete_records"),
+        Actions(1, "admin", "fetch fetch fetch delete_records delete_records delete_topics"),
     ],
     "idempotence": [
         Actions(5, "idempotent-1 idempotent-1 idempotent-2", "produce " * 9 + "again again again init_producer_id"),
@@ -56,10 +56,10 @@ THEMES: Final = {
     "configs": [
         Actions(3, "admin", "alter_configs incremental_alter_configs incremental_alter_configs describe_configs")
     ],
-    "offsets": [Actions(4, "admin", f"offset_commit offset_commit offset_fetch {_OFFSETS}")],
+    "offsets": [Actions(4, "admin", f"offset_commit offset_commit offset_fetch {_OFFSETS} " * 2 + "delete_topics")],
     "classic groups": [
         Actions(
-            7,
+            10,
             "classic-1 classic-1 classic-1 classic-2 classic-2 classic-3",
             "join_group heartbeat offset_commit " * 2 + "heartbeat sync_group leave_group again",
         ),
@@ -142,9 +142,16 @@ def steps(state: ExampleState) -> Iterator[DrawnStep]:
             del rivals[1:]
         weighted = [((api, role_of(client)), 1) for api, client in rivals]
         api, client = rivals[chooser.rarest(weighted, [state.knowledge.last_change])]
+        if role_of(client) == "classic" and (helper := _end_of_rebalance(state)) and chance.random() < 0.7:
+            yield helper
+            continue
         actor = state.knowledge.actors[client]
+        if actor.is_waiting:
+            continue
         if not actor.sent and chance.random() < 0.97:
             api = _FIRST.get(role_of(client), api)
+        elif api == "share_acknowledge" and not actor.session_epoch and chance.random() < 0.9:
+            api = "share_fetch"
         elif actor.due is not None and chance.random() < 0.7:
             api = actor.due
         yield DrawnStep(api, client)
@@ -154,6 +161,22 @@ def steps(state: ExampleState) -> Iterator[DrawnStep]:
         if api in _EFFECTS and chance.random() < 0.25:
             yield DrawnStep(chance.choice(_EFFECTS[api]), chance.choice(["reader", "auditor"]))
     yield from (DrawnStep(api, "auditor") for api in sorted(audits))
+
+
+def _end_of_rebalance(state: ExampleState) -> DrawnStep | None:
+    """If a member of the classic group waits, the next step that brings it nearer to its response."""
+    assert state.chooser is not None
+    members = {name: actor for name, actor in state.knowledge.actors.items() if role_of(name) == "classic"}
+    if not any(actor.is_waiting for actor in members.values()):
+        return None
+    awaited = [
+        DrawnStep(actor.due or "heartbeat", name)
+        for name, actor in members.items()
+        if actor.ids and not actor.is_waiting and not actor.has_left
+    ]
+    if state.knowledge.abandoned_member_ids() and state.offer.versions.get("leave_group", [0])[-1] >= 3:
+        awaited.append(DrawnStep("leave_group", JANITOR))
+    return state.chooser.chance.choice(awaited) if awaited else None
 
 
 def _themes(state: ExampleState) -> list[str]:

@@ -63,6 +63,8 @@ def _damaged(data: bytes, damage: str | None) -> bytes:
         "last offset too high": (23, 4, header.last_offset_delta + 1),
         "no max timestamp": (35, 8, -1),
         "max timestamp too high": (35, 8, header.max_timestamp + 1000),
+        "unknown format": (16, 1, 3),
+        "count too low": (57, 4, header.record_count - 1),
         "count too high": (57, 4, header.record_count + 1),
     }[damage]
     data = data[:position] + value.to_bytes(size, signed=True) + data[position + size :]

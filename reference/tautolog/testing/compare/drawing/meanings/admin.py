@@ -41,7 +41,10 @@ def _resources(draw: Draw) -> list[Values]:
     if draw.api == "describe_configs" and draw.rarely(8):  # a broker is only read
         keys = ["num.partitions", "message.max.bytes"]
         return [{"resource_type": Resource.BROKER.value, "resource_name": "broker#0", "configuration_keys": keys}]
-    return [{"TOPIC": name} for name in draw.several(lambda: topics.topic(draw))]
+    names = draw.several(lambda: topics.topic(draw))
+    if draw.api == "incremental_alter_configs":
+        names = draw(names, unusual=[names * 2])
+    return [{"TOPIC": name} for name in names]
 
 
 def _configuration_keys(draw: Draw) -> Any:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from tautolog.testing.compare.drawing.draw import Draw
-from tautolog.testing.compare.drawing.knowledge import Actor
+from tautolog.testing.compare.drawing.knowledge import JANITOR, Actor
 from tautolog.testing.compare.drawing.meanings import topics
 from tautolog.testing.compare.requests import Values, role_of, topic_of
 
@@ -28,7 +28,8 @@ def instance_of(draw: Draw, member: str) -> Any:
     """The instance id of a static member. Two members can have the same one."""
     if role_of(member) not in {"classic", "consumer"} or not draw.trait("static", False, False, True):  # noqa: FBT003  # values
         return None
-    return draw.trait(f"instance of {member}", "s1", "s2", "s3", None)
+    own = [f"s{member[-1]}"]
+    return draw.trait(f"instance of {member}", *own, *own, None, "s1")
 
 
 def _speaker(draw: Draw) -> Actor:
@@ -54,15 +55,17 @@ def _member_id(draw: Draw) -> str:
 def _joining_member_id(draw: Draw) -> str:
     """A member that restarts has forgotten its id."""
     if draw.actor.has_left:
-        return ""
+        return str(draw("", unusual=draw.actor.ids[-1:], weight=3))
     current = draw.latest(draw.actor.ids, "", "nobody#0")
-    return "" if draw.rarely(3 if instance_of(draw, draw.client) else 16) else str(current)
+    return "" if draw.rarely(4 if instance_of(draw, draw.client) else 24) else str(current)
 
 
 def _leaving_members(draw: Draw) -> list[Values]:
     """An admin removes static members by their instance ids."""
     by_instance = {"member_id": "", "group_instance_id": instance_of(draw, draw.member) or "s1"}
     unknown = {"member_id": "nobody#0", "group_instance_id": None}
+    if draw.client == JANITOR:
+        return [unknown | {"member_id": member_id} for member_id in draw.known.abandoned_member_ids()]
     if draw.role == "admin":
         members = [
             {"member_id": draw.known.actors[name].ids[-1], "group_instance_id": None}
@@ -132,7 +135,7 @@ def _member_epoch(draw: Draw) -> int:
     if is_outside(draw.actor):
         return int(draw(0, unusual=[1, -1, -3]))
     current = draw.latest(draw.actor.epochs, 0, 0, -2, weight=4)
-    return int(draw(*[current] * 12, -1, -2 if instance_of(draw, draw.client) else 0))
+    return int(draw(*[current] * (5 if draw.role == "share" else 12), -1, -2 if instance_of(draw, draw.client) else 0))
 
 
 def when_joining(draw: Draw, value: Any, unchanged: Any = None) -> Any:

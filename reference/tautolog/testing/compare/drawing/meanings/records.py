@@ -14,6 +14,7 @@ _TIMES: Final = tuple(f"t+{ms}" for ms in range(0, 100, 10))
 _FUTURE: Final = "t+1000000000"
 _DAMAGES: Final = (
     *("wrong checksum", "two batches", "cut", "no batch", "base offset 7", "leader epoch 7", "control batch"),
+    *("count too low", "unknown format"),
     *("log append time", "last offset too high", "no max timestamp", "max timestamp too high", "count too high"),
 )
 _HEADERS: Final = ([["h", "1"]], [["z", "2"], ["h", None], ["z", ""], ["é", "\xff"]], [["", "1"], ["long", 200]])

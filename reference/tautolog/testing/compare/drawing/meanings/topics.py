@@ -28,7 +28,10 @@ def topic(draw: Draw) -> str:
     if draw.api in _OF_ALL_TOPICS:
         longest = "~" + "l" * (_LONGEST_NAME - draw.offer.prefix_length)
         strange = ["~A", "~x.y", "~x_y", "~b@d", "~b d", "~é", longest, longest + "l"]
-        return str(draw("~a", "~a", "~b", "~c", "~c", unusual=strange))
+        # An existing name would hide most faults of a request to create it.
+        new = [name for name in ("~c", "~d", "~e") if name not in draw.known.partitions][:1]
+        more = new * 4 if draw.api == "create_topics" else sorted(draw.known.partitions)[:4]
+        return str(draw("~a", "~a", "~b", "~c", *more, unusual=strange))
     names = [f"~{letter}" for letter in draw.trait("topics", "a", "aab", "aaaaabbbc")]
     names = [name if name in draw.known.named else "~a" for name in names]
     focus = draw.known.focus[0] if draw.known.focus[0] in names else "~a"
@@ -76,6 +79,8 @@ def partitions(draw: Draw) -> list[Values]:
         return [{"PARTITION": index} for index in range(count)]
     focus = draw.known.focus[1] % count
     indexes = draw.several(lambda: draw(0, 0, focus, focus, 1 % count, count - 1, unusual=[count, count, -1]))
+    if draw.api == "list_offsets":
+        indexes = draw(indexes, unusual=[indexes * 2])
     return [{"PARTITION": index} for index in indexes]
 
 
