@@ -54,7 +54,11 @@ def situation_of(draw: Draw) -> dict[str, int]:
 def _share_of_unusual(draw: Draw, chooser: Chooser) -> float:
     if any(index < 0 for index in draw.made.values()):
         return 0.1
-    is_first = not draw.actor.sent and draw.role != "admin"  # a client must get started
+    is_first = not draw.actor.epochs and draw.role in {
+        *JOINS,
+        "idempotent",
+        "transactional",
+    }  # a client must get started
     if not is_first and any(
         chooser.is_new((draw.api, site_of(path), index)) for path, index, _ in draw.unusual_options
     ):

@@ -148,11 +148,11 @@ def steps(state: ExampleState) -> Iterator[DrawnStep]:
         actor = state.knowledge.actors[client]
         if actor.is_waiting:
             continue
-        if not actor.sent and chance.random() < 0.97:
-            api = _FIRST.get(role_of(client), api)
+        if role_of(client) in _FIRST and not actor.epochs and chance.random() < 0.95:
+            api = _FIRST[role_of(client)]
         elif api == "share_acknowledge" and not actor.session_epoch and chance.random() < 0.9:
             api = "share_fetch"
-        elif actor.due is not None and chance.random() < 0.7:
+        elif actor.due is not None and chance.random() < 0.75:
             api = actor.due
         yield DrawnStep(api, client)
         if "~a" not in state.knowledge.partitions and chance.random() < 0.3:
