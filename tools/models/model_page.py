@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Sequence
 
 from tautolog_modelcheck.analysis import Analysis, fingerprint
@@ -11,6 +12,7 @@ from tautolog_spec.language.lint import cycles
 from tautolog_spec.language.models import Action, Invariant, Lemma, Model
 from tautolog_spec.language.words import formula_text, update_text
 from tautolog_spec.models import load
+from tautolog_spec.models.replication import actions as replication_actions
 from tautolog_spec.models.requests import REQUESTS
 from tools.markdown import table
 from tools.models.stored import stored_analyses
@@ -29,8 +31,60 @@ guarantee. It also adds a comparison of worker designs, and the mutation test re
   whether the broker behaves like the model, and everything that the models leave out: bytes on disk, timers, network frames and
   clients.
 
-Proofs and explorations are about the model, not about the running broker. `tautolog conform` compares a recorded
-[trace](../../reference/traces.md), which is a sample of a run, with a model.
+Proofs and explorations are about the model, not about the running broker."""
+
+EXAMPLE = """## An action, an invariant and their proof
+
+A model is Python code. Its state is a set of relations, and each *action* has a guard and updates. In `replication`,
+this action elects a leader. `isr(chosen)` says that the replica is in sync:
+
+<!-- not run: it is a part of the model -->
+```python
+{action}```
+
+An *invariant* must hold in every reachable state. `{name}` is one of them: {meaning}
+
+<!-- not run: it is a part of the model -->
+```text
+{formula}
+```
+
+`prove` checks that the invariants hold in the initial state, and that each action keeps each of them. It needs the
+`prove` extra:
+
+```sh
+tautolog prove replication
+```
+
+<!-- not run: only a terminal gets this table -->
+```text
+model        obligations  proved  time  slowest
+replication  {obligations:11}  {obligations:6}  …     …
+```
+
+## A trace ties the model to a system
+
+A [trace](../../reference/traces.md) lists the steps of one run as actions of a model. The simulator
+[checks the broker's traces](../../reference/traces.md#checked-runs), and `conform` checks those of any system. In this
+`election.jsonl`, the controller keeps only replica 0 in the ISR, and then elects replica 1:
+
+<!-- file: election.jsonl -->
+```json
+{{"model": "replication", "bounds": {{"Replica": 2, "Epoch": 2, "Offset": 1}}}}
+{{"action": "elect_leader", "values": {{"epoch": 0, "chosen": 0}}, "chosen": {{"kept": [[0]]}}}}
+{{"action": "elect_leader", "values": {{"epoch": 1, "chosen": 1}}, "chosen": {{"kept": [[1]]}}}}
+```
+
+```sh
+tautolog conform election.jsonl    # exit code 1
+```
+
+```text
+election.jsonl: line 3 is impossible in replication: elect_leader(…) is not enabled: isr(chosen) does not hold
+…
+```"""
+
+ASSUMPTIONS = """## The models
 
 The proofs of replication assume that no log is compacted, and that replicas can compare their logs from the first offset on.
 In `replication-healing` and `remote-storage`, an offset expires for ever, so they say nothing about a new record that gets a
@@ -232,7 +286,22 @@ def overview(models: list[Model]) -> str:
         f"The tests check all {every:,} obligations. The result `unknown` counts as a failure. "
         "Mutation tests remove each part of a model, and show which check needs it."
     )
-    return f"{OVERVIEW}\n\n{table(('model', 'subject', 'proved', 'only explored'), rows)}\n\n{closing}\n"
+    listed = table(("model", "subject", "proved", "only explored"), rows)
+    return f"{OVERVIEW}\n\n{_example()}\n\n{ASSUMPTIONS}\n\n{listed}\n\n{closing}\n"
+
+
+def _example() -> str:
+    model = load("replication")
+    (invariant,) = (invariant for invariant in model.invariants if invariant.name == "leader_is_complete")
+    source = inspect.getsource(replication_actions)
+    start = source.index("@action(Epoch, Replica)\ndef elect_leader(")
+    return EXAMPLE.format(
+        action=source[start : source.index("\n\n\n", start) + 1],
+        name=invariant.name,
+        meaning=invariant.meaning[0].lower() + invariant.meaning[1:],
+        formula=formula_text(invariant.formula),
+        obligations=_obligations(model),
+    )
 
 
 def _obligations(model: Model) -> int:
