@@ -1,6 +1,9 @@
 nav:
   - index.md
   - tutorial/first-ten-minutes.md
+  - how-to/run-property-tests-in-ci.md
+  - how-to/replay-a-failure.md
+  - how-to/deploy-on-three-hosts.md
   - Test a broker:
       - how-to/test-a-broker.md
       - how-to/check-your-kafka.md
@@ -16,10 +19,10 @@ nav:
       - reference/simulated-python.md
       - reference/simulated-confluent-kafka.md
       - explanation/experiments.md
+      - explanation/other-tools.md
   - Run a broker:
       - how-to/replace-the-kafka-container.md
       - how-to/run-a-broker.md
-      - how-to/deploy-on-three-hosts.md
       - reference/deployment.md
       - how-to/secure-a-cluster.md
       - how-to/permissions-and-quotas.md
