@@ -37,7 +37,7 @@ test-installs:
 	@$(PYTHON) -m venv --clear $(USERS)
 	@$(USERS_INSTALL) .
 	@$(USERS)/bin/tautolog simulate --profile swarm --seeds 0..5 --jobs 1 --out build/users-seeds
-	@$(USERS_INSTALL) '.[worker,testing]'
+	@$(USERS_INSTALL) '.[worker,testing,prove]'
 	@$(USERS)/bin/tautolog simulate --profile swarm --seeds 6..11 --jobs 1 --out build/users-seeds
 	@$(USERS)/bin/python -m pytest -m "not slow" tests/simulation/core/test_kafka_machine.py
 

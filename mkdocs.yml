@@ -1,5 +1,5 @@
 site_name: Tautolog
-site_description: A Kafka broker, written in Python, that runs over TCP and in a deterministic simulator, with tests for brokers and applications
+site_description: A message queue with Kafka's protocol, proved models and a property-tested reference broker
 docs_dir: docs
 use_directory_urls: false
 theme:

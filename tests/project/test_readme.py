@@ -64,3 +64,8 @@ def test_headline_figures_are_those_of_the_benchmarks():
     ordinary = [row for row in rows() if row.table == ONE and row.name != "slow-neighbours"]
     assert float(start.removesuffix(" s")) == pytest.approx(published["start"].series[OURS].spread("s").median, rel=0.1)
     assert int(memory) == pytest.approx(tables.largest_memory_mb(ordinary, published, OURS), rel=0.1)
+
+
+def test_rule_in_the_readme_is_that_of_the_model():
+    path, excerpt = re.search(r"model of replication\]\((\S+)\).*?```python\n(.*?)```", README, re.DOTALL).groups()
+    assert excerpt in (ROOT / path).read_text(encoding="utf-8")
