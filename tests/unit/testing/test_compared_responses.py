@@ -11,6 +11,7 @@ from tautolog.testing.compare.allowed import Case, entry_for
 from tautolog.testing.compare.differences import Kind, differences
 from tautolog.testing.compare.drawing.choices import Chooser
 from tautolog.testing.compare.requests import Request
+from tautolog.testing.compare.script import ScriptedExchange
 
 WRITE = Request("produce", 9, "plain", {})
 
@@ -70,6 +71,14 @@ def test_allowed_difference_hides_no_defect_in_the_same_field(isolation, positio
     [difference] = differences(Request("fetch", 11, "reader", values), fetched(), actual)
     assert difference.kind == Kind.WRONG_DATA
     assert (entry_for(Case(difference, fetched(), actual, [])) is not None) == is_allowed
+
+
+def test_member_that_does_not_wait_for_the_others_is_not_allowed():
+    request = Request("join_group", 5, "classic-1", {"group_id": "~classic", "member_id": ""})
+    joined = {"error_code": "NONE", "generation_id": 1, "leader": "classic-1#1"}
+    [difference] = differences(request, None, joined)
+    assert (difference.kind, difference.parts_states) == (Kind.WRONG_DATA, True)
+    assert entry_for(Case(difference, {}, joined, [ScriptedExchange(request, 0, joined)])) is None
 
 
 def test_tombstone_is_not_an_empty_value():

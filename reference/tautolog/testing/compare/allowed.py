@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from enum import StrEnum
 from itertools import takewhile
 from typing import Final, NamedTuple, TypeAlias
@@ -90,7 +91,12 @@ def _allow(status: Status, *, ends_example: bool = False) -> Callable[[Predicate
 
 def entry_for(case: Case) -> Allowed | None:
     """The first entry that allows a difference."""
-    return next((entry for entry in ALLOWED if entry.applies(case)), None)
+    for entry in ALLOWED:
+        # A wrong response can have any shape, or come where the reference has none. No entry is meant for that.
+        with suppress(LookupError, TypeError, ValueError, AttributeError):
+            if entry.applies(case):
+                return entry
+    return None
 
 
 # Both sides are right.
