@@ -253,6 +253,15 @@ def records_deleted(talk: Talk) -> None:
 
 
 @conversation
+def records_deleted_without_a_cleanup_policy(talk: Talk) -> None:
+    """DeleteRecords works on a topic that neither expires nor compacts its records."""
+    topic = talk.topic(cleanup_policy="")
+    produce(talk, topic, batch(b"a"))
+    part = delete_records.DeleteRecordsPartition(0, 1)
+    talk.ask(delete_records.DeleteRecordsRequest([delete_records.DeleteRecordsTopic(topic, [part])], 30000), 2)
+
+
+@conversation
 def records_deleted_from_compacted(talk: Talk) -> None:
     """DeleteRecords is refused for a compacted topic."""
     topic = talk.topic(cleanup_policy="compact")

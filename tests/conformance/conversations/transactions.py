@@ -8,6 +8,7 @@ from conformance.batches import batch
 from conformance.conversations import consumer_groups
 from conformance.conversations import groups as classic
 from conformance.conversations import offsets as committed
+from conformance.conversations.producing import produce
 from conformance.talk import Talk, conversation
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
@@ -485,8 +486,24 @@ def txn_marker_with_log_append_time(talk: Talk) -> None:
 def txn_offsets_before_the_assignment(talk: Talk) -> None:
     """Between JoinGroup and SyncGroup, a transaction may commit with the new generation. A plain commit may not."""
     topic, producer, group = talk.topic(), Producer(talk), talk.group()
+    classic.ready(talk)
     member, generation = classic.joined(talk, group)
     committed.commit(talk, group, topic, 1, generation=generation, member=member)
     for version in (5, 6):
         producer.offsets(group, topic, 2, version, generation=generation, member=member)
     producer.end(commit=True, version=5)
+
+
+@conversation
+def txn_records_do_not_end_a_committed_fetch(talk: Talk) -> None:
+    """The first fetch that ever waits for a partition goes on waiting when an open transaction grows."""
+    topic, producer = talk.topic(), Producer(talk)
+    produce(talk, topic, batch(b"stable"))
+    producer.send(topic, b"open", 0, 12)
+    wanted = FetchTopic(topic, bytes(16), [FetchPartition(0, -1, 1, -1, -1, 1 << 20)])
+    talk.send(FetchRequest(max_wait_ms=15_000, min_bytes=1, isolation_level=1, topics=[wanted]), 12, "reader")
+    talk.silent("reader", 0.3)
+    producer.send(topic, b"more", 1, 12)
+    talk.silent("reader", 0.3)
+    producer.end(commit=True, version=5)
+    talk.receive("reader")

@@ -471,7 +471,7 @@ class Partition:
         `requested_start_offset`.
         """
         log = self.log
-        if not log.config.deletes:
+        if log.config.compacts and not log.config.deletes:
             return ErrorCode.POLICY_VIOLATION
         offset = self.high_watermark if before == HIGH_WATERMARK else before
         if not 0 <= offset <= self.high_watermark:

@@ -81,6 +81,12 @@ class Purgatory:
         while self.awaiting_flush and self.awaiting_flush[0][0] <= offset:
             self.awaiting_flush.popleft()[1](ErrorCode.NONE)
 
+    def begin_wait(self, last_stable_offset: int, high_watermark: int) -> None:
+        """A `read_committed` fetch has seen these offsets. A sole replica announces no batch while no fetch waits."""
+        if not self.unannounced_bytes:
+            self._last_stable_offset = last_stable_offset
+            self._had_open_transaction = last_stable_offset < high_watermark
+
     def wake_fetches(self, partition: object, last_stable_offset: int, high_watermark: int) -> None:
         """On the leader: count the newly committed bytes towards the `min_bytes` of each fetch.
 

@@ -60,6 +60,8 @@ def acknowledge(
             then(results)
 
     def stored(topic_partition: TopicIdPartition, error: ErrorCode) -> None:
+        if error is ErrorCode.FENCED_STATE_EPOCH:  # clients do not know this error of the share coordinator
+            error = ErrorCode.NOT_LEADER_OR_FOLLOWER
         finish(topic_partition, Result(error, _TEXTS.get(error)))
 
     if not any(partitions.values()):

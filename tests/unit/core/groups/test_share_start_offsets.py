@@ -157,7 +157,7 @@ def test_late_write_does_not_undo_the_change_of_a_start_offset():
     member = Reader(shares, "m1")
     assert member.fetch() == [(2, b"c", 1)]
     world.ask(altered(GROUP, "orders", 0), 0)
-    assert member.answer((2, 2, AcknowledgeType.ACCEPT)) == ErrorCode.FENCED_STATE_EPOCH
+    assert member.answer((2, 2, AcknowledgeType.ACCEPT)) == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert shares.stored() == (0, [])
 
 
@@ -170,7 +170,7 @@ def test_leader_with_the_state_of_a_deleted_group_cannot_write_that_of_a_new_one
     member.fetch()
     assert shares.world.broker.share_coordinator.delete(Key(GROUP, shares.topic_id, 0)) == 0
     shares.initialize(0, state_epoch=2)
-    assert (member.accept(0, 0), shares.stored()) == (ErrorCode.FENCED_STATE_EPOCH, (0, []))
+    assert (member.accept(0, 0), shares.stored()) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, (0, []))
 
 
 def test_negative_state_epoch_is_refused():

@@ -62,6 +62,8 @@ class WaitingFetch(Generic[F]):
         self._watched += all_watched
         for watched in all_watched:
             watched.waiting[self] = None
+            if self.committed and isinstance(watched, Partition):
+                watched.purgatory.begin_wait(watched.last_stable_offset, watched.high_watermark)
 
     def arrived(self, partition: Partition, size: int) -> None:
         """`size` more bytes of a partition can be read. If the response cannot take them all, a longer wait would only build a backlog."""
