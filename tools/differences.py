@@ -486,8 +486,8 @@ cases too.
 BUGS = """
 ## Bugs of Apache Kafka
 
-`tautolog test-broker --compare` finds these in Kafka, and they fail no broker. Tautolog has none of them. The first two
-have reports in `examples/found_bugs/`, which need only the Java client.
+`tautolog test-broker --compare` finds these in Kafka, and they fail no broker. Tautolog has none of them. `examples/found_bugs/`
+reproduces those of the fenced producer and of the late batch with the Java client.
 """
 
 HEADINGS = {

@@ -60,6 +60,7 @@ _DESCRIPTIVE: Final = re.compile(
     r"message|documentation|authorized_operations|synonyms|read_only|config_type|other_configs|eligible|last_known"
     r"|heartbeat_interval|lock_timeout|\.batch$|\.codec$|client_host|rack_id|member_type|assignor_name|record_errors"
     r"|start_time|last_timestamp|zk_migration|is_cordoned|partition_size|current_leader|unknown_state_filters"
+    r"|allow_replication_factor_change"
 )
 """No client acts on these fields, or it can do without them."""
 _STATE: Final = re.compile(

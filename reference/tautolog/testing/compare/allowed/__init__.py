@@ -1,0 +1,25 @@
+"""The differences that fail no broker, each as a narrow predicate with its reason, in a module for each subject.
+
+A predicate must say exactly when the difference is right, because a defect can show in the same field. Tautolog itself
+needs none of these entries: its tests demand that a comparison with it uses none. For each behaviour or bug of Apache
+Kafka they also replay recorded responses, in which the reference must still differ.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from tautolog.testing.compare.allowed import general, groups, reads, shares, transactions  # noqa: F401  # they add their entries
+from tautolog.testing.compare.allowed.entries import ALLOWED, Allowed, Case, Status
+
+__all__ = ["ALLOWED", "Allowed", "Case", "Status", "entry_for"]
+
+
+def entry_for(case: Case) -> Allowed | None:
+    """The first entry that allows a difference."""
+    for entry in ALLOWED:
+        # A wrong response can have any shape, or come where the reference has none. No entry is meant for that.
+        with suppress(LookupError, TypeError, ValueError, AttributeError):
+            if entry.applies(case):
+                return entry
+    return None

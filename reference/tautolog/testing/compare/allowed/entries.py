@@ -1,0 +1,72 @@
+"""What an entry is, and what its predicate sees."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple, TypeAlias
+
+from tautolog.testing.compare.differences import FieldDifference
+from tautolog.testing.compare.requests import Request, Values
+from tautolog.testing.compare.script import ScriptedExchange
+
+
+class Status(StrEnum):
+    """Why a difference fails no broker."""
+
+    LEGAL = "allowed by the protocol"
+    BEHAVIOUR = "behaviour of Apache Kafka"
+    BUG = "bug of Apache Kafka"
+
+
+class Case(NamedTuple):
+    """A difference, both whole responses, and all exchanges that were sent so far, with the reference's responses."""
+
+    difference: FieldDifference
+    expected: Values
+    actual: Values
+    history: Sequence[ScriptedExchange]
+
+    @property
+    def request(self) -> Request:
+        """The request whose responses differ."""
+        return self.difference.request
+
+    def is_at(self, api: str, field: str, *hows: str) -> bool:
+        """Whether the difference is in a field of this API whose path ends so, and in one of these ways."""
+        difference = self.difference
+        return self.request.api == api and difference.path.endswith(field) and (not hows or difference.how in hows)
+
+    def earlier(self, *apis: str) -> list[ScriptedExchange]:
+        """The exchanges of these APIs in the history."""
+        return [exchange for exchange in self.history if exchange.request.api in apis]
+
+
+Predicate: TypeAlias = Callable[[Case], bool]
+
+
+class Allowed(NamedTuple):
+    """One entry. `ends_example` says that the sides are in different states afterwards, even if a read has shown it."""
+
+    name: str
+    status: Status
+    reason: str
+    applies: Predicate
+    ends_example: bool
+
+
+ALLOWED: Final[list[Allowed]] = []
+
+
+OF_LISTS: Final = ("lacks items", "has more items", "has other items")
+
+
+def allow(status: Status, *, ends_example: bool = False) -> Callable[[Predicate], Predicate]:
+    """The name of the function names the entry, and its docstring is the reason."""
+
+    def add(applies: Predicate) -> Predicate:
+        name = applies.__name__.strip("_").replace("_", "-")
+        ALLOWED.append(Allowed(name, status, " ".join((applies.__doc__ or "").split()), applies, ends_example))
+        return applies
+
+    return add

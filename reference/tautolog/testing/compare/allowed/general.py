@@ -1,0 +1,75 @@
+"""The allowed differences of any API."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.testing.compare.allowed.entries import Case, Status, allow
+from tautolog.testing.compare.requests import errors_of, find, partitions_of
+from tautolog.testing.compare.sides.normal import identity
+
+_ASKED_IN: Final = {
+    "partitions": ("partitions", "partition_indexes"),
+    "groups": ("groups", "group_ids"),
+    "results": ("groups_names", "resources"),
+    "coordinators": ("coordinator_keys",),
+    "transaction_states": ("transactional_ids",),
+    "responses": ("topics",),
+}
+"""The lists of requests that belong to a list of a response, unless they have its name."""
+
+
+@allow(Status.LEGAL)
+def _not_authorized(case: Case) -> bool:
+    """The login may lack a permission."""
+    return any(error.endswith("AUTHORIZATION_FAILED") for error in errors_of(case.actual))
+
+
+@allow(Status.LEGAL)
+def _topic_without_partitions(case: Case) -> bool:
+    """A response may repeat or leave out a topic for which it has no partition."""
+    difference = case.difference
+    if difference.how not in {"lacks items", "has more items"} or not difference.path.endswith(("topics", "responses")):
+        return False
+    shorter, longer = sorted((difference.expected, difference.actual), key=len)
+    extra = [topic for topic in longer if topic not in shorter]
+    return all(topic.get("partitions") == [] and "error_code" not in topic for topic in extra)
+
+
+@allow(Status.BEHAVIOUR)
+def _repeated_name(case: Case) -> bool:
+    """If a request names something twice, Apache Kafka responds to each entry, and Tautolog once."""
+    difference = case.difference
+    if difference.how != "repeats items" or "records" in difference.path:
+        return False
+    field = difference.path.rpartition(".")[2]
+    lists = [items for items in find(case.request.values, *_ASKED_IN.get(field, [field])) if items]
+    return any(len(set(map(identity, items))) < len(items) for items in lists)
+
+
+@allow(Status.BEHAVIOUR)
+def _unknown_server_error(case: Case) -> bool:
+    """Apache Kafka returns UNKNOWN_SERVER_ERROR for some invalid requests, and Tautolog names their fault."""
+    adds_instance_id = case.request.api == "join_group" and case.request.values.get("group_instance_id")
+    is_invalid = bool(case.request.unusual or adds_instance_id) and bool(errors_of(case.difference.expected_entry))
+    return is_invalid and case.difference.actual == "UNKNOWN_SERVER_ERROR"
+
+
+@allow(Status.LEGAL)
+def _topic_in_several_entries(case: Case) -> bool:
+    """A response may have the partitions of a topic in one entry or in several."""
+    if case.difference.path not in {"topics", "responses"} or case.difference.how not in {
+        "lacks items",
+        "repeats items",
+    }:
+        return False
+    ours, theirs = (sorted(map(str, partitions_of(side))) for side in (case.expected, case.actual))
+    topics = [set(map(identity, side)) for side in (case.difference.expected, case.difference.actual)]
+    return bool(ours) and ours == theirs and topics[0] == topics[1]
+
+
+@allow(Status.BEHAVIOUR)
+def _batch_of_an_unknown_format(case: Case) -> bool:
+    """If one batch has an unknown format, Apache Kafka refuses all batches of the request."""
+    is_corrupt = case.is_at("produce", "error_code") and case.difference.actual == "CORRUPT_MESSAGE"
+    return is_corrupt and any(batch["damage"] == "unknown format" for batch in find(case.request.values, "records"))

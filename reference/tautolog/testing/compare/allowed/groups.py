@@ -1,0 +1,268 @@
+"""The allowed differences of groups and their offsets."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import takewhile
+from typing import Any, Final
+
+from tautolog.testing.compare.allowed.entries import Case, Status, allow
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, role_of, topic_of
+from tautolog.testing.compare.script import ScriptedExchange, outcome_of
+from tautolog.testing.compare.sides.client import SILENT
+
+_JOINS: Final = ("join_group", "consumer_group_heartbeat", "share_group_heartbeat")
+
+
+@allow(Status.LEGAL)
+def _assignment_during_a_rebalance(case: Case) -> bool:
+    """The description of a group that is not stable may leave out the old assignments."""
+    if not case.is_at("describe_groups", "member_assignment", "empty instead of a value"):
+        return False
+    entry = case.difference.actual_entry
+    groups = [group for group in case.actual["groups"] if any(member is entry for member in group["members"])]
+    return all(group["group_state"] != "Stable" for group in groups)
+
+
+@allow(Status.LEGAL)
+def _repeated_assignment(case: Case) -> bool:
+    """A heartbeat may repeat an assignment that has not changed."""
+    difference = case.difference
+    if not case.request.api.endswith("group_heartbeat") or difference.path != "assignment":
+        return False
+    before = [
+        exchange.expected["assignment"]
+        for exchange in case.earlier(case.request.api)
+        if exchange.request.client == case.request.client
+        and exchange.expected is not case.expected
+        and (exchange.expected or {}).get("assignment")
+        and exchange.expected is not None
+    ]
+    is_joining = case.request.values["member_epoch"] == 0
+    return not is_joining and before[-1:] == [difference.expected or difference.actual]
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _next_leader(case: Case) -> bool:
+    """When the leader of a classic group is gone, any member may follow it."""
+    if case.request.api != "join_group" or not all(side.get("leader") for side in (case.expected, case.actual)):
+        return False
+    leaders = [
+        exchange.expected["leader"]
+        for exchange in case.earlier("join_group")
+        if exchange.expected
+        and outcome_of(exchange.expected) == "ok"
+        and exchange.request.values["group_id"] == case.request.values["group_id"]
+        and exchange.expected["generation_id"] < case.expected["generation_id"]
+    ]
+    is_other = case.actual["leader"] != case.expected["leader"] and "#" in case.actual["leader"]
+    return is_other and bool(leaders) and leaders[-1] not in {case.expected["leader"], case.actual["leader"]}
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _choice_of_the_assignor(case: Case) -> bool:
+    """Only the assignor `range` defines which of several members gets a partition, by the ids that they have chosen."""
+    difference = case.difference
+    is_about_assignment = "assignment" in difference.path or difference.path.endswith(("member_epoch", "group_state"))
+    if difference.kind != Kind.WRONG_DATA or not is_about_assignment:
+        return False
+    joins = [
+        exchange.request for exchange in case.earlier("consumer_group_heartbeat", "share_group_heartbeat", "join_group")
+    ]
+    is_share = "share" in case.request.api
+    joins = [request for request in joins if (role_of(request.client) == "share") == is_share]
+    groups = {request.values["group_id"] for request in joins if request.api != "join_group"}
+    joins = [request for request in joins if request.values["group_id"] in groups]
+    is_defined = all(
+        request.values["member_id"] and request.values.get("server_assignor") == "range"
+        for request in joins
+        if request.values.get("member_epoch", 0) == 0
+    )
+    return len({(request.client, request.values["member_id"]) for request in joins}) > 1 and not is_defined
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _tie_of_protocols(case: Case) -> bool:
+    """If several protocols have the most votes, any of them may win."""
+    if not case.is_at("join_group", "protocol_name") and not case.is_at("join_group", "members.metadata"):
+        return False
+    names = {case.expected.get("protocol_name"), case.actual.get("protocol_name")}
+    wishes = {
+        exchange.expected["member_id"]: [protocol["name"] for protocol in exchange.request.values["protocols"]]
+        for exchange in case.earlier("join_group")
+        if exchange.expected and exchange.expected.get("generation_id") == case.expected["generation_id"]
+    }
+    votes = Counter(next((name for name in wish if name in names), None) for wish in wishes.values())
+    is_known_to_all = all(names <= set(wish) for wish in wishes.values())
+    return len(names) == 2 and is_known_to_all and len({votes[name] for name in names}) == 1
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _unused_group_is_removed(case: Case) -> bool:
+    """A broker may remove a group at any moment at which it has neither members nor offsets."""
+    difference = case.difference
+    if not any(word in case.request.api for word in ("group", "offset_commit", "offset_delete")):
+        return False
+    if case.is_at("list_groups", "groups", "lacks items"):
+        missing = {group["group_id"] for group in difference.expected} - set(find(difference.actual, "group_id"))
+        return all(_unused_moments(case, group)[-1:] == [True] for group in missing)
+    group = difference.expected_entry.get("group_id") or case.request.values.get("group_id")
+    moments = _unused_moments(case, group) if group else []
+    if moments[-1:] == [True]:
+        entry = difference.actual_entry
+        is_gone = entry.get("error_code") == "GROUP_ID_NOT_FOUND" or entry.get("group_state") == "Dead"
+        if is_gone or (difference.expected, difference.actual) == ("UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"):
+            return True
+    if case.request.api == "join_group" and errors_of(case.actual) == {"UNKNOWN_MEMBER_ID"}:
+        # A member that has only got its id does not keep the group alive.
+        member_id = case.request.values["member_id"]
+        joins = [other for other in case.history[:-1] if (other.expected or {}).get("member_id") == member_id]
+        outcomes = [outcome_of(other.expected) for other in joins if other.request is not case.request]
+        is_pending = outcomes[:1] == ["MEMBER_ID_REQUIRED"] and "ok" not in outcomes
+        return is_pending and any(_unused_moments(case, group, since=joins[0]))
+    has_restarted = difference.how == "is too low" and difference.path in {"generation_id", "member_epoch"}
+    is_forgotten = difference.path.endswith("protocol_type") and difference.how == "empty instead of a value"
+    return (has_restarted or is_forgotten) and any(_unused_moments(case, group, after_members=True))
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _commit_of_a_foreign_partition(case: Case) -> bool:
+    """Apache Kafka lets a member of a consumer group commit, with its current epoch, for a partition of another one."""
+    values = case.request.values
+    if not case.request.api.endswith("offset_commit") or not case.difference.path.endswith("error_code"):
+        return False
+    if case.difference.expected not in {"UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"}:
+        return False
+    is_consumer_group = any(
+        exchange.request.values["group_id"] == values["group_id"] and outcome_of(exchange.expected) == "ok"
+        for exchange in case.earlier("consumer_group_heartbeat")
+    )
+    epochs = [
+        next(find(exchange.expected, "member_epoch", "generation_id"))
+        for exchange in case.earlier("consumer_group_heartbeat", "join_group")
+        if outcome_of(exchange.expected) == "ok" and (exchange.expected or {})["member_id"] == values.get("member_id")
+    ]
+    is_current = epochs[-1:] == [values.get("generation_id_or_member_epoch")] and epochs[-1] > 0
+    return is_consumer_group and is_current and case.difference.actual in {"NONE", "OFFSET_METADATA_TOO_LARGE"}
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _group_of_a_refused_commit(case: Case) -> bool:
+    """In Apache Kafka, a group's first commit creates the group even if its metadata is too large."""
+    phantoms = set()
+    for exchange in case.history[:-1]:
+        request = exchange.request
+        errors = set(find(exchange.expected, "error_code"))
+        if request.api.endswith("offset_commit") and "OFFSET_METADATA_TOO_LARGE" in errors and "NONE" not in errors:
+            phantoms.add(request.values["group_id"])
+    difference = case.difference
+    if case.is_at("list_groups", "groups", "has more items"):
+        extra = [group for group in difference.actual if group not in difference.expected]
+        return all(group["group_id"] in phantoms and not group["protocol_type"] for group in extra)
+    ours = difference.expected_entry
+    if (ours.get("group_id") or case.request.values.get("group_id")) not in phantoms:
+        return False
+    if case.request.api in {"share_group_heartbeat", "alter_share_group_offsets"}:
+        return bool(difference.actual == "GROUP_ID_NOT_FOUND")  # the id belongs to a group of another type
+    if case.request.api.endswith("offset_commit"):
+        return difference.expected in ("GROUP_ID_NOT_FOUND", "ILLEGAL_GENERATION") and (
+            difference.actual == "UNKNOWN_MEMBER_ID"
+        )
+    return ours.get("error_code") == "GROUP_ID_NOT_FOUND" or ours.get("group_state") == "Dead"
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _replaced_request_of_a_member(case: Case) -> bool:
+    """Apache Kafka never responds to a waiting JoinGroup or SyncGroup after its member has left or sent another."""
+    if case.request.api not in {"join_group", "sync_group"} or case.difference.how != SILENT:
+        return False
+    last = case.history[-1].request
+    is_replaced = last.api == case.request.api and last.values["member_id"] == case.request.values["member_id"]
+    return last is not case.request and bool(errors_of(case.expected)) and (last.api == "leave_group" or is_replaced)
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _vote_for_the_same_assignor(case: Case) -> bool:
+    """In Apache Kafka, a member without topics that asks for its group's assignor does not raise the group epoch."""
+    values = case.request.values
+    if not case.is_at("consumer_group_heartbeat", "member_epoch", "is too low") or not values["server_assignor"]:
+        return False
+    is_idle = values["member_epoch"] == 0 and not values["subscribed_topic_names"]
+    return is_idle and case.difference.actual == case.difference.expected - 1
+
+
+@allow(Status.BEHAVIOUR)
+def _first_offset_fetch_at_another_broker(case: Case) -> bool:
+    """Apache Kafka 3 returns no partitions if OffsetFetch 1, which has no error of its own, misses the coordinator."""
+    is_empty = case.is_at("offset_fetch", "topics", "lacks items") and not case.difference.actual
+    return is_empty and case.request.version == 1 and errors_of(case.expected) == {"NOT_COORDINATOR"}
+
+
+@allow(Status.BUG, ends_example=True)
+def _static_member_repeats_its_join(case: Case) -> bool:
+    """A static member of a consumer group that repeats its join gets UNRELEASED_INSTANCE_ID for its own instance id."""
+    if not case.is_at("consumer_group_heartbeat", "error_code", "UNRELEASED_INSTANCE_ID instead of NONE"):
+        return False
+    fields = ("group_id", "member_id", "instance_id")
+    return any(
+        all(exchange.request.values[field] == case.request.values[field] for field in fields)
+        for exchange in case.earlier("consumer_group_heartbeat")[:-1]
+        if outcome_of(exchange.expected) == "ok"
+    )
+
+
+def _unused_moments(
+    case: Case, group: Any, *, since: ScriptedExchange | None = None, after_members: bool = False
+) -> list[bool]:
+    """After each earlier exchange: whether the group had neither members nor offsets.
+
+    The list begins at the exchange `since`, or `after_members` when the first member has joined.
+    """
+    members: dict[str, str | None] = {}  # the instance id of each member id
+    offsets: set[tuple[str, int]] = set()
+    pending: dict[str, set[tuple[str, int]]] = {}  # by transactional id
+    moments = []
+    has_begun = since is None and not after_members
+    for exchange in takewhile(lambda other: other.request is not case.request, case.history):
+        api, values, response = exchange.request.api, exchange.request.values, exchange.expected or {}
+        is_ok = outcome_of(exchange.expected) in {"ok", "waits"}
+        done = {(topic, index) for topic, index, result in _results(api, response) if not errors_of(result)}
+        if api == "delete_topics":
+            deleted = {topic_of(topic) for topic in response.get("responses", ()) if not errors_of(topic)}
+            offsets = {place for place in offsets if place[0] not in deleted}
+        elif api == "delete_groups":
+            if {"group_id": group, "error_code": "NONE"} in response.get("results", ()):
+                offsets.clear()
+        elif api in {"end_txn", "init_producer_id"} and is_ok:
+            ended = pending.pop(values["transactional_id"], set())
+            offsets |= ended if values.get("committed") else set()
+        elif values.get("group_id") != group:
+            pass
+        elif api == "offset_commit":
+            offsets |= done
+        elif api == "txn_offset_commit":
+            pending.setdefault(values["transactional_id"], set()).update(done)
+        elif api == "offset_delete":
+            offsets -= done
+        elif api == "leave_group":
+            for left in response.get("members", [values] if is_ok else []):
+                if not errors_of(left):
+                    members.pop(left["member_id"], None)
+                    instance_id = left.get("group_instance_id") or ""
+                    members = {member: instance for member, instance in members.items() if instance != instance_id}
+        elif api in _JOINS and is_ok and values.get("member_epoch") == -1 and api != "share_group_heartbeat":
+            members.pop(values["member_id"], None)
+        elif api in _JOINS and is_ok:
+            instance_id = values.get("group_instance_id") or values.get("instance_id")
+            members = {member: instance for member, instance in members.items() if instance != (instance_id or "")}
+            members[response.get("member_id") or values["member_id"]] = instance_id
+        has_begun |= exchange is since or (after_members and bool(members))
+        if has_begun:
+            moments.append(not (members or offsets or any(pending.values())))
+    return moments
+
+
+def _results(api: str, response: Values) -> Iterator[tuple[str, int, Any]]:
+    return partitions_of(response if "offset_" in api else {})

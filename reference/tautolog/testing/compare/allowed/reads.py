@@ -1,0 +1,211 @@
+"""The allowed differences of Fetch and ListOffsets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
+from tautolog.testing.compare.requests import errors_of, find, partitions_of
+from tautolog.testing.compare.script import ScriptedExchange
+
+_OF_DELETED_TOPICS: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _no_fetch_session(case: Case) -> bool:
+    """A broker may decline to open a fetch session."""
+    is_opening = case.request.values.get("session_epoch") == 0
+    return case.is_at("fetch", "session_id") and is_opening and case.difference.actual == 0
+
+
+@allow(Status.LEGAL)
+def _later_aborted_transactions(case: Case) -> bool:
+    """A fetch may also list aborted transactions that begin behind its records."""
+    if not case.is_at("fetch", "aborted_transactions", "has more items") or not case.request.values["isolation_level"]:
+        return False
+    difference = case.difference
+    last = max((record["offset"] for record in difference.actual_entry["records"]), default=-1)
+    return all(entry["first_offset"] > last for entry in difference.actual if entry not in difference.expected)
+
+
+@allow(Status.LEGAL)
+def _records_before_the_position(case: Case) -> bool:
+    """A fetch need not return the records of its first batch that lie before the fetch offset."""
+    if not case.is_at("fetch", "records", "lacks items"):
+        return False
+    difference = case.difference
+    returned = {record["offset"] for record in difference.actual}
+    last_missing = max(record["offset"] for record in difference.expected if record["offset"] not in returned)
+    index = difference.actual_entry["partition_index"]
+    positions = [entry["fetch_offset"] for _, other, entry in partitions_of(case.request.values) if other == index]
+    return bool(positions) and last_missing < min(positions)
+
+
+@allow(Status.LEGAL)
+def _batches_within_the_limit(case: Case) -> bool:
+    """How many batches fit a size limit depends on their compression, and on the order of the partitions."""
+    if not case.is_at("fetch", "records", "lacks items", "has more items"):
+        return False
+    values = case.request.values
+    is_shared = values["max_bytes"] < 2**20 and len(list(partitions_of(values))) > 1
+    shorter, longer = sorted((case.difference.expected, case.difference.actual), key=len)
+    is_limited = min(find(values, "max_bytes", "partition_max_bytes")) < 2**20
+    is_compressed = any(record["codec"] for record in longer)
+    has_progress = any(find(case.actual, "records")) and any(find(case.expected, "records"))
+    return (is_shared or (is_limited and is_compressed)) and has_progress and longer[: len(shorter)] == shorter
+
+
+@allow(Status.LEGAL)
+def _partitions_within_the_limit(case: Case) -> bool:
+    """A fetch session leaves out a partition whose records no longer fit the size limit of the response."""
+    values = case.request.values
+    if not case.is_at("fetch", "", *OF_LISTS) or not case.difference.path.endswith(("responses", "partitions")):
+        return False
+    ours, theirs = ({place[:2]: place[2] for place in partitions_of(side)} for side in (case.expected, case.actual))
+    one_sided = [(ours | theirs)[place] for place in ours.keys() ^ theirs.keys()]
+    has_progress = any(find(case.actual, "records")) and any(find(case.expected, "records"))
+    is_limited = values.get("session_epoch", 0) > 0 and values["max_bytes"] < 2**20
+    return is_limited and has_progress and bool(one_sided) and all(entry["records"] for entry in one_sided)
+
+
+@allow(Status.LEGAL)
+def _deletion_ends_a_fetch(case: Case) -> bool:
+    """A waiting fetch may end when the first partition of a deleted topic is gone, and still list the others."""
+    is_waiting = case.is_at("fetch", "error_code") and case.history[-1].request.api == "delete_topics"
+    is_gone = bool(errors_of(case.actual)) and errors_of(case.actual) <= _OF_DELETED_TOPICS
+    return is_waiting and is_gone and not any(find(case.actual, "records"))
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _compaction_has_run(case: Case) -> bool:
+    """A compacted topic may at any time lose a record that has a later one with its key."""
+    if not case.difference.path.endswith("partitions.records") or case.difference.how != "lacks items":
+        return False
+    if not _has_had_config(case, "compact"):
+        return False
+    ours, theirs = case.difference.expected, case.difference.actual
+    returned = {record["offset"] for record in theirs}
+    latest = {record["key"]: record["offset"] for record in ours if not record["is_control"]}
+    return all(
+        latest.get(record["key"], -1) > record["offset"] and not record["is_control"]
+        for record in ours
+        if record["offset"] not in returned
+    )
+
+
+@allow(Status.BEHAVIOUR)
+def _fetch_above_the_stable_offset(case: Case) -> bool:
+    """Apache Kafka does not let a `read_committed` fetch wait whose offset is above the last stable offset."""
+    values = case.request.values
+    if case.request.api != "fetch" or not values["isolation_level"] or any(find(case.actual, "records")):
+        return False
+    offsets = {(topic, index): entry["fetch_offset"] for topic, index, entry in partitions_of(values)}
+    has_waited = any(other.request is case.request and other is not case.history[-1] for other in case.history)
+    return (has_waited or not case.expected) and any(
+        0 <= entry["last_stable_offset"] < offsets.get((topic, index), -1) <= entry["high_watermark"]
+        for topic, index, entry in partitions_of(case.actual)
+    )
+
+
+@allow(Status.BEHAVIOUR)
+def _zstd_topic_in_an_old_fetch(case: Case) -> bool:
+    """Apache Kafka 3 refuses a Fetch before version 10 if the topic has `compression.type=zstd`."""
+    if not case.is_at("fetch", "error_code") or case.difference.actual != "UNSUPPORTED_COMPRESSION_TYPE":
+        return False
+    return case.request.version < 10 and _has_had_config(case, "zstd")
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _log_append_time_of_a_producer(case: Case) -> bool:
+    """If Apache Kafka compresses a batch that falsely claims LogAppendTime, all records get its largest timestamp."""
+    is_marked = (
+        any(
+            batch["damage"] == "log append time" and (topic, index) in _accepted(exchange)
+            for exchange in case.earlier("produce")
+            for topic, index, entry in partitions_of(exchange.request.values)
+            if (batch := entry["records"]) and (topic, index) in {place[:2] for place in partitions_of(case.actual)}
+        )
+        if case.request.api in {"fetch", "share_fetch", "list_offsets"}
+        else False
+    )
+    entry = case.difference.actual_entry
+    if case.difference.path.endswith("records.timestamp"):
+        return is_marked and entry["timestamp"] == entry["max_timestamp"]
+    is_search = any(asked not in (-1, -2) for asked, _, _ in _listed_offsets(case))
+    return is_marked and is_search and 0 <= entry["offset"] <= case.difference.expected_entry["offset"]
+
+
+@allow(Status.BUG)
+def _max_timestamp_of_a_deleted_record(case: Case) -> bool:
+    """ListOffsets for the largest timestamp can return a record that DeleteRecords has deleted."""
+    return any(timestamp == -3 and 0 <= offset < start for timestamp, offset, start in _listed_offsets(case))
+
+
+@allow(Status.BEHAVIOUR)
+def _max_timestamp_without_timestamps(case: Case) -> bool:
+    """If no record has a timestamp, Apache Kafka returns the first one as that with the largest timestamp."""
+    is_largest = any(timestamp == -3 for timestamp, _, _ in _listed_offsets(case))
+    return is_largest and case.difference.actual_entry["timestamp"] == case.difference.expected_entry["offset"] == -1
+
+
+@allow(Status.BUG)
+def _search_by_time_after_a_deletion(case: Case) -> bool:
+    """After DeleteRecords, a search by time can find nothing although later records match."""
+    searches = _listed_offsets(case)
+    return any(
+        (type(timestamp) is str or timestamp == 0) and offset == -1 and start for timestamp, offset, start in searches
+    )
+
+
+@allow(Status.BUG)
+def _stable_offset_below_the_start(case: Case) -> bool:
+    """After DeleteRecords inside an open transaction, the last stable offset can be below the log start offset."""
+    ours, theirs = case.difference.expected_entry, case.difference.actual_entry
+    if case.is_at("fetch", "last_stable_offset", "is too low"):
+        places = [place[:2] for place in partitions_of(case.actual) if place[2] is theirs]
+        return any(ours["last_stable_offset"] == log_start(case, *place) < ours["high_watermark"] for place in places)
+    is_committed = case.request.values.get("isolation_level") == 1
+    return is_committed and any(
+        timestamp == -1 and 0 <= theirs["offset"] < start == ours["offset"]
+        for timestamp, _, start in _listed_offsets(case)
+    )
+
+
+def log_start(case: Case, topic: str, index: int) -> int:
+    """The log start offset of a partition, after the DeleteRecords requests so far."""
+    starts: list[int] = [
+        result["low_watermark"]
+        for exchange in case.earlier("delete_records")
+        for *place, result in partitions_of(exchange.expected or {})
+        if place == [topic, index]
+    ]
+    return max([0, *starts])
+
+
+def _listed_offsets(case: Case) -> Iterator[tuple[int | str, int, int]]:
+    """For a difference in a partition of ListOffsets: the timestamp, the broker's offset, and the log start offset."""
+    for topic, index, entry in partitions_of(case.actual) if case.request.api == "list_offsets" else ():
+        if entry is case.difference.actual_entry:
+            for *place, asked in partitions_of(case.request.values):
+                if place == [topic, index]:
+                    yield asked["timestamp"], entry["offset"], log_start(case, topic, index)
+
+
+def _has_had_config(case: Case, word: str) -> bool:
+    """Whether a request has given the topic of the differing partition a config with this word in its value."""
+    changes = case.earlier("create_topics", "alter_configs", "incremental_alter_configs")
+    configured = {
+        entry.get("name") or entry["resource_name"]
+        for entries in find([change.request.values for change in changes], "topics", "resources")
+        for entry in entries
+        if any(word in (config["value"] or "") for config in entry["configs"])
+    }
+    topics = [topic for topic, _, entry in partitions_of(case.actual) if entry is case.difference.actual_entry]
+    return bool(topics) and topics[0] in configured
+
+
+def _accepted(exchange: ScriptedExchange) -> set[tuple[str, int]]:
+    """The partitions to which a Produce may have written. One with acks=0 has no response."""
+    refused = {place[:2] for place in partitions_of(exchange.expected or {}) if errors_of(place[2])}
+    return {place[:2] for place in partitions_of(exchange.request.values)} - refused

@@ -1,0 +1,175 @@
+"""The allowed differences of the records and offsets of share groups."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
+from tautolog.testing.compare.allowed.reads import log_start
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.requests import errors_of, find, partitions_of, topic_of
+from tautolog.testing.compare.script import outcome_of
+from tautolog.testing.compare.sides.client import SILENT
+
+_RELEASE: Final = 2
+
+
+_MAX_SPAN: Final = 10_000
+"""No example has more records, but a wrong response may have any offset."""
+
+
+@allow(Status.LEGAL)
+def _idle_share_partition(case: Case) -> bool:
+    """A ShareFetch may list or leave out a partition for which it has no records, no error and no acknowledgement."""
+    if not case.is_at("share_fetch", "", *OF_LISTS) or not case.difference.path.endswith(("responses", "partitions")):
+        return False
+    acknowledged = {place[:2] for place in partitions_of(case.request.values) if place[2]["acknowledgement_batches"]}
+    ours, theirs = ({place[:2]: place[2] for place in partitions_of(side)} for side in (case.expected, case.actual))
+    one_sided = {place: (ours | theirs)[place] for place in ours.keys() ^ theirs.keys()}
+    is_idle = not any(entry["acquired_records"] or errors_of(entry) for entry in one_sided.values())
+    return bool(one_sided) and is_idle and acknowledged.isdisjoint(one_sided)
+
+
+@allow(Status.LEGAL)
+def _nothing_to_acknowledge(case: Case) -> bool:
+    """A ShareAcknowledge may list or leave out a partition for which it has no acknowledgement."""
+    if not case.is_at("share_acknowledge", "", *OF_LISTS):
+        return False
+    acknowledged = {place[:2] for place in partitions_of(case.request.values) if place[2]["acknowledgement_batches"]}
+    ours, theirs = ({place[:2] for place in partitions_of(side)} for side in (case.expected, case.actual))
+    return ours != theirs and acknowledged.isdisjoint(ours ^ theirs)
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _some_share_partitions(case: Case) -> bool:
+    """A ShareFetch may end as soon as one of its partitions has records or an error, while others are still loaded."""
+    if case.request.api != "share_fetch" or case.difference.how not in OF_LISTS:
+        return False
+    ours, theirs = (
+        {place[:2]: place[2] for place in partitions_of(side) if place[2]["acquired_records"] or errors_of(place[2])}
+        for side in (case.expected, case.actual)
+    )
+    if errors_of(case.expected) and not any(find(case.expected, "acquired_records")):  # the reference has ended so
+        return errors_of(case.expected) == errors_of(case.actual) and any(find(case.actual, "acquired_records"))
+    return bool(theirs) and theirs.keys() < ours.keys() and all(ours[place] == theirs[place] for place in theirs)
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _release_beside_the_fetch(case: Case) -> bool:
+    """A ShareFetch need not acquire the records that it releases itself, because it may do both at once."""
+    if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
+        return False
+    released = {
+        (topic, index, offset)
+        for topic, index, entry in partitions_of(case.request.values)
+        for span in entry["acknowledgement_batches"]
+        if _RELEASE in span["acknowledge_types"]
+        for offset in range(span["first_offset"], span["last_offset"] + 1)
+    }
+    ours, theirs = (
+        {
+            (topic, index, offset)
+            for topic, index, entry in partitions_of(side)
+            for span in entry["acquired_records"]
+            for offset in range(span["first_offset"], min(span["last_offset"] + 1, span["first_offset"] + _MAX_SPAN))
+        }
+        for side in (case.expected, case.actual)
+    )
+    return bool(ours - theirs) and bool(ours & released) and theirs.isdisjoint(released)
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _share_partition_without_state(case: Case) -> bool:
+    """A partition that the group has never assigned has no state. Any ShareFetch of its session may fail for it."""
+    if case.request.api != "share_fetch":
+        return False
+    ours, theirs = (
+        {place[:2] for place in partitions_of(side) if place[2]["error_code"] == "UNKNOWN_SERVER_ERROR"}
+        for side in (case.expected, case.actual)
+    )
+    assigned = {
+        (topic_of(topic), index)
+        for exchange in case.earlier("share_group_heartbeat")
+        if exchange.request.values["group_id"] == case.request.values["group_id"]
+        for topics in find(exchange.expected, "topic_partitions")
+        for topic in topics
+        for index in topic["partitions"]
+    }
+    return ours != theirs and assigned.isdisjoint(ours ^ theirs)
+
+
+@allow(Status.BEHAVIOUR)
+def _share_start_before_the_first_acknowledgement(case: Case) -> bool:
+    """Apache Kafka stores the start offset of a share group only with its first acknowledgement."""
+    if not case.is_at("describe_share_group_offsets", "") or not case.difference.path.endswith(("start_offset", "lag")):
+        return False
+    index = case.difference.actual_entry["partition_index"]
+    topics = {
+        topic_of(topic)
+        for group in case.actual["groups"]
+        for topic in group["topics"]
+        if any(partition is case.difference.actual_entry for partition in topic["partitions"])
+    }
+    is_acknowledged = any(
+        topic in topics and other == index and entry["acknowledgement_batches"]
+        for exchange in case.earlier("share_fetch", "share_acknowledge")
+        if outcome_of(exchange.expected) == "ok"
+        for topic, other, entry in partitions_of(exchange.request.values)
+    )
+    return case.difference.actual_entry["start_offset"] == -1 and not is_acknowledged
+
+
+@allow(Status.BEHAVIOUR)
+def _lag_of_deleted_records(case: Case) -> bool:
+    """In Apache Kafka, the lag of a share group counts deleted records until its start offset has moved on."""
+    if not case.is_at("describe_share_group_offsets", "lag", "is too high"):
+        return False
+    entry = case.difference.actual_entry
+    places = [place[:2] for group in case.actual["groups"] for place in partitions_of(group) if place[2] is entry]
+    excess = entry["lag"] - case.difference.expected
+    return any(excess <= log_start(case, *place) - entry["start_offset"] for place in places)
+
+
+@allow(Status.BUG)
+def _share_offset_of_an_unknown_partition(case: Case) -> bool:
+    """DescribeShareGroupOffsets gets no response if it names a partition that its topic does not have."""
+    is_silent = case.is_at("describe_share_group_offsets", "", SILENT)
+    return is_silent and "UNKNOWN_TOPIC_OR_PARTITION" in errors_of(case.expected)
+
+
+@allow(Status.BEHAVIOUR)
+def _negative_share_offset(case: Case) -> bool:
+    """Apache Kafka accepts a start offset below -1 for a share group."""
+    is_accepted = case.is_at("alter_share_group_offsets", "error_code", "NONE instead of INVALID_REQUEST")
+    return is_accepted and any(offset < -1 for offset in find(case.request.values, "start_offset"))
+
+
+@allow(Status.BEHAVIOUR)
+def _share_offsets_beside_an_unknown_partition(case: Case) -> bool:
+    """If AlterShareGroupOffsets names one unknown partition, Apache Kafka refuses all partitions of its topic."""
+    if not case.is_at("alter_share_group_offsets", "partitions.error_code"):
+        return False
+    unknown = {
+        topic for topic, _, entry in partitions_of(case.expected) if entry["error_code"] == case.difference.actual
+    }
+    topics = {topic for topic, _, entry in partitions_of(case.actual) if entry is case.difference.actual_entry}
+    return case.difference.actual == "UNKNOWN_TOPIC_OR_PARTITION" and topics <= unknown
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _empty_fetch_after_a_deletion(case: Case) -> bool:
+    """The first ShareFetch after DeleteRecords may only move the start of the group, and return no records."""
+    if case.request.api != "share_fetch" or case.difference.how != "lacks items" or errors_of(case.actual):
+        return False
+    last = case.earlier("share_fetch", "delete_records")[-2:-1]
+    deleted = {
+        (topic, index)
+        for exchange in last
+        for topic, index, result in partitions_of(exchange.expected or {})
+        if result.get("low_watermark", 0) > 0
+    }
+    ours, theirs = (
+        {place[:2] for place in partitions_of(side) if place[2]["acquired_records"]}
+        for side in (case.expected, case.actual)
+    )
+    return theirs < ours and ours - theirs <= deleted

@@ -1,0 +1,164 @@
+"""The allowed differences of producers and their transactions."""
+
+from __future__ import annotations
+
+from itertools import takewhile
+from typing import Final
+
+from tautolog.testing.compare.allowed.entries import Case, Status, allow
+from tautolog.testing.compare.requests import errors_of, find, partitions_of
+from tautolog.testing.compare.script import ScriptedExchange, outcome_of
+
+_FENCED: Final = frozenset(["PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"])
+
+
+@allow(Status.BUG, ends_example=True)
+def _fenced_producer_aborts_its_successor(case: Case) -> bool:
+    """The InitProducerId of a fenced producer is refused, but aborts the open transaction of its successor."""
+    if case.is_at("init_producer_id", "error_code") and case.request.values.get("producer_epoch", -1) >= 0:
+        # The abort raises the epoch. So the retry of a late copy is fenced, and that of a future epoch is accepted.
+        errors = {case.difference.expected, case.difference.actual}
+        return errors - _FENCED == {"NONE"} and _open_epoch(case) not in {None, case.request.values["producer_epoch"]}
+    if case.request.api != "describe_transactions" or case.request.purpose != "barrier":
+        return False
+    init = next(exchange for exchange in reversed(case.history) if exchange.request.purpose == "step")
+    is_fenced = outcome_of(init.expected) in _FENCED
+    states = [state for side in (case.expected, case.actual) for state in find(side, "transaction_state")]
+    return init.request.api == "init_producer_id" and is_fenced and states == ["Ongoing", "CompleteAbort"]
+
+
+@allow(Status.BUG, ends_example=True)
+def _late_batch_blocks_the_next_one(case: Case) -> bool:
+    """After a late copy of a batch, the next transaction's right batch gets OUT_OF_ORDER_SEQUENCE_NUMBER."""
+    if not case.is_at("produce", "error_code", "OUT_OF_ORDER_SEQUENCE_NUMBER instead of NONE"):
+        return False
+    batches = [
+        (topic, index, entry["records"])
+        for topic, index, entry in partitions_of(case.request.values)
+        if index == case.difference.actual_entry["index"] and entry["records"].get("transactional")
+    ]
+    for topic, index, batch in batches:
+        sequences = [
+            earlier["base_sequence"]
+            for exchange in case.earlier("produce")[:-1]
+            for *place, entry in partitions_of(exchange.request.values)
+            if place == [topic, index] and (earlier := entry["records"]).get("transactional")
+            if (earlier["producer_id"], earlier["producer_epoch"]) == (batch["producer_id"], batch["producer_epoch"])
+        ]
+        if sequences and sequences[-1] in sequences[:-1] and sequences[-1] < batch["base_sequence"]:
+            return True
+    return False
+
+
+@allow(Status.BUG)
+def _duration_of_no_transaction(case: Case) -> bool:
+    """ListTransactions with a minimum duration also lists the ids that have not begun a transaction."""
+    if not case.is_at("list_transactions", "transaction_states", "has more items"):
+        return False
+    extra = [entry for entry in case.difference.actual if entry not in case.difference.expected]
+    is_filtered = case.request.values.get("duration_filter", -1) >= 0
+    return is_filtered and all(entry["transaction_state"] == "Empty" for entry in extra)
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _new_epoch_in_a_transaction(case: Case) -> bool:
+    """Apache Kafka 3 fences a producer that asks for a new epoch while its transaction is open."""
+    if not case.is_at("init_producer_id", "error_code") or case.difference.expected != "NONE":
+        return False
+    return case.difference.actual in _FENCED and _open_epoch(case) == case.request.values.get("producer_epoch", -1)
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _future_epoch_in_a_transaction(case: Case) -> bool:
+    """Apache Kafka 3 does not verify a batch with a future epoch if its producer's transaction is open there."""
+    if not case.is_at("produce", "error_code") or case.difference.expected != "INVALID_PRODUCER_EPOCH":
+        return False
+    epoch = _open_epoch(case)
+    batches = [batch for batch in find(case.request.values, "records") if batch.get("transactional")]
+    is_future = epoch is not None and any(batch["producer_epoch"] > epoch for batch in batches)
+    return (
+        is_future and case.request.version < 12 and case.difference.actual in {"NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER"}
+    )
+
+
+@allow(Status.BEHAVIOUR)
+def _commit_after_an_abort(case: Case) -> bool:
+    """In Apache Kafka 4.4, a commit in the epoch of an aborted transaction gets INVALID_TXN_STATE (KAFKA-20785)."""
+    values = case.request.values
+    if not case.is_at("end_txn", "error_code", "INVALID_TXN_STATE instead of PRODUCER_FENCED"):
+        return False
+    states = [
+        state
+        for states in find([other.expected for other in case.earlier("describe_transactions")], "transaction_states")
+        for state in states
+        if state["transactional_id"] == values["transactional_id"]
+    ]
+    is_aborted = [(state["transaction_state"], state["producer_epoch"] - 1) for state in states[-1:]]
+    return values["committed"] and is_aborted == [("CompleteAbort", values["producer_epoch"])]
+
+
+@allow(Status.BEHAVIOUR)
+def _records_before_the_first_sequence(case: Case) -> bool:
+    """If a transaction's first batch has a wrong sequence number and is invalid too, Apache Kafka names the latter."""
+    is_first = case.request.version >= 12 and case.request.values.get("transactional_id") is not None
+    faults = ("INVALID_RECORD", "INVALID_TIMESTAMP", "MESSAGE_TOO_LARGE", "CORRUPT_MESSAGE")
+    hows = [f"{error} instead of OUT_OF_ORDER_SEQUENCE_NUMBER" for error in faults]
+    return is_first and case.is_at("produce", "error_code", *hows)
+
+
+@allow(Status.BEHAVIOUR)
+def _batches_of_several_producers(case: Case) -> bool:
+    """If the transactional batches of a request differ in their producer or epoch, Apache Kafka refuses all batches."""
+    if not case.is_at("produce", "error_code") or case.difference.actual != "INVALID_PRODUCER_ID_MAPPING":
+        return False
+    batches = [batch for batch in find(case.request.values, "records") if batch.get("transactional")]
+    return len({(batch["producer_id"], batch["producer_epoch"]) for batch in batches}) > 1
+
+
+@allow(Status.BEHAVIOUR)
+def _replaced_offset_stays_unstable(case: Case) -> bool:
+    """In Apache Kafka, an offset is unstable until its transaction ends, even if a plain commit has replaced it."""
+    if not case.is_at("offset_fetch", "error_code", "UNSTABLE_OFFSET_COMMIT instead of NONE"):
+        return False
+    pending: dict[str, set[tuple[str, str, int]]] = {}
+    for exchange in case.earlier("txn_offset_commit", "end_txn", "init_producer_id"):
+        values = exchange.request.values
+        if exchange.request.api == "txn_offset_commit":
+            pending.setdefault(values["transactional_id"], set()).update(
+                (values["group_id"], topic, index)
+                for topic, index, result in partitions_of(exchange.expected or {})
+                if not errors_of(result)
+            )
+        elif outcome_of(exchange.expected) == "ok" and not _is_retry(exchange, case):
+            pending.pop(values["transactional_id"], None)
+    unstable = {
+        (group.get("group_id") or case.request.values["group_id"], topic, index)
+        for group in case.actual.get("groups", [case.actual])
+        for topic, index, result in partitions_of(group)
+        if result is case.difference.actual_entry
+    }
+    return bool(case.request.values["require_stable"]) and any(unstable <= places for places in pending.values())
+
+
+def _open_epoch(case: Case) -> int | None:
+    """The epoch of the open transaction that the request's transactional id had before the request, if it had one."""
+    epoch, is_open = None, False
+    for exchange in case.history[:-1]:
+        request = exchange.request
+        if request.values.get("transactional_id") != case.request.values["transactional_id"]:
+            continue
+        if request.api not in {"init_producer_id", "end_txn"}:
+            is_open |= epoch in find(request.values, "producer_epoch") or request.api == "produce"
+        elif exchange.expected and not errors_of(exchange.expected):
+            following = exchange.expected.get("producer_epoch", epoch)
+            is_open &= following == epoch and "producer_epoch" in exchange.expected  # a retry ends nothing
+            epoch = following
+    return epoch if is_open else None
+
+
+def _is_retry(exchange: ScriptedExchange, case: Case) -> bool:
+    """Whether an earlier InitProducerId or EndTxn has returned the same producer id and epoch."""
+    earlier = takewhile(lambda other: other is not exchange, case.earlier("end_txn", "init_producer_id"))
+    return "producer_epoch" in (exchange.expected or {}) and any(
+        other.expected == exchange.expected for other in earlier
+    )
