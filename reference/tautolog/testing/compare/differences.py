@@ -12,6 +12,7 @@ import attrs
 
 from tautolog.testing.compare.requests import ERROR_FIELDS, FAILURE, Request, Values, errors_of
 from tautolog.testing.compare.sides.normal import identity
+from tautolog.testing.compare.sides.symbols import UNSEEN
 
 
 class Kind(StrEnum):
@@ -155,7 +156,8 @@ def _of_entries(
         is_minor = (
             has_failed or _DESCRIPTIVE.search(inner) or (ours in _EMPTY and theirs in _EMPTY and not _is_stored(inner))
         )
-        kind = Kind.MINOR if is_minor else Kind.WRONG_DATA
+        is_unusable = ours == UNSEEN and request.values.get("validate_only")  # the id of a topic that does not exist
+        kind = Kind.MINOR if is_minor or is_unusable else Kind.WRONG_DATA
         if type(ours) is type(theirs) is list:
             if how := _how_lists_differ(field, ours, theirs):
                 yield FieldDifference(kind, request, inner, how, ours, theirs, expected, actual)

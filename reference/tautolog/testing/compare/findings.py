@@ -41,6 +41,11 @@ class RepeatedDifference:
         """The names of all differences with this cause."""
         return [self.name, *(other.name for other in self.others)]
 
+    def shows(self, name: str) -> bool:
+        """Whether the response with this difference also has that one."""
+        other = self.played.first(name)
+        return other is not None and other.exchange == self.seen.exchange
+
     def keep(self, comparison: BrokerComparison) -> None:
         """Play it once more, and leave its topics and groups. The report then has their names."""
         played = comparison.play(self.played.script.until(self.seen.exchange), REPEATS[0], {self.name}, keep=True)
@@ -65,9 +70,9 @@ def causes(findings: Iterable[RepeatedDifference]) -> list[RepeatedDifference]:
 
 def _have_one_cause(first: RepeatedDifference, second: RepeatedDifference) -> bool:
     """Two defects can show in one plain response. So one difference must never have been seen without the other."""
-    if not first.is_shrunk or first.kind == Kind.MINOR:
+    if not first.is_shrunk or Kind.MINOR in {first.kind, second.kind}:
         return False
-    if first.played.first(second.name) is not None and second.played.first(first.name) is not None:
+    if first.shows(second.name) and second.shows(first.name):
         return True
     return second.is_shrunk and bool(trigger := _trigger(first)) and trigger == _trigger(second)
 

@@ -162,7 +162,7 @@ class Search:
         finding.is_shrunk = True
         for other in self.findings.values():  # the same few requests often show several differences
             is_open = not other.is_shrunk and other not in self._shrinkers and other.kind != Kind.MINOR
-            if is_open and finding.played.first(other.name):
+            if is_open and finding.shows(other.name):
                 other.played = finding.played
                 other.is_shrunk = True
         if finding.played.parted_by is not None:

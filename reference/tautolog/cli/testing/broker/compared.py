@@ -18,6 +18,7 @@ from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.findings import RepeatedDifference, causes
 from tautolog.testing.compare.search import Search
 
+_SHOWN_FAILURES: Final = 5
 _SHOWN_REQUESTS: Final = 8
 _WIDTH: Final = 200
 _SHOWN_NAMES: Final = 10
@@ -49,8 +50,7 @@ def save(finding: RepeatedDifference, stem: Path, command: str, known: Sequence[
     repeat = f"{command} {shlex.join(['--replay', str(steps)])}"
     runs.write(text, report.text_of(finding, repeat).encode())
     runs.write(steps, report.file_of(finding.name, finding.played.script.until(finding.seen.exchange)).encode())
-    failing = [other.name for other in (finding, *finding.others) if other is finding or other.kind != Kind.MINOR]
-    return Cause(finding, text, steps, repeat, all(is_known(name, known) for name in failing))
+    return Cause(finding, text, steps, repeat, all(is_known(name, known) for name in finding.names))
 
 
 def progress_of(search: Search) -> str:
@@ -118,9 +118,14 @@ class Compared:
         for cause in self.causes:
             if cause.is_known and cause.finding.kind != Kind.MINOR:
                 yield f"known difference: {cause.finding.name}"
-        for cause in self.causes:
-            if cause.fails:
-                yield from ("", *_failure(cause))
+        failures = [cause for cause in self.causes if cause.fails]
+        frequent = sorted(failures, key=lambda cause: (not cause.finding.is_shrunk, -cause.finding.examples))
+        detailed = frequent[:_SHOWN_FAILURES]
+        if others := [cause for cause in failures if cause not in detailed]:
+            yield f"new failures whose requests are only in their reports, in {others[0].report.parent}:"
+            yield from (f"  {cause.finding.kind}: {escaped(cause.finding.name)}" for cause in others)
+        for cause in detailed:
+            yield from ("", *_failure(cause))
         if left := self._search.comparison.left:
             more = f" and {len(left) - _SHOWN_NAMES} more" if len(left) > _SHOWN_NAMES else ""
             yield f"the comparison could not delete these topics and groups: {', '.join(left[:_SHOWN_NAMES])}{more}"

@@ -61,7 +61,7 @@ def identity(item: Any) -> str:
         return str(item)
     if "batch" in item:
         return f"offset {item['offset']}"
-    return " ".join([str(item[name]) for name in _IDENTITY if item.get(name) is not None])
+    return " ".join([str(item[name]) for name in _IDENTITY if item.get(name) not in {None, ""}])
 
 
 class Normalizer:

@@ -150,6 +150,8 @@ def _settings(client: Client, offer: Offer) -> dict[str, str]:
     response = client.ask(offer.request("describe_configs", {"resources": [resource]}), SECONDS)
     defaults = definitions.broker_defaults()
     settings = {config["name"]: config["value"] for configs in find(response, "configs") for config in configs}
+    if str(settings.get("default.replication.factor")) not in map(str, range(1, offer.brokers + 1)):
+        settings.pop("default.replication.factor", None)  # a broker that names more than it has cannot mean it
     return {
         name: value
         for name, value in settings.items()
