@@ -148,6 +148,19 @@ def test_seed_decides_the_examples_and_their_requests_are_enough_to_write_them_a
         ]
 
 
+def test_part_of_a_script_can_end_before_a_waiting_request():
+    steps = [
+        FOUNDER,
+        DrawnStep("fetch", "waiter", {}),
+        DrawnStep("fetch", "reader", {}),
+        DrawnStep("produce", "plain", {}),
+    ]
+    script = drawing()[0].rehearse(steps)
+    waiter = next(index for index, exchange in enumerate(script.exchanges) if exchange.request.client == "waiter")
+    assert script.until(waiter).steps == steps
+    assert script.until(waiter + 1).until(waiter).steps == steps[:3]
+
+
 def test_examples_share_transactional_ids():
     def note(key, request):
         if key == keys.INIT_PRODUCER_ID:

@@ -60,7 +60,9 @@ class Script:
     def until(self, index: int) -> Script:
         """The part up to the step that ends the request with this index."""
         exchange = self.exchanges[index]
-        last = len(self.exchanges) - 1 if exchange.ends_after is None else exchange.ends_after
+        last = len(self.exchanges) - 1
+        if exchange.ends_after is not None:  # this script may itself be a part, which ends before that
+            last = min(last, exchange.ends_after)
         steps = self.exchanges[last].step + 1
         exchanges = [exchange for exchange in self.exchanges if exchange.step < steps]
         return Script(self.steps[:steps], self.traits, exchanges, self.situations[:steps])

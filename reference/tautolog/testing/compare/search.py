@@ -145,8 +145,8 @@ class Search:
     def _repeat(self, played: Played, names: list[str]) -> tuple[Played, list[str]]:
         for pace in REPEATS:
             if names:
-                last = max(seen.exchange for name in names if (seen := played.first(name)))
-                played = self.comparison.play(played.script.until(last), pace, self.findings)
+                parts = [played.script.until(seen.exchange) for name in names if (seen := played.first(name))]
+                played = self.comparison.play(max(parts, key=lambda part: len(part.steps)), pace, self.findings)
                 names = [name for name in names if played.first(name)]
         return played, names
 
