@@ -50,7 +50,8 @@ class Search:
         self._chooser = Chooser(seed)
         self._pool = ThreadPoolExecutor(2 * AT_ONCE + _SHRINKERS, "tautolog-compare")
         self._tasks: dict[Future[Any], Callable[[Any], None]] = {}
-        self._repeating: set[str] = set()
+        self.repeating: set[str] = set()
+        """The differences whose repeats have not ended."""
         self._repeats = 0
         self._shrinkers: dict[RepeatedDifference, Shrinker] = {}
 
@@ -129,10 +130,10 @@ class Search:
                 self.findings[name].examples += 1
             # One that has not returned gets fewer and fewer new chances.
             is_due = self.sightings[name] < 5 or self.sightings[name].bit_count() == 1
-            if is_due and name not in self._repeating and self._is_news(played, name):
+            if is_due and name not in self.repeating and self._is_news(played, name):
                 new.append(name)
         if new:
-            self._repeating.update(new)
+            self.repeating.update(new)
             self._repeats += 1
             self._submit(partial(self._repeat, played, new), partial(self._repeated, new))
 
@@ -152,7 +153,7 @@ class Search:
 
     def _repeated(self, tried: list[str], result: tuple[Played, list[str]]) -> None:
         self._repeats -= 1
-        self._repeating.difference_update(tried)
+        self.repeating.difference_update(tried)
         played, names = result
         for name in names:
             self.findings[name] = RepeatedDifference(name, played, self.sightings[name])

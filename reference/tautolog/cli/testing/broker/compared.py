@@ -89,7 +89,9 @@ class Compared:
 
     def _unrepeated(self) -> dict[str, int]:
         return {
-            name: times for name, times in self._search.sightings.most_common() if name not in self._search.findings
+            name: times
+            for name, times in self._search.sightings.most_common()
+            if name not in self._search.findings and name not in self._search.repeating
         }
 
     def _known_but_not_shown(self) -> list[str]:
