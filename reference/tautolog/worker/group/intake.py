@@ -43,7 +43,7 @@ class Assignment:
     is_rebalancing: bool = False
 
 
-class Intake:
+class PartitionIntake:
     """Gives the messages of the assigned partitions to `work`.
 
     Attributes:

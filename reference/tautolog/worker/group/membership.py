@@ -30,7 +30,7 @@ from tautolog.worker.connections.refusals import describe
 from tautolog.worker.delay.topics import Names
 from tautolog.worker.errors import CutOff, WorkerError
 from tautolog.worker.group.clients import FATAL, Clients
-from tautolog.worker.group.intake import Assignment, Intake
+from tautolog.worker.group.intake import Assignment, PartitionIntake
 from tautolog.worker.group.lifetime import Leaving, Routines
 from tautolog.worker.group.member import MemberIdentity
 from tautolog.worker.group.observer import Observer
@@ -76,7 +76,7 @@ class Membership:
         assignment = Assignment()
         clients = Clients(options, delayed, counters, history, identity, leaving)
         work = Work(options, clients, store, threads, counters, history, unbatched, occupied, leaving, routines)
-        intake = Intake(options, clients, work, assignment, counters, occupied, leaving, routines)
+        intake = PartitionIntake(options, clients, work, assignment, counters, occupied, leaving, routines)
         self.joined = intake.joined
         self.left = asyncio.Event()
         self.cut_off: CutOff | None = None

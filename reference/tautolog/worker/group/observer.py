@@ -9,7 +9,7 @@ from aiokafka import TopicPartition
 from tautolog.client.watchdog import Watchdog
 from tautolog.worker.errors import CutOff
 from tautolog.worker.group.clients import Clients
-from tautolog.worker.group.intake import Assignment, Intake
+from tautolog.worker.group.intake import Assignment, PartitionIntake
 from tautolog.worker.group.lifetime import Leaving
 from tautolog.worker.group.owned import Occupied
 from tautolog.worker.group.unread import Unread
@@ -34,7 +34,7 @@ class Observer:
         options: Options,
         clients: Clients,
         work: Work,
-        intake: Intake,
+        intake: PartitionIntake,
         assignment: Assignment,
         store: Store,
         counters: Counters,
