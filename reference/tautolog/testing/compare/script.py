@@ -22,6 +22,8 @@ _LONGEST_SECONDS: Final = {"share_fetch": 25, "consumer_group_heartbeat": 40, "s
 _RESPONSE_SECONDS: Final = 0.3
 """A request without a response after this time waits for another one."""
 _SETTLING_SECONDS: Final = 0.04
+_SHARE_STATE_SECONDS: Final = 0.6
+"""The first join of a share group creates the topic of the share coordinators."""
 _RETRY_SECONDS: Final = 1
 
 
@@ -137,7 +139,9 @@ class _Rehearsal:
             self._state.knowledge.actors[request.client].is_waiting = True
         else:
             ended.append((exchange, self._client.settle(pending, raw, _RETRY_SECONDS)))
-        if request.is_change:
+        if request.api == "share_group_heartbeat" and request.values["member_epoch"] == 0:
+            self._reference.pause(_SHARE_STATE_SECONDS)
+        elif request.is_change:
             self._reference.pause(_SETTLING_SECONDS)
         for waiting in list(self._waiting):
             if (raw := self._client.receive(waiting[1], 0)) is not None:

@@ -32,6 +32,11 @@ class Case(NamedTuple):
         """The request whose responses differ."""
         return self.difference.request
 
+    @property
+    def eventual(self) -> Values:
+        """The reference's response, also if it comes later than the broker's. It is empty if none comes."""
+        return next(other.expected for other in reversed(self.history) if other.request is self.request) or {}
+
     def is_at(self, api: str, field: str, *hows: str) -> bool:
         """Whether the difference is in a field of this API whose path ends so, and in one of these ways."""
         difference = self.difference

@@ -8,7 +8,7 @@ from itertools import takewhile
 from typing import Any, Final
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.differences import EARLY, Kind
 from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, role_of, topic_of
 from tautolog.testing.compare.script import ScriptedExchange, outcome_of
 from tautolog.testing.compare.sides.client import SILENT
@@ -266,3 +266,20 @@ def _unused_moments(
 
 def _results(api: str, response: Values) -> Iterator[tuple[str, int, Any]]:
     return partitions_of(response if "offset_" in api else {})
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _tie_after_a_static_member_returns(case: Case) -> bool:
+    """A static member that returns causes a rebalance if the protocol changes, and a tie of the votes may change it."""
+    values = case.request.values
+    if not case.is_at("join_group", "", SILENT, EARLY) or values["member_id"] or not values.get("group_instance_id"):
+        return False
+    wishes = {
+        other.request.values.get("group_instance_id") or other.request.client: list(find(protocols, "name"))
+        for other in case.earlier("join_group")
+        if other.request.values["group_id"] == values["group_id"] and outcome_of(other.expected) in {"ok", "waits"}
+        if (protocols := other.request.values["protocols"])
+    }
+    common = set.intersection(*map(set, wishes.values()))
+    votes = sorted(Counter(next((name for name in wish if name in common), "") for wish in wishes.values()).values())
+    return len(votes) > 1 and votes[-1] == votes[-2]

@@ -8,6 +8,7 @@ from typing import Final
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
 from tautolog.testing.compare.requests import errors_of, find, partitions_of
 from tautolog.testing.compare.script import ScriptedExchange
+from tautolog.testing.compare.sides.client import SILENT
 
 _OF_DELETED_TOPICS: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
 
@@ -209,3 +210,21 @@ def _accepted(exchange: ScriptedExchange) -> set[tuple[str, int]]:
     """The partitions to which a Produce may have written. One with acks=0 has no response."""
     refused = {place[:2] for place in partitions_of(exchange.expected or {}) if errors_of(place[2])}
     return {place[:2] for place in partitions_of(exchange.request.values)} - refused
+
+
+@allow(Status.LEGAL)
+def _early_fetch_with_its_errors(case: Case) -> bool:
+    """A fetch need not wait if one of its partitions is unknown."""
+    errors = errors_of(case.actual)
+    is_early = case.request.api == "fetch" and not case.expected
+    return is_early and bool(errors) and errors <= _OF_DELETED_TOPICS and errors == errors_of(case.eventual)
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _minimum_behind_a_transaction(case: Case) -> bool:
+    """A `read_committed` fetch may go on waiting for `min_bytes`. The reference responds when a transaction ends."""
+    values = case.request.values
+    if not case.is_at("fetch", "", SILENT) or not values["isolation_level"] or values["min_bytes"] <= 1:
+        return False
+    last = next(other.request for other in reversed(case.history) if other.request.purpose != "barrier")
+    return last.api in {"end_txn", "init_producer_id"}

@@ -7,7 +7,7 @@ from typing import Final
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
 from tautolog.testing.compare.allowed.reads import log_start
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.requests import errors_of, find, partitions_of, topic_of
+from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
 from tautolog.testing.compare.script import outcome_of
 from tautolog.testing.compare.sides.client import SILENT
 
@@ -18,13 +18,19 @@ _MAX_SPAN: Final = 10_000
 """No example has more records, but a wrong response may have any offset."""
 
 
+def _by_id(values: Values) -> dict[tuple[str, int], Values]:
+    """The entry of each partition. A session can have two ids for the name of one topic."""
+    topics = values.get("topics") or values.get("responses") or ()
+    return {(topic["topic_id"], entry["partition_index"]): entry for topic in topics for entry in topic["partitions"]}
+
+
 @allow(Status.LEGAL)
 def _idle_share_partition(case: Case) -> bool:
     """A ShareFetch may list or leave out a partition for which it has no records, no error and no acknowledgement."""
     if not case.is_at("share_fetch", "", *OF_LISTS) or not case.difference.path.endswith(("responses", "partitions")):
         return False
-    acknowledged = {place[:2] for place in partitions_of(case.request.values) if place[2]["acknowledgement_batches"]}
-    ours, theirs = ({place[:2]: place[2] for place in partitions_of(side)} for side in (case.expected, case.actual))
+    acknowledged = {place for place, entry in _by_id(case.request.values).items() if entry["acknowledgement_batches"]}
+    ours, theirs = _by_id(case.expected), _by_id(case.actual)
     one_sided = {place: (ours | theirs)[place] for place in ours.keys() ^ theirs.keys()}
     is_idle = not any(entry["acquired_records"] or errors_of(entry) for entry in one_sided.values())
     return bool(one_sided) and is_idle and acknowledged.isdisjoint(one_sided)
@@ -35,8 +41,8 @@ def _nothing_to_acknowledge(case: Case) -> bool:
     """A ShareAcknowledge may list or leave out a partition for which it has no acknowledgement."""
     if not case.is_at("share_acknowledge", "", *OF_LISTS):
         return False
-    acknowledged = {place[:2] for place in partitions_of(case.request.values) if place[2]["acknowledgement_batches"]}
-    ours, theirs = ({place[:2] for place in partitions_of(side)} for side in (case.expected, case.actual))
+    acknowledged = {place for place, entry in _by_id(case.request.values).items() if entry["acknowledgement_batches"]}
+    ours, theirs = _by_id(case.expected).keys(), _by_id(case.actual).keys()
     return ours != theirs and acknowledged.isdisjoint(ours ^ theirs)
 
 
@@ -121,12 +127,13 @@ def _share_start_before_the_first_acknowledgement(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR)
 def _lag_of_deleted_records(case: Case) -> bool:
-    """In Apache Kafka, the lag of a share group counts deleted records until its start offset has moved on."""
-    if not case.is_at("describe_share_group_offsets", "lag", "is too high"):
+    """In Apache Kafka, the start offset and the lag of a share group follow DeleteRecords only later."""
+    is_behind = case.is_at("describe_share_group_offsets", "start_offset", "is too low")
+    if not is_behind and not case.is_at("describe_share_group_offsets", "lag", "is too high"):
         return False
     entry = case.difference.actual_entry
     places = [place[:2] for group in case.actual["groups"] for place in partitions_of(group) if place[2] is entry]
-    excess = entry["lag"] - case.difference.expected
+    excess = abs(case.difference.actual - case.difference.expected)
     return any(excess <= log_start(case, *place) - entry["start_offset"] for place in places)
 
 
@@ -146,14 +153,9 @@ def _negative_share_offset(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR)
 def _share_offsets_beside_an_unknown_partition(case: Case) -> bool:
-    """If AlterShareGroupOffsets names one unknown partition, Apache Kafka refuses all partitions of its topic."""
-    if not case.is_at("alter_share_group_offsets", "partitions.error_code"):
-        return False
-    unknown = {
-        topic for topic, _, entry in partitions_of(case.expected) if entry["error_code"] == case.difference.actual
-    }
-    topics = {topic for topic, _, entry in partitions_of(case.actual) if entry is case.difference.actual_entry}
-    return case.difference.actual == "UNKNOWN_TOPIC_OR_PARTITION" and topics <= unknown
+    """If AlterShareGroupOffsets names one unknown partition, Apache Kafka refuses the others too."""
+    is_refused = case.is_at("alter_share_group_offsets", "error_code", "UNKNOWN_TOPIC_OR_PARTITION instead of NONE")
+    return is_refused and "UNKNOWN_TOPIC_OR_PARTITION" in errors_of(case.expected)
 
 
 @allow(Status.LEGAL, ends_example=True)
@@ -173,3 +175,19 @@ def _empty_fetch_after_a_deletion(case: Case) -> bool:
         for side in (case.expected, case.actual)
     )
     return theirs < ours and ours - theirs <= deleted
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _rest_of_an_altered_topic(case: Case) -> bool:
+    """After AlterShareGroupOffsets for some partitions of a topic, Apache Kafka starts its other partitions at 0."""
+    ours, theirs = case.difference.expected_entry, case.difference.actual_entry
+    if not case.is_at("describe_share_group_offsets", "", "a value instead of -1"):
+        return False
+    topics = {place[0] for group in case.actual["groups"] for place in partitions_of(group) if place[2] is theirs}
+    altered = {
+        topic
+        for exchange in case.earlier("alter_share_group_offsets")
+        for topic, _, result in partitions_of(exchange.expected or {})
+        if not errors_of(result)
+    }
+    return (ours["start_offset"], theirs["start_offset"]) == (-1, 0) and topics <= altered

@@ -6,7 +6,7 @@ from itertools import takewhile
 from typing import Final
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.requests import errors_of, find, partitions_of
+from tautolog.testing.compare.requests import errors_of, find, partitions_of, topic_of
 from tautolog.testing.compare.script import ScriptedExchange, outcome_of
 
 _FENCED: Final = frozenset(["PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"])
@@ -38,14 +38,20 @@ def _late_batch_blocks_the_next_one(case: Case) -> bool:
         if index == case.difference.actual_entry["index"] and entry["records"].get("transactional")
     ]
     for topic, index, batch in batches:
-        sequences = [
-            earlier["base_sequence"]
-            for exchange in case.earlier("produce")[:-1]
-            for *place, entry in partitions_of(exchange.request.values)
-            if place == [topic, index] and (earlier := entry["records"]).get("transactional")
-            if (earlier["producer_id"], earlier["producer_epoch"]) == (batch["producer_id"], batch["producer_epoch"])
-        ]
-        if sequences and sequences[-1] in sequences[:-1] and sequences[-1] < batch["base_sequence"]:
+        written: set[tuple[int, int]] = set()
+        late: list[int] = []  # the sequence numbers that have come in vain since the last write
+        for exchange in case.earlier("produce")[:-1]:
+            refused = [place[:2] for place in partitions_of(exchange.expected or {}) if errors_of(place[2])]
+            for *place, entry in partitions_of(exchange.request.values):
+                earlier = entry["records"]
+                if place != [topic, index] or earlier.get("producer_id") != batch["producer_id"]:
+                    continue
+                if (topic, index) in refused or (earlier["producer_epoch"], earlier["base_sequence"]) in written:
+                    late.append(earlier["base_sequence"])
+                else:
+                    written.add((earlier["producer_epoch"], earlier["base_sequence"]))
+                    late.clear()
+        if late and min(late) < batch["base_sequence"]:
             return True
     return False
 
@@ -162,3 +168,21 @@ def _is_retry(exchange: ScriptedExchange, case: Case) -> bool:
     return "producer_epoch" in (exchange.expected or {}) and any(
         other.expected == exchange.expected for other in earlier
     )
+
+
+@allow(Status.LEGAL)
+def _pending_offset_of_a_deleted_topic(case: Case) -> bool:
+    """The deletion of a topic may also drop its offsets in open transactions, so that they are no longer unstable."""
+    if not case.is_at("offset_fetch", "error_code", "NONE instead of UNSTABLE_OFFSET_COMMIT"):
+        return False
+    entry = case.difference.actual_entry
+    places = [place for group in case.actual.get("groups", [case.actual]) for place in partitions_of(group)]
+    topic, index = next(place[:2] for place in places if place[2] is entry)
+    is_deleted = False
+    for exchange in case.earlier("delete_topics", "txn_offset_commit"):
+        response = exchange.expected or {}
+        if exchange.request.api == "delete_topics":
+            is_deleted |= any(topic_of(result) == topic and not errors_of(result) for result in response["responses"])
+        elif any(place[:2] == (topic, index) and not errors_of(place[2]) for place in partitions_of(response)):
+            is_deleted = False
+    return is_deleted
