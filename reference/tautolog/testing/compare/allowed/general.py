@@ -73,3 +73,19 @@ def _batch_of_an_unknown_format(case: Case) -> bool:
     """If one batch has an unknown format, Apache Kafka refuses all batches of the request."""
     is_corrupt = case.is_at("produce", "error_code") and case.difference.actual == "CORRUPT_MESSAGE"
     return is_corrupt and any(batch["damage"] == "unknown format" for batch in find(case.request.values, "records"))
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _deletion_without_a_cleanup_policy(case: Case) -> bool:
+    """Apache Kafka 3 refuses DeleteRecords for a topic whose `cleanup.policy` is empty."""
+    if not case.is_at("delete_records", "error_code") or case.difference.actual != "POLICY_VIOLATION":
+        return False
+    policies = {
+        result["resource_name"]: config["value"]
+        for exchange in case.earlier("describe_configs")
+        for result in (exchange.expected or {})["results"]
+        for config in result["configs"]
+        if type(config) is dict and config["name"] == "cleanup.policy"
+    }
+    topic = next(topic for topic, _, entry in partitions_of(case.actual) if entry is case.difference.actual_entry)
+    return bool(policies.get(topic) == "")

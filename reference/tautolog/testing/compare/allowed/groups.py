@@ -283,3 +283,12 @@ def _tie_after_a_static_member_returns(case: Case) -> bool:
     common = set.intersection(*map(set, wishes.values()))
     votes = sorted(Counter(next((name for name in wish if name in common), "") for wish in wishes.values()).values())
     return len(votes) > 1 and votes[-1] == votes[-2]
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _commit_for_an_unknown_group(case: Case) -> bool:
+    """If a member commits for a group that does not exist, Apache Kafka 3 refuses that with other errors."""
+    if case.is_at("offset_commit", "error_code", "ILLEGAL_GENERATION instead of GROUP_ID_NOT_FOUND"):
+        return True
+    is_refused = case.is_at("txn_offset_commit", "error_code", "UNKNOWN_MEMBER_ID instead of ILLEGAL_GENERATION")
+    return is_refused and _unused_moments(case, case.request.values["group_id"])[-1]

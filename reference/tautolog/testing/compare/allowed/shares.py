@@ -14,6 +14,8 @@ from tautolog.testing.compare.sides.client import SILENT
 _RELEASE: Final = 2
 
 
+_MANY: Final = 1000
+"""No example has so many records in one partition."""
 _MAX_SPAN: Final = 10_000
 """No example has more records, but a wrong response may have any offset."""
 
@@ -72,15 +74,7 @@ def _release_beside_the_fetch(case: Case) -> bool:
         if _RELEASE in span["acknowledge_types"]
         for offset in range(span["first_offset"], span["last_offset"] + 1)
     }
-    ours, theirs = (
-        {
-            (topic, index, offset)
-            for topic, index, entry in partitions_of(side)
-            for span in entry["acquired_records"]
-            for offset in range(span["first_offset"], min(span["last_offset"] + 1, span["first_offset"] + _MAX_SPAN))
-        }
-        for side in (case.expected, case.actual)
-    )
+    ours, theirs = _acquired(case.expected), _acquired(case.actual)
     return bool(ours - theirs) and bool(ours & released) and theirs.isdisjoint(released)
 
 
@@ -191,3 +185,25 @@ def _rest_of_an_altered_topic(case: Case) -> bool:
         if not errors_of(result)
     }
     return (ours["start_offset"], theirs["start_offset"]) == (-1, 0) and topics <= altered
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _aborted_records_use_up_the_limit(case: Case) -> bool:
+    """A `read_committed` ShareFetch may count the aborted records that it skips towards `max_records`."""
+    if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
+        return False
+    configs = find([other.request.values for other in case.earlier("incremental_alter_configs")], "configs")
+    is_committed = any(config["value"] == "read_committed" for entries in configs for config in entries)
+    batches = find([other.request.values for other in case.earlier("produce")], "records")
+    may_skip = any(batch.get("transactional") for batch in batches) and case.request.values["max_records"] < _MANY
+    ours, theirs = _acquired(case.expected), _acquired(case.actual)
+    return is_committed and may_skip and theirs < ours and sorted(ours)[: len(theirs)] == sorted(theirs)
+
+
+def _acquired(response: Values) -> set[tuple[str, int, int]]:
+    return {
+        (topic, index, offset)
+        for topic, index, entry in partitions_of(response)
+        for span in entry["acquired_records"]
+        for offset in range(span["first_offset"], min(span["last_offset"] + 1, span["first_offset"] + _MAX_SPAN))
+    }

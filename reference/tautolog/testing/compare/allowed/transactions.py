@@ -76,15 +76,13 @@ def _new_epoch_in_a_transaction(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _future_epoch_in_a_transaction(case: Case) -> bool:
-    """Apache Kafka 3 does not verify a batch with a future epoch if its producer's transaction is open there."""
-    if not case.is_at("produce", "error_code") or case.difference.expected != "INVALID_PRODUCER_EPOCH":
+    """Apache Kafka 3 does not verify a write with a future epoch if its producer's transaction is open there."""
+    first_with_transactions_2 = {"produce": 12, "txn_offset_commit": 5}.get(case.request.api, 0)
+    if case.request.version >= first_with_transactions_2 or case.difference.expected != "INVALID_PRODUCER_EPOCH":
         return False
-    epoch = _open_epoch(case)
-    batches = [batch for batch in find(case.request.values, "records") if batch.get("transactional")]
-    is_future = epoch is not None and any(batch["producer_epoch"] > epoch for batch in batches)
-    return (
-        is_future and case.request.version < 12 and case.difference.actual in {"NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER"}
-    )
+    values, epoch = case.request.values, _open_epoch(case)
+    writes = list(find(values, "records")) or [values]
+    return epoch is not None and any(write.get("producer_epoch", -1) > epoch for write in writes)
 
 
 @allow(Status.BEHAVIOUR)
@@ -105,11 +103,11 @@ def _commit_after_an_abort(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR)
 def _records_before_the_first_sequence(case: Case) -> bool:
-    """If a transaction's first batch has a wrong sequence number and is invalid too, Apache Kafka names the latter."""
-    is_first = case.request.version >= 12 and case.request.values.get("transactional_id") is not None
+    """If a transactional batch is invalid, Apache Kafka can name that before a wrong epoch or first sequence number."""
     faults = ("INVALID_RECORD", "INVALID_TIMESTAMP", "MESSAGE_TOO_LARGE", "CORRUPT_MESSAGE")
-    hows = [f"{error} instead of OUT_OF_ORDER_SEQUENCE_NUMBER" for error in faults]
-    return is_first and case.is_at("produce", "error_code", *hows)
+    ours = "OUT_OF_ORDER_SEQUENCE_NUMBER" if case.request.version >= 12 else "INVALID_PRODUCER_EPOCH"
+    hows = [f"{fault} instead of {ours}" for fault in faults]
+    return case.is_at("produce", "error_code", *hows) and case.request.values["transactional_id"] is not None
 
 
 @allow(Status.BEHAVIOUR)
