@@ -170,6 +170,24 @@ def test_first_attempts_of_a_partition_start_with_the_lowest_offset(draws):
         assert jobs.has_next == bool(waiting)
 
 
+def test_retries_that_have_waited_for_kafka_pause_for_no_longer_than_they_took():
+    """A job that waits for Kafka gives up its task, so many more retries than tasks can be under way."""
+    topic, now = Topic("hooks"), 0.0
+    partition = Partition(topic, pending={0})
+    scheduler = filled([topic], tasks=2, jobs=0, clock=lambda: now)
+    for _ in range(100):
+        scheduler.append(Job(partition))
+    slow = started(scheduler)
+    for offset in (*range(1, 1000), 0):
+        scheduler.append(Job(partition, offset=offset))
+    now = 60.0
+    for job in slow:
+        scheduler.ended(job)
+    while scheduler.popleft().offset:
+        now += 1
+    assert now == 120
+
+
 class Model:
     """Tasks that look for a job only when they are woken or have ended one, as those of `Runners` do."""
 

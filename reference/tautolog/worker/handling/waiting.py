@@ -91,7 +91,8 @@ class WaitingJobs:
             _, job = heappop(late)
         else:
             job = in_order.popleft()
-        if queue.has_retries:
+        # A job that waits for Kafka gives up its task. If all of them counted, the pause would far outlast an outage.
+        if queue.has_retries and len(self._running_retries) < self._tasks:
             self._running_retries[job] = now
         self._count -= 1
         if not self._count:
