@@ -3,10 +3,11 @@
 A dead process cannot say which message killed it, and a write to the store before each attempt would make every worker
 slow. So a worker becomes careful step by step:
 
-1. The store knows that a partition is *open*, from its first attempt until the worker gives it back. 2. If the next
-owner finds it open, there was a crash. For a while, this owner *marks* each attempt in the store before it begins. 3. A
-message that is found marked is a *suspect*. It runs alone: no other handler of the process runs at the same time. 4. If
-the process ends while a suspect runs alone, the crashes count as its failed attempts (`retries.resumed`).
+1. The store knows that a partition is *open*, from its first attempt until the worker gives it back.
+2. If the next owner finds it open, there was a crash. For a while, this owner *marks* each attempt in the store before
+   it begins.
+3. A message that is found marked is a *suspect*. It runs alone: no other handler of the process runs at the same time.
+4. If the process ends while a suspect runs alone, the crashes count as its failed attempts (`retries.resumed`).
 
 So a message is blamed for the third crash at the earliest, and never for one that another message may have caused.
 
