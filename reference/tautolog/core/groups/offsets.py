@@ -169,9 +169,12 @@ class Offsets:
         others: set[TopicIdPartition] = set()  # a request may name a partition twice
         for topic, index, offset in positions:
             partition = topic.topic_id, index
-            if not self._may_commit(group, member_id, epoch, [partition]):
+            if not group.may_commit(member_id, epoch, [partition]):
                 unit, former = group.unit_of(partition), group.former_positions
-                last = former.last(member_id, unit, partition, self._offset(group_id, topic.name, partition))
+                stored = self._offset(group_id, topic.name, partition)
+                if offset == stored and self._may_commit(group, member_id, epoch, [partition]):
+                    continue  # nobody reads the topic, and this rewinds nothing
+                last = former.last(member_id, unit, partition, stored)
                 (found if former.knows(member_id, unit) and offset == last else others).add(partition)
         return found - others
 

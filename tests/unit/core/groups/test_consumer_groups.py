@@ -389,6 +389,21 @@ def test_unchanged_position_of_a_lost_partition_succeeds_and_is_not_stored():
     assert {index: one.offset for index, one in world.groups.groups.get("g").offsets["t"].items()} == {0: 5, 3: 9}
 
 
+def test_unchanged_position_does_not_rewind_a_topic_that_nobody_reads_any_more():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    first.beat()
+    assert first.commit(5, 3) == 0
+    settle(first, second)
+    assert second.commit(9, 3) == 0
+    for member in (first, second):
+        member.owned = set()
+        member.epoch = member.request(member.epoch, (), subscribed_topic_names=["u"]).member_epoch
+    settle(first, second)
+    assert (first.commit(5, 3), world.groups.offsets.fetch("g", "t", bytes(16), 3).offset) == (0, 9)
+    assert (first.commit(2, 3), world.groups.offsets.fetch("g", "t", bytes(16), 3).offset) == (0, 2)
+
+
 def test_classic_member_may_repeat_the_position_of_a_lost_partition_and_it_is_not_stored():
     """An error would make it give up all its partitions."""
     world = world_of(settings={"group.initial.rebalance.delay.ms": "0"})
