@@ -305,6 +305,23 @@ def test_one_cause_with_two_signs_is_reported_once_and_another_cause_beside_it()
     ]
 
 
+def test_report_has_the_requests_that_prepare_an_example():
+    def keep_timeout(key, request):
+        if key == keys.INIT_PRODUCER_ID:
+            request.transaction_timeout_ms = 60_000
+
+    comparison = BrokerComparison(Changed(on_request=keep_timeout))
+    init = {"transactional_id": "~tx-1", "transaction_timeout_ms": 60_000}
+    requests = [
+        Request("init_producer_id", 1, "transactional-1", init, "setup"),
+        Request("init_producer_id", 1, "transactional-1", init | {"transaction_timeout_ms": 130_000}),
+        Request("describe_transactions", 0, "auditor", {"transactional_ids": ["~tx-1"]}),
+    ]
+    played = comparison.play(comparison.rehearse(requests))
+    text = report.text_of(RepeatedDifference(failing(played)[0].name, played), "")
+    assert re.findall(r"InitProducerId v1 .*timeout_ms=(\d+)", text) == ["60000", "130000"]
+
+
 def test_transient_errors_and_late_metadata_are_no_differences():
     def change(key, response):
         if key == keys.METADATA and response.topics and next(turns) % 3 < 2:

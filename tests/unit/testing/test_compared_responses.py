@@ -109,6 +109,8 @@ def test_rarest_option_follows_the_weights():
         ("delete_topics", {"topic_names": ["orders"]}, "the name 'orders' does not begin with ~"),
         ("delete_acls", {}, "does not send 'delete_acls'"),
         ("elect_leaders", {"topic_partitions": None}, "would concern all topics"),
+        ("alter_client_quotas", {"entries": [{"entity": [{"entity_type": "client-id"}]}]}, "all clients"),
+        ("alter_client_quotas", {"entries": [{"entity": [{"entity_name": None}]}]}, "all clients"),
         ("delete_topics", {"topic_names": ["~a"], "timeout_ms": "soon"}, "not the file of a difference"),
     ],
 )

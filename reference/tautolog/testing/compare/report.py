@@ -85,6 +85,17 @@ def steps_of(finding: RepeatedDifference) -> list[str]:
     return lines
 
 
+def _setup_of(finding: RepeatedDifference) -> list[str]:
+    """A difference can depend on these requests, such as on an earlier InitProducerId with the same id."""
+    requests = [exchange.request for exchange in finding.played.script.exchanges[: finding.seen.exchange]]
+    lines = [
+        f"  {request.client}: {request.title} v{request.version} {shown(request.values, is_request=True)}"
+        for request in requests
+        if request.purpose == "setup"
+    ]
+    return ["preparation, whose responses are not compared:", *lines] if lines else []
+
+
 def text_of(finding: RepeatedDifference, repeat: str) -> str:
     """The report for a bug tracker."""
     played = finding.played
@@ -97,6 +108,7 @@ def text_of(finding: RepeatedDifference, repeat: str) -> str:
         f"values: {values_of(finding)}",
         *(f"also shows as: {other.name}" for other in finding.others),
         *([f"unusual in the request: {', '.join(exchange.request.unusual)}"] if exchange.request.unusual else []),
+        *_setup_of(finding),
         "requests:" if finding.is_shrunk else "requests (not shrunk):",
         *steps_of(finding),
         f"response of the reference: {shown(exchange.expected)}",
@@ -134,6 +146,9 @@ def _check(request: Request) -> None:
         raise ValueError(f"the comparison does not send {request.api!r}")
     if request.api == "elect_leaders" and request.values.get("topic_partitions") is None:
         raise ValueError("ElectLeaders without partitions would concern all topics")
+    entities = [part for entity in find(request.values, "entity") for part in entity]
+    if any(part.get("entity_name") is None for part in entities):
+        raise ValueError("a quota without a name would concern all clients")
     fields = ("name", "topic", "topic_name", "topic_names", "group_id", "groups_names", "transactional_id")
     names = list(find(request.values, *fields, "resource_name", "entity_name")) if request.is_change else []
     protocols = list(find(request.values.get("protocols"), "name"))
