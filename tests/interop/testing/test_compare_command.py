@@ -9,6 +9,7 @@ import pytest
 from support.command import command
 from support.wire import defects
 from support.wire.other_broker import OtherBroker
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import Kafka
 from tautolog.testing.compare import search
@@ -77,6 +78,13 @@ def test_defect_is_shrunk_and_can_be_repeated_and_listed_as_known(broker, other)
     assert topics(broker) == ["foreign-orders"]
 
 
+def test_update_known_says_that_it_writes_no_difference(other):
+    other.on_response = defects.response(keys.CREATE_TOPICS, "topics", num_partitions=77)["on_response"]
+    options = ["--compare", "--test", "seek", "--seed", 0, "--out", "out", "--known", "known.txt", "--update-known"]
+    code, text = command("test-broker", other.bootstrap, *options)
+    assert (code, "writes only the fixed tests" in text) == (1, True)
+
+
 def test_difference_that_does_not_return_fails_nothing(other):
     def once(key, response):
         if key == keys.CREATE_TOPICS and response.topics[0].topic_config_error_code == 0 and not changed:
@@ -101,6 +109,18 @@ def test_broker_that_dies_leaves_no_verdict_but_the_last_requests(other):
     report = json.loads(text)
     assert (code, report["error"]) == (2, "the broker closes the connection at ApiVersions v0")
     assert '"api": "produce"' in "".join(Path(path).read_text(encoding="utf-8") for path in report["last_steps"])
+    assert any(re.fullmatch(r"dying-\w+-\*", name) for name in report["comparison"]["not_deleted"])
+
+
+@pytest.mark.parametrize(
+    ("key", "path", "api", "exit_code"),
+    [(keys.FETCH, defects.FETCHED, "Fetch", 2), (keys.DESCRIBE_CONFIGS, "results", "DescribeConfigs", 0)],
+)
+def test_api_without_a_permission_is_named_and_a_run_without_records_does_not_hold(other, key, path, api, exit_code):
+    other.on_response = defects.response(key, path, error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED)["on_response"]
+    code, text = command("test-broker", other.bootstrap, *OPTIONS, "--markdown", "page.md")
+    assert code == exit_code, text
+    assert f"not permitted: {api}" in Path("page.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize(

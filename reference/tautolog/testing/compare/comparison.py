@@ -19,6 +19,7 @@ from tautolog.testing.compare.script import Script
 from tautolog.testing.compare.sides.brokers import Side
 from tautolog.testing.compare.sides.client import Client
 from tautolog.testing.compare.sides.offer import discover, require_life
+from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 QUICK: Final = Pace(pause=0, retries=1.5, response=5)
 REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=15, response=10))
@@ -36,7 +37,7 @@ class BrokerComparison:
         self.stopping = threading.Event()
         """If it is set, each example ends at once, and still cleans up."""
         self.left: list[str] = []
-        """The topics and groups that were not deleted."""
+        """The topics and groups that were not deleted. `PREFIX*` stands for all of one example."""
         self._used_ids: list[str] = []
         """The prefixes of transactional ids that no example has now. A broker keeps such an id for a week."""
 
@@ -72,6 +73,9 @@ class BrokerComparison:
                 self._used_ids.append(client.symbols.transactional_prefix)
             if not keep:
                 self.left += cleaning.delete()
+        except UnusableKafkaError:
+            self.left.append(f"{client.symbols.prefix}*")
+            raise
         finally:
             client.close()
         return played

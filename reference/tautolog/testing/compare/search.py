@@ -20,8 +20,10 @@ from tautolog.testing.compare.drawing.choices import Chooser, by_site
 from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.findings import RepeatedDifference
 from tautolog.testing.compare.playing import Played
+from tautolog.testing.compare.requests import Values, errors_of, find
 from tautolog.testing.compare.script import Script
 from tautolog.testing.compare.shrinking import Shrinker
+from tautolog.testing.compare.sides.client import AT_LEADER
 
 AT_ONCE: Final = 10
 _SHRINKERS: Final = 3
@@ -47,6 +49,8 @@ class Search:
         """The examples that have begun and not ended."""
         self.phase = "comparing"
         self._is_known = is_known
+        self._denied: set[str] = set()
+        self._served: set[str] = set()
         self._chooser = Chooser(seed)
         self._pool = ThreadPoolExecutor(2 * AT_ONCE + _SHRINKERS, "tautolog-compare")
         self._tasks: dict[Future[Any], Callable[[Any], None]] = {}
@@ -54,6 +58,11 @@ class Search:
         """The differences whose repeats have not ended."""
         self._repeats = 0
         self._shrinkers: dict[RepeatedDifference, Shrinker] = {}
+
+    @property
+    def not_permitted(self) -> list[str]:
+        """The APIs that have lacked a permission, and have never succeeded. That fails no broker, and tests none."""
+        return sorted(self._denied - self._served)
 
     def run(self, seconds: float, on_turn: Callable[[], None], max_examples: int | None = None) -> None:
         """Search for this time, and shrink for up to half as long again. Raises `UnusableKafkaError`.
@@ -119,6 +128,12 @@ class Search:
         self.counts.update({"examples": 1, "requests": len(played.responses)})
         sent = played.script.exchanges[: played.sent]
         self.exercised |= {(exchange.request.api, exchange.request.version) for exchange in sent}
+        for index, response in played.responses.items():
+            request, errors = sent[index].request, errors_of(response)
+            if any(error.endswith("AUTHORIZATION_FAILED") for error in errors):
+                self._denied.add(request.title)
+            elif not errors and _has_a_result(request.api, response):
+                self._served.add(request.title)
         self.allowed.update({seen.allowed for seen in played.observations if seen.allowed})
         if played.parted_by is not None:
             self.counts["ended early"] += 1
@@ -184,3 +199,9 @@ class Search:
         choices = {choice for choice in by_site(step.choices or {}) if choice[0] in sites}
         if choices or step.client != "founder":
             self._chooser.avoid(step.api, choices or played.script.situations[number].items())
+
+
+def _has_a_result(api: str, response: Values) -> bool:
+    """A request that names nothing needs no permission, and its response has no item with an error code."""
+    has_items = bool(list(find(list(response.values()), "error_code")))
+    return has_items or ("error_code" in response and api not in AT_LEADER)

@@ -137,6 +137,8 @@ class Compared:
         new = sum(cause.fails for cause in self.causes)
         minor = sum(cause.finding.kind == Kind.MINOR for cause in self.causes)
         work = ", ".join(f"{name}: {number}" for name, number in self._search.counts.items())
+        if apis := self._search.not_permitted:
+            work += f"; not permitted: {', '.join(apis)}"
         return f"comparison: new failures: {new}, known: {len(self.causes) - new - minor}, minor: {minor} ({work})"
 
     def as_json(self) -> dict[str, Any]:
@@ -150,6 +152,7 @@ class Compared:
             "allowed": allowed,
             "not_repeated": self._unrepeated(),
             "known_but_not_shown": self._known_but_not_shown(),
+            "not_permitted": self._search.not_permitted,
             "not_deleted": self._search.comparison.left,
             "counts": dict(self._search.counts),
         }

@@ -167,7 +167,9 @@ class Results:
             printing.line(f"  {'repeat' if finding.tests else 'repeat and shrink'}: {repeat}")
         for update in self.updates or ():
             printing.line(f"updated: {update}")
-        if self.updates == []:
+        if self.updates is not None and self.compared is not None and self.compared.has_new_failure:
+            printing.line("--update-known writes only the fixed tests; a line 'difference NAME' accepts a difference")
+        elif self.updates == []:
             printing.line("the file of --known is up to date")
         if self.compared is not None:
             for line in self.compared.lines():

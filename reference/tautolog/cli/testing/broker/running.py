@@ -51,6 +51,7 @@ from tautolog.testing.stateful.unusable import DeadBrokerError, HandshakeError, 
 from tautolog_files import UnreadableError, read_text
 
 _REFRESH_SECONDS: Final = 0.5
+_ESSENTIAL_APIS: Final = frozenset(["CreateTopics", "Produce", "Fetch"])
 _STAGES: Final = {"excerpt": "the calls around the held request", "saved": "the saved run", "shrunk": "the shrunk run"}
 
 
@@ -308,6 +309,10 @@ class Run:
             raise
         if self._target.keep_topics:
             search.keep_topics()
+        if apis := [api for api in search.not_permitted if api in _ESSENTIAL_APIS]:
+            raise UnusableKafkaError(
+                f"the login may not use {', '.join(apis)}, so the comparison has tested too little"
+            )
         if search.counts["examples"] == search.counts["ended early"] and not search.findings:
             raise UnusableKafkaError("each example of the comparison has ended early, so it has tested too little")
 
