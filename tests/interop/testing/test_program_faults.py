@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import socket
 import socketserver
 import sys
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -24,6 +26,15 @@ SHIPPING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "s
 TIMER = ("enable.auto.commit=true", "auto.commit.interval.ms=1500")
 SHORT = {"timeout": 6}
 """After an error, a missing result gets the whole timeout."""
+IDLE = """if True:
+    import os, confluent_kafka
+    kafka = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "reconnect.backoff.max.ms": 200}
+    consumer = confluent_kafka.Consumer(kafka | {"group.id": "refunds"})
+    consumer.subscribe(["refunds"])
+    print("waits for refunds", flush=True)
+    while True:
+        consumer.poll(1)
+"""
 
 
 @pytest.fixture
@@ -62,6 +73,27 @@ def test_commit_after_a_flush_that_has_timed_out_is_a_loss(shipping):
     """The flush outlasts the 3 s of `refuse-produce`."""
     with pytest.raises(Lost, match=r"(?s)has its produces refused.*which is past it.*gets SIGTERM"):
         shipping("flush-times-out", faults="stop-during-outage", outage=6, dead_letters="none", **SHORT)
+
+
+def test_kill_of_an_idle_consumer_is_named_without_a_warning(kafka, tmp_path, recwarn):
+    """A warning would fail a correct service in each project that turns warnings into errors, as this one does."""
+    for topic in ("orders", "parcels", "refunds"):
+        kafka.topic(topic, partitions=1, exact=True)
+    program = kafka.run({"shipping": [*SHIPPING, "forwards"], "refunds": [sys.executable, "-c", IDLE]}, cwd=tmp_path)
+    shown = itertools.count()
+
+    def results():
+        """One more result comes each second, so that the test lasts until the idle consumer has been killed."""
+        if program.output.count("waits for refunds") > 1:
+            return kafka.records("parcels")
+        time.sleep(1)
+        return kafka.records("parcels")[: next(shown)]
+
+    program.assert_survives(
+        "orders", results, faults="restart-broker", allow="duplicates", require="recovery", seeds=1, **SHORT
+    )
+    assert [str(warning.message) for warning in recwarn if "killed" in str(warning.message)] == []
+    assert any(text.startswith("whether refunds #1 recovers") for text in program.not_tried), program.not_tried
 
 
 def test_quick_handler_is_frozen_when_its_timer_commits(shipping, tmp_path):

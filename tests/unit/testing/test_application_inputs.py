@@ -145,3 +145,10 @@ def test_load_grows_for_a_full_batch_but_not_for_a_slow_program():
     assert 1000 < fed(lambda _, sent: sent // 1000 * 1000) < 2000
     assert 6 < fed(lambda _, sent: sent // 4 * 4) <= 12  # the rest of the last batch needs no result
     assert fed(lambda second, _: second // 8) == 6
+
+
+@pytest.mark.parametrize(("dependency", "is_named"), [("", True), ("db", False)])
+def test_outage_of_kafka_without_a_restart_is_named_as_not_tried(dependency, is_named):
+    """A consumer that exits if Kafka is away at its start, but hangs if Kafka goes away later, holds under the pair."""
+    texts = arguments().not_tried([Fault("stop_during_outage", "after_fetch", dependency)], 1, ["db"])
+    assert any("outage of Kafka without a restart" in text for text in texts) == is_named

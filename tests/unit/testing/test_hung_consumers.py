@@ -77,7 +77,7 @@ def test_consumer_that_dies_at_its_start_hangs(begin, require):
     [sentence] = sentences(script.check.setbacks)
     assert sentence.endswith(f"had to kill {SECOND}, which has started, but has not fetched for 120 s after an error")
     assert isinstance(failure, NotRecovered) if require else failure is None
-    assert ("raise --start-timeout" in str(failure), script.check.kill_warnings) == (bool(require), [])
+    assert ("raise --start-timeout" in str(failure), script.check.idle_kills) == (bool(require), [])
 
 
 def test_slow_start_after_a_pair_is_not_killed(begin):
@@ -86,7 +86,7 @@ def test_slow_start_after_a_pair_is_not_killed(begin):
     script.is_read = True
     assert run(supervise(script).fetch(), TIMEOUT - 2) is None
     assert run(work(script), START + TIMEOUT) is None
-    assert (script.failure(), script.check.kill_warnings) == (None, [])
+    assert (script.failure(), script.check.idle_kills) == (None, [])
 
 
 def test_timeout_begins_with_the_first_fetch_of_a_slow_start(begin):
@@ -105,12 +105,12 @@ def test_timeout_begins_with_the_first_fetch_of_a_slow_start(begin):
         ({"is_silent": False, "has_left": True}, TIMEOUT, "has left its group"),
     ],
 )
-def test_kill_of_a_consumer_without_work_is_only_a_warning(begin, facts, second, sign):
+def test_kill_of_a_consumer_without_work_is_only_listed_as_not_tried(begin, facts, second, sign):
     script = after_reset(begin(RESET).process(6), **facts)
     assert run(script, 200) == (second, FIRST)
     assert work(script).failure() is None
-    [warning] = script.check.kill_warnings
-    assert f"the test has killed {FIRST}, which {sign} after an error. That does not count" in warning
+    [sentence] = script.check.idle_kills
+    assert f"whether {FIRST} recovers: the test has killed it, because it {sign} after an error." in sentence
 
 
 @pytest.mark.parametrize(("read_s", "counts"), [(0, True), (START, False)])
@@ -119,7 +119,7 @@ def test_unread_input_does_not_count_while_its_reader_may_be_starting(read_s, co
     script = after_reset(ById(start_timeout_s=START), has_fetched=False).wait(read_s)
     script.others = [standing("orders", 5, "dead")._replace(partition=1)]
     assert run(script, 200)
-    assert (len(script.check.setbacks), len(script.check.kill_warnings)) == (counts, not counts)
+    assert (len(script.check.setbacks), len(script.check.idle_kills)) == (counts, not counts)
 
 
 def test_consumer_that_has_not_met_the_error_is_left_alone(begin):

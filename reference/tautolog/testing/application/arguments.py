@@ -152,7 +152,7 @@ class Arguments:
         brief = sorted(refusing - lasting) if "outage" in kinds else []
         errors_s = min(self.outage_length_s, ERRORS_S)
         longer = f"--outage {ERRORS_S}" if errors_s < ERRORS_S else "only the outage lasts longer"
-        has_outage = "outage" in seen or any(fault.is_pair and not fault.dependency for fault in struck)
+        has_kafka_pair = any(fault.is_pair and not fault.dependency for fault in struck)
         has_other_letters = any(not isinstance(place, str) for place in self.dead_letters)
         found = {
             "a second instance that takes over while the first still works: --instances 2": instances == 1,
@@ -166,7 +166,9 @@ class Arguments:
             "a refused write of a dead letter, because the test rejects only those in a topic, and not those in a file "
             "or a database: send them to a topic, and name it with --dead-letters": has_other_letters,
             **dict.fromkeys(self._pairs_left_out(struck, dependencies), True),
-            f"outages of more than {self.outage_length_s:g} s: --outage SECONDS": has_outage,
+            f"outages of more than {self.outage_length_s:g} s: --outage SECONDS": "outage" in seen or has_kafka_pair,
+            "a long outage of Kafka without a restart, in which a running consumer may give up: the test stops the "
+            "process, and ends the outage early if the next one exits": has_kafka_pair,
             "the other moments: leave out --moments": self.moments is not None,
             f"{NAMES.listed(never)}: no moment has come at which they can strike": never,
             f"{' and '.join(self.allow)}: leave out --allow": self.allow,

@@ -373,9 +373,10 @@ class Program:
             self._times = list(map(hide, limit.stopwatch.lines()))
             self.not_recovered = list(map(hide, sentences(driver.check.setbacks)))
         check.conclude()
-        for text in coverage.warnings(driver.state) + driver.check.kill_warnings:
+        for text in coverage.warnings(driver.state):
             warnings.warn(hide(text), stacklevel=2)
         self.not_tried = [server.not_tried for server in self._servers_without_faults()]
+        self.not_tried += map(hide, driver.check.idle_kills)
         self.not_tried += arguments.not_tried(
             coverage.faults,
             self._instances,

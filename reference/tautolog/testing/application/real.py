@@ -48,7 +48,7 @@ class Check(Protocol):
         """The faults from which it has not recovered."""
 
     @property
-    def kill_warnings(self) -> list[str]:
+    def idle_kills(self) -> list[str]:
         """A sentence for each kill for a hang that is not among them."""
 
     def add(self, entry: Entry) -> None:

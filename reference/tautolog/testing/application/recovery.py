@@ -126,14 +126,15 @@ class Hangs:
     A consumer has given up if, a timeout after `Progress.must_work_from`, it has never fetched, has committed nothing
     since the error, or has left its group. Often only the thread of its consumer has ended. But such a process may also
     have nothing to do. So a kill counts only if records have waited for three quarters of the timeout, or wait in a
-    partition that no process has read for the start timeout. Each other kill gets a warning.
+    partition that no process has read for the start timeout. Each other kill is listed as not tried.
+    It is no warning, because a correct service with an idle consumer would then fail under `-W error`.
 
     `finished` returns the partitions whose records are known to need no more work.
     """
 
     def __init__(self, progress: Progress, finished: Callable[[], Collection[Place]] = tuple) -> None:
         self.setbacks: list[Setback] = []
-        self.warnings: list[str] = []
+        self.idle_kills: list[str] = []
         """A sentence for each kill that is no setback."""
         self._progress, self._finished = progress, finished
         self._errors: dict[str, int] = {}
@@ -197,9 +198,9 @@ class Hangs:
         error = next((struck for struck in reversed(progress.struck) if struck.fault.kind in ERRORS), None)
         is_unread = kill.actor in progress.fetching_since and self._has_unread_input(kill.seconds)
         if error is None or not (is_unread or self._hanging(kill.seconds, 1 - SLACK_SHARE)):
-            self.warnings.append(
-                f"the test has killed {kill.actor}, which {kill.text}. That does not count against recovery, because "
-                "no input had waited for long. If this process had work, it hangs."
+            self.idle_kills.append(
+                f"whether {kill.actor} recovers: the test has killed it, because it {kill.text}. No input had waited "
+                "for long, so it may only have been idle. If it had work, it hangs."
             )
             return
         self._may_kill = False

@@ -163,9 +163,9 @@ class Runs:
         return [setback for run in self.runs for setback in run.outcome.setbacks]
 
     @property
-    def kill_warnings(self) -> list[str]:
+    def idle_kills(self) -> list[str]:
         """A sentence for each kill for a hang that is not among them."""
-        return [f"in {run.started.name}, {text}" for run in self.runs for text in run.hangs.warnings]
+        return [f"in {run.started.name}, {text}" for run in self.runs for text in run.hangs.idle_kills]
 
     def add(self, entry: Entry) -> None:
         """Take the next entry."""

@@ -152,9 +152,9 @@ class IdCheck:
         return self.facts.hangs.setbacks + self._given_up_after
 
     @property
-    def kill_warnings(self) -> list[str]:
+    def idle_kills(self) -> list[str]:
         """A sentence for each kill for a hang that is not among them."""
-        return self.facts.hangs.warnings
+        return self.facts.hangs.idle_kills
 
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
