@@ -111,7 +111,7 @@ class Course:
         (OF_KAFKA, {"outage_s": 1}, 53),
         (OF_KAFKA, {"exits_at": 60}, 60),
         (OF_KAFKA, {"exits_at": 51}, 53),
-        (OF_KAFKA._replace(is_late=True), {}, 53),
+        (OF_KAFKA._replace(is_late=True), {"outage_s": 20}, 53),
         (OF_LEDGER, {}, 53),
     ],
     ids=str,
@@ -122,8 +122,9 @@ def test_party_is_away_until_the_end_of_the_process_and_then_for_the_next(monkey
     assert (course.blocked[course.old][-1], course.blocked[course.new][0], course.now) == (30.75, 50, returns_at)
 
 
-@pytest.mark.parametrize(("fault", "outage_s", "stop_s"), [(OF_KAFKA, 30, 30), (OF_KAFKA, 1, 6), (OF_LEDGER, 30, 6)])
+@pytest.mark.parametrize(("fault", "outage_s", "stop_s"), [(OF_KAFKA, 30, 33), (OF_KAFKA, 1, 6), (OF_LEDGER, 30, 6)])
 def test_late_pair_outlasts_flushes_and_timers_before_sigterm(monkeypatch, fault, outage_s, stop_s):
+    """A service must have the time to commit after `flush(30)`."""
     for ends_at, is_stopped in ((stop_s - 0.5, False), (stop_s + 0.5, True)):
         course = Course(monkeypatch, fault._replace(is_late=True), ends_at, tries_at=40, outage_s=outage_s)
         assert course.program.strike.called == is_stopped

@@ -25,6 +25,8 @@ DEPENDENCY: Final = r"[A-Za-z][A-Za-z0-9_-]*"
 LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 BEFORE_STOP_S: Final = 0.5
 """The time in which a run notices that the party of a pair is away. A run with few retries exits soon after that."""
+AFTER_TIMEOUT_S: Final = 3.0
+"""The time in which a run acts on a timeout that is as long as the outage. Both are often 30 s."""
 _TEXT: Final = re.compile(
     rf"(\w+)@(\w+)(?::({DEPENDENCY}))?(?:#([1-9]\d*))?(?:~(0\.\d+))?(?:>([\w.-]+))?(?: of ({DEPENDENCY}))?( alone)?"
     r"(?: for (\d+(?:\.\d+)?) s)?(?: rejecting ([\w.-]+))?( cleanly)?( late)?"
@@ -130,7 +132,7 @@ class Fault(NamedTuple):
         """Return for how long the party of a pair is away before SIGTERM."""
         if not self.is_late:
             return BEFORE_STOP_S
-        return LATE_STOP_S if self.dependency else max(LATE_STOP_S, outage_s)
+        return LATE_STOP_S if self.dependency else max(LATE_STOP_S, outage_s + AFTER_TIMEOUT_S)
 
     def after_start_s(self, outage_s: float) -> float:
         """Return for how long the party of a pair is away for a new process that keeps running.
