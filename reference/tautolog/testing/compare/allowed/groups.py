@@ -150,12 +150,13 @@ def _commit_of_a_foreign_partition(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _group_of_a_refused_commit(case: Case) -> bool:
-    """In Apache Kafka, a group's first commit creates the group even if its metadata is too large."""
+    """In Apache Kafka, a group's first commit can create the group although it is refused."""
     phantoms = set()
     for exchange in case.history[:-1]:
         request = exchange.request
         errors = set(find(exchange.expected, "error_code"))
-        if request.api.endswith("offset_commit") and "OFFSET_METADATA_TOO_LARGE" in errors and "NONE" not in errors:
+        is_too_large = request.api == "offset_commit" and "OFFSET_METADATA_TOO_LARGE" in errors
+        if (is_too_large or request.api == "txn_offset_commit") and "NONE" not in errors:
             phantoms.add(request.values["group_id"])
     difference = case.difference
     if case.is_at("list_groups", "groups", "has more items"):

@@ -145,13 +145,6 @@ def _negative_share_offset(case: Case) -> bool:
     return is_accepted and any(offset < -1 for offset in find(case.request.values, "start_offset"))
 
 
-@allow(Status.BEHAVIOUR)
-def _share_offsets_beside_an_unknown_partition(case: Case) -> bool:
-    """If AlterShareGroupOffsets names one unknown partition, Apache Kafka refuses the others too."""
-    is_refused = case.is_at("alter_share_group_offsets", "error_code", "UNKNOWN_TOPIC_OR_PARTITION instead of NONE")
-    return is_refused and "UNKNOWN_TOPIC_OR_PARTITION" in errors_of(case.expected)
-
-
 @allow(Status.LEGAL, ends_example=True)
 def _empty_fetch_after_a_deletion(case: Case) -> bool:
     """The first ShareFetch after DeleteRecords may only move the start of the group, and return no records."""
