@@ -78,6 +78,29 @@ def _deletion_ends_a_fetch(case: Case) -> bool:
     return is_waiting and is_gone and not any(find(case.actual, "records"))
 
 
+@allow(Status.LEGAL)
+def _first_partition_ends_a_fetch(case: Case) -> bool:
+    """A waiting fetch may end when a write has reached one of its partitions, and not yet the others."""
+    is_behind = (
+        case.is_at("fetch", "high_watermark", "is too low")
+        or case.is_at("fetch", "last_stable_offset", "is too low")
+        or case.is_at("fetch", "records", "lacks items")
+        or case.is_at("fetch", "aborted_transactions", "lacks items")
+    )
+    if not is_behind or not any(find(case.actual, "records")):
+        return False
+    last = next((other.request for other in reversed(case.history) if other.request.purpose != "barrier"), None)
+    if last is None or last.api not in {"produce", "end_txn", "init_producer_id"}:
+        return False
+    values = case.request.values
+    offsets = {(topic, index): entry["fetch_offset"] for topic, index, entry in partitions_of(values)}
+    end = "last_stable_offset" if values["isolation_level"] else "high_watermark"
+    return any(
+        entry == case.difference.actual_entry and not entry["records"] and entry[end] <= offsets[topic, index]
+        for topic, index, entry in partitions_of(case.actual)
+    )
+
+
 @allow(Status.LEGAL, ends_example=True)
 def _compaction_has_run(case: Case) -> bool:
     """A compacted topic may at any time lose a record that has a later one with its key."""
