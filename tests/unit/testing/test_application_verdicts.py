@@ -129,7 +129,7 @@ def test_history_of_0_8_names_no_seeds_but_needs_the_end_of_its_last_one():
 
 def test_difference_names_its_fault_in_words_and_as_the_options_do():
     fault = "reject_produce@before_produce~0.76>invoices alone"
-    words = r"^the results differ \(1 missing\) when the service has its produces rejected for good \(reject-produce at before_produce to invoices\)"
+    words = r"^the results differ when the service has its produces rejected for good \(reject-produce at before_produce to invoices\): 1 missing"
     fails(losing(Compared(fault), fault).confirm(), Different, words)
 
 

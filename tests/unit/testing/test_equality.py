@@ -208,7 +208,7 @@ def test_correct_program_holds_with_four_runs(results):
 @pytest.mark.parametrize(("moment", "times"), [("after_commit", 0), ("before_commit", 2)])
 def test_difference_is_shrunk_to_one_fault_and_few_records(moment, times):
     program = Imitated(total, at(moment, times))
-    with pytest.raises(Different, match=rf"of 2 records differ when .*\(kill at {moment}\)"):
+    with pytest.raises(Different, match=rf"(?s)differ when .*\(kill at {moment}\).*the same 2 records"):
         program.check()
     assert next(task for task in program.tasks if task.faults).patience_s == 30
 
@@ -248,7 +248,7 @@ def test_search_for_a_smaller_input_ends_in_the_middle_of_a_run(monkeypatch):
         return total(numbers, outcome)
 
     program = Imitated(results, at("after_commit", 0))
-    with pytest.raises(Different, match="of 37 records"):
+    with pytest.raises(Different, match="the same 37 records"):
         program.check()
     assert sum(slept) == 26
 

@@ -174,8 +174,9 @@ def test_comparison_names_the_pair():
 def test_commit_after_a_flush_that_has_timed_out_is_a_loss_at_the_late_stop():
     late = OF_KAFKA._replace(is_late=True)
     script = stopped(Compared(str(late)), late, commits=True, lasts_s=33).process(5).wait(33 + TIMEOUT + 5).confirm()
-    headline = "the results differ (1 missing) when the service gets SIGTERM late in an outage of Kafka"
+    headline = "the results differ when the service gets SIGTERM late in an outage of Kafka"
     assert str(script.failure()).startswith(headline)
+    assert ": 1 missing" in str(script.failure()).splitlines()[0]
 
 
 def test_service_may_back_off_for_as_long_as_the_pair_has_lasted():

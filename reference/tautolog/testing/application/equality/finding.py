@@ -126,7 +126,7 @@ def _has_other_last_values(view: View, difference: Difference) -> bool:
 
 
 def _story(found: Found, source: Source) -> Story:
-    headline = f"the results differ ({found.difference.size()}) {when(found.outcome.struck)}"
+    headline = f"the results differ {when(found.outcome.struck)}: {found.difference.size()}"
     outcome, events = found.outcome, found.outcome.all_events()
     suspects = [item.record for item in found.suspects() if item.record]
     if len(outcome.struck) > 1 and len(suspects) == 1:
