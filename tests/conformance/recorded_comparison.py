@@ -59,7 +59,7 @@ class Target(NamedTuple):
         return FOLDER / f"{self}.jsonl.gz"
 
 
-TARGETS = (Target("4.4.0", 1, 5000), Target("3.9.1", 3, 1000))
+TARGETS = (Target("4.4.0", 1, 5000), Target("3.9.1", 3, 1000), Target("3.9.1", 1, 500))
 
 
 def failures(played: Played) -> list[str]:

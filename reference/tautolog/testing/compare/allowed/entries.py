@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.testing.compare.differences import FieldDifference
-from tautolog.testing.compare.requests import Request, Values
+from tautolog.testing.compare.requests import Request, Values, partitions_of
 from tautolog.testing.compare.script import ScriptedExchange
 
 
@@ -36,6 +36,20 @@ class Case(NamedTuple):
     def eventual(self) -> Values:
         """The reference's response, also if it comes later than the broker's. It is empty if none comes."""
         return next(other.expected for other in reversed(self.history) if other.request is self.request) or {}
+
+    @property
+    def last_step(self) -> Request:
+        """The last request that is no barrier."""
+        steps = [other.request for other in self.history if other.request.purpose != "barrier"]
+        return steps[-1]
+
+    @property
+    def place(self) -> tuple[str, int]:
+        """The topic and the index of the partition that has the differing field. Raises `LookupError` if none has."""
+        parts = self.actual.get("groups", [self.actual])
+        entry = self.difference.actual_entry
+        places = [place[:2] for part in parts for place in partitions_of(part) if place[2] is entry]
+        return places[0]
 
     def is_at(self, api: str, field: str, *hows: str) -> bool:
         """Whether the difference is in a field of this API whose path ends so, and in one of these ways."""

@@ -6,6 +6,7 @@ from typing import Final
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.requests import errors_of, find, partitions_of
+from tautolog.testing.compare.sides.client import SILENT
 from tautolog.testing.compare.sides.normal import identity
 
 _ASKED_IN: Final = {
@@ -68,11 +69,19 @@ def _topic_in_several_entries(case: Case) -> bool:
     return bool(ours) and ours == theirs and topics[0] == topics[1]
 
 
-@allow(Status.BEHAVIOUR)
+@allow(Status.BEHAVIOUR, ends_example=True)
 def _batch_of_an_unknown_format(case: Case) -> bool:
     """If one batch has an unknown format, Apache Kafka refuses all batches of the request."""
-    is_corrupt = case.is_at("produce", "error_code") and case.difference.actual == "CORRUPT_MESSAGE"
-    return is_corrupt and any(batch["damage"] == "unknown format" for batch in find(case.request.values, "records"))
+    write = case.last_step
+    if write.api != "produce" or "unknown format" not in {batch["damage"] for batch in find(write.values, "records")}:
+        return False
+    if case.request is write:
+        return case.is_at("produce", "error_code") and case.difference.actual == "CORRUPT_MESSAGE"
+    others = {place[:2] for place in partitions_of(write.values) if place[2]["records"]["damage"] != "unknown format"}
+    if case.is_at("fetch", "", SILENT):  # it goes on waiting for one of the other batches
+        return any(place[:2] in others and place[2]["records"] for place in partitions_of(case.expected))
+    # With acks=0, only the barrier shows the refusal.
+    return case.is_at("list_offsets", "offset", "is too low") and write.values["acks"] == 0 and case.place in others
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
@@ -87,5 +96,4 @@ def _deletion_without_a_cleanup_policy(case: Case) -> bool:
         for config in result["configs"]
         if type(config) is dict and config["name"] == "cleanup.policy"
     }
-    topic = next(topic for topic, _, entry in partitions_of(case.actual) if entry is case.difference.actual_entry)
-    return bool(policies.get(topic) == "")
+    return bool(policies.get(case.place[0]) == "")

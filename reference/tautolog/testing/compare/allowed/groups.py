@@ -194,6 +194,27 @@ def _vote_for_the_same_assignor(case: Case) -> bool:
     return is_idle and case.difference.actual == case.difference.expected - 1
 
 
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _subscription_of_a_returning_member(case: Case) -> bool:
+    """Until the next rebalance, Apache Kafka lets OffsetDelete delete the offsets of a static member's new topics."""
+    if not case.is_at("offset_delete", "partitions.error_code", "NONE instead of GROUP_SUBSCRIBED_TO_TOPIC"):
+        return False
+    joins = [
+        (exchange.request.values, exchange.expected["generation_id"])
+        for exchange in case.earlier("join_group")
+        if exchange.expected and outcome_of(exchange.expected) == "ok"
+        if exchange.request.values["group_id"] == case.request.values["group_id"]
+    ]
+    current = [values for values, generation in joins if generation == joins[-1][1]]
+    instance_ids = [values.get("group_instance_id") for values in current]
+    have_returned = [
+        bool(instance_id) and not values["member_id"] and instance_id in instance_ids[:number]
+        for number, (values, instance_id) in enumerate(zip(current, instance_ids, strict=True))
+        if case.place[0] in find(list(find(values["protocols"], "topics")), "name")
+    ]
+    return bool(have_returned) and all(have_returned)
+
+
 @allow(Status.BEHAVIOUR)
 def _first_offset_fetch_at_another_broker(case: Case) -> bool:
     """Apache Kafka 3 returns no partitions if OffsetFetch 1, which has no error of its own, misses the coordinator."""

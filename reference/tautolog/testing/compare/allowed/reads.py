@@ -81,24 +81,22 @@ def _deletion_ends_a_fetch(case: Case) -> bool:
 @allow(Status.LEGAL)
 def _first_partition_ends_a_fetch(case: Case) -> bool:
     """A waiting fetch may end when a write has reached one of its partitions, and not yet the others."""
-    is_behind = (
-        case.is_at("fetch", "high_watermark", "is too low")
-        or case.is_at("fetch", "last_stable_offset", "is too low")
-        or case.is_at("fetch", "records", "lacks items")
-        or case.is_at("fetch", "aborted_transactions", "lacks items")
-    )
-    if not is_behind or not any(find(case.actual, "records")):
+    difference = case.difference
+    fields = ("high_watermark", "last_stable_offset", "records", "aborted_transactions")
+    if not any(case.is_at("fetch", field) for field in fields):
         return False
-    last = next((other.request for other in reversed(case.history) if other.request.purpose != "barrier"), None)
-    if last is None or last.api not in {"produce", "end_txn", "init_producer_id"}:
+    if difference.how in {"is too low", "lacks items"}:
+        earlier, entry = case.actual, difference.actual_entry
+    elif difference.how in {"is too high", "has more items"}:  # the reference has ended so
+        earlier, entry = case.expected, difference.expected_entry
+    else:
+        return False
+    if case.last_step.api not in {"produce", "end_txn", "init_producer_id"} or not any(find(earlier, "records")):
         return False
     values = case.request.values
-    offsets = {(topic, index): entry["fetch_offset"] for topic, index, entry in partitions_of(values)}
+    offsets = {(topic, index): asked["fetch_offset"] for topic, index, asked in partitions_of(values)}
     end = "last_stable_offset" if values["isolation_level"] else "high_watermark"
-    return any(
-        entry == case.difference.actual_entry and not entry["records"] and entry[end] <= offsets[topic, index]
-        for topic, index, entry in partitions_of(case.actual)
-    )
+    return not entry["records"] and bool(entry[end] <= offsets[case.place])
 
 
 @allow(Status.LEGAL, ends_example=True)
@@ -254,5 +252,4 @@ def _minimum_behind_a_transaction(case: Case) -> bool:
     values = case.request.values
     if not case.is_at("fetch", "", SILENT) or not values["isolation_level"] or values["min_bytes"] <= 1:
         return False
-    last = next(other.request for other in reversed(case.history) if other.request.purpose != "barrier")
-    return last.api in {"end_txn", "init_producer_id"}
+    return case.last_step.api in {"end_txn", "init_producer_id"}

@@ -193,6 +193,32 @@ def _aborted_records_use_up_the_limit(case: Case) -> bool:
     return is_committed and may_skip and theirs < ours and sorted(ours)[: len(theirs)] == sorted(theirs)
 
 
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _topic_after_its_subscription(case: Case) -> bool:
+    """With `latest`, Apache Kafka can skip the first records of a topic created after a subscription to it."""
+    if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
+        return False
+    configs = find([other.request.values for other in case.earlier("incremental_alter_configs")], "configs")
+    if not any(config["value"] == "latest" for entries in configs for config in entries):
+        return False
+    subscribed: set[str] = set()
+    late: set[str] = set()
+    for exchange in case.earlier("share_group_heartbeat", "create_topics"):
+        values = exchange.request.values
+        if exchange.request.api == "create_topics" and not values.get("validate_only"):
+            late |= subscribed & {
+                topic["name"] for topic in (exchange.expected or {})["topics"] if not errors_of(topic)
+            }
+        elif values.get("group_id") == case.request.values["group_id"] and outcome_of(exchange.expected) == "ok":
+            subscribed.update(values["subscribed_topic_names"] or ())
+    ours, theirs = _acquired(case.expected), _acquired(case.actual)
+    skipped = ours - theirs
+    return bool(skipped) and all(
+        topic in late and not any(other[:2] == (topic, index) and other[2] < offset for other in theirs)
+        for topic, index, offset in skipped
+    )
+
+
 def _acquired(response: Values) -> set[tuple[str, int, int]]:
     return {
         (topic, index, offset)

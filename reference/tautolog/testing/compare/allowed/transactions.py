@@ -6,10 +6,11 @@ from itertools import takewhile
 from typing import Final
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.requests import errors_of, find, partitions_of, topic_of
+from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
 from tautolog.testing.compare.script import ScriptedExchange, outcome_of
 
 _FENCED: Final = frozenset(["PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"])
+_TEMPORARY: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
 
 
 @allow(Status.BUG, ends_example=True)
@@ -56,6 +57,39 @@ def _late_batch_blocks_the_next_one(case: Case) -> bool:
     return False
 
 
+@allow(Status.BUG, ends_example=True)
+def _stale_commit_drops_a_pending_offset(case: Case) -> bool:
+    """Apache Kafka 3 loses an offset of an open transaction if it refuses a stale TxnOffsetCommit for its partition."""
+    if case.request.api != "offset_fetch":
+        return False
+    pending: dict[tuple[str, str, int], str] = {}  # the transactional id of each
+    lost = set()
+    for exchange in case.earlier("txn_offset_commit", "offset_commit", "end_txn", "init_producer_id"):
+        values, response = exchange.request.values, exchange.expected or {}
+        if "group_id" not in values and outcome_of(response) == "ok" and not _is_retry(exchange, case):
+            pending = {place: owner for place, owner in pending.items() if owner != values["transactional_id"]}
+        for topic, index, result in partitions_of(response):
+            place = (values["group_id"], topic, index)
+            if not errors_of(result):
+                lost.discard(place)
+                if "transactional_id" in values:
+                    pending[place] = values["transactional_id"]
+            elif errors_of(result) & _FENCED and pending.get(place) == values["transactional_id"]:
+                lost.add(place)
+    ours, theirs = _offsets(case, case.expected), _offsets(case, case.actual)
+    differing = {place for place in ours.keys() | theirs.keys() if ours.get(place) != theirs.get(place)}
+    return bool(differing) and differing <= lost
+
+
+def _offsets(case: Case, response: Values) -> dict[tuple[str, str, int], Values]:
+    """The entries of an OffsetFetch, by their group, topic and partition."""
+    return {
+        (group.get("group_id") or case.request.values["group_id"], topic, index): result
+        for group in response.get("groups", [response])
+        for topic, index, result in partitions_of(group)
+    }
+
+
 @allow(Status.BUG)
 def _duration_of_no_transaction(case: Case) -> bool:
     """ListTransactions with a minimum duration also lists the ids that have not begun a transaction."""
@@ -83,6 +117,34 @@ def _future_epoch_in_a_transaction(case: Case) -> bool:
     values, epoch = case.request.values, _open_epoch(case)
     writes = list(find(values, "records")) or [values]
     return epoch is not None and any(write.get("producer_epoch", -1) > epoch for write in writes)
+
+
+@allow(Status.BUG, ends_example=True)
+def _batch_overtakes_a_refused_one(case: Case) -> bool:
+    """A producer's second batch can overtake its first one, which was refused with a temporary error (KAFKA-15591)."""
+    if not case.is_at("produce", "error_code", "NONE instead of OUT_OF_ORDER_SEQUENCE_NUMBER"):
+        return False
+    batch = {place[:2]: place[2]["records"] for place in partitions_of(case.request.values)}[case.place]
+    is_overtaken = False
+    for exchange in case.earlier("produce")[:-1]:
+        errors = {place[:2]: place[2]["error_code"] for place in partitions_of(exchange.expected or {})}
+        for topic, index, entry in partitions_of(exchange.request.values):
+            earlier = entry["records"]
+            is_own = all(earlier.get(field) == batch[field] for field in ("producer_id", "producer_epoch"))
+            if (topic, index) != case.place or not is_own:
+                continue
+            if errors.get(case.place) == "NONE":
+                is_overtaken = False
+            elif errors.get(case.place) in _TEMPORARY:
+                is_overtaken |= earlier["base_sequence"] < batch["base_sequence"]
+    return is_overtaken
+
+
+@allow(Status.BEHAVIOUR)
+def _wrong_id_before_a_stale_epoch(case: Case) -> bool:
+    """If a TxnOffsetCommit has a wrong transactional id and a stale epoch, Apache Kafka 3 can name the id."""
+    how = "INVALID_PRODUCER_ID_MAPPING instead of INVALID_PRODUCER_EPOCH"
+    return case.is_at("txn_offset_commit", "error_code", how) and "transactional_id" in case.request.unusual
 
 
 @allow(Status.BEHAVIOUR)
@@ -136,10 +198,7 @@ def _replaced_offset_stays_unstable(case: Case) -> bool:
         elif outcome_of(exchange.expected) == "ok" and not _is_retry(exchange, case):
             pending.pop(values["transactional_id"], None)
     unstable = {
-        (group.get("group_id") or case.request.values["group_id"], topic, index)
-        for group in case.actual.get("groups", [case.actual])
-        for topic, index, result in partitions_of(group)
-        if result is case.difference.actual_entry
+        place for place, result in _offsets(case, case.actual).items() if result is case.difference.actual_entry
     }
     return bool(case.request.values["require_stable"]) and any(unstable <= places for places in pending.values())
 
@@ -173,9 +232,7 @@ def _pending_offset_of_a_deleted_topic(case: Case) -> bool:
     """The deletion of a topic may also drop its offsets in open transactions, so that they are no longer unstable."""
     if not case.is_at("offset_fetch", "error_code", "NONE instead of UNSTABLE_OFFSET_COMMIT"):
         return False
-    entry = case.difference.actual_entry
-    places = [place for group in case.actual.get("groups", [case.actual]) for place in partitions_of(group)]
-    topic, index = next(place[:2] for place in places if place[2] is entry)
+    topic, index = case.place
     is_deleted = False
     for exchange in case.earlier("delete_topics", "txn_offset_commit"):
         response = exchange.expected or {}
