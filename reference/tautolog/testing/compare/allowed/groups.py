@@ -216,6 +216,14 @@ def _subscription_of_a_returning_member(case: Case) -> bool:
 
 
 @allow(Status.BEHAVIOUR)
+def _unknown_topic_before_the_group(case: Case) -> bool:
+    """If an OffsetFetch names only unknown topic ids, Apache Kafka says so, and not that it is for a share group."""
+    if not case.is_at("offset_fetch", "groups.error_code", "NONE instead of GROUP_ID_NOT_FOUND"):
+        return False
+    return {entry["error_code"] for _, _, entry in partitions_of(case.difference.actual_entry)} == {"UNKNOWN_TOPIC_ID"}
+
+
+@allow(Status.BEHAVIOUR)
 def _first_offset_fetch_at_another_broker(case: Case) -> bool:
     """Apache Kafka 3 returns no partitions if OffsetFetch 1, which has no error of its own, misses the coordinator."""
     is_empty = case.is_at("offset_fetch", "topics", "lacks items") and not case.difference.actual

@@ -80,22 +80,23 @@ def _release_beside_the_fetch(case: Case) -> bool:
 
 @allow(Status.LEGAL, ends_example=True)
 def _share_partition_without_state(case: Case) -> bool:
-    """A partition that the group has never assigned has no state. Any ShareFetch of its session may fail for it."""
+    """A partition that is deleted, or was never assigned, has no state. A ShareFetch of its session may fail for it."""
     if case.request.api != "share_fetch":
         return False
     ours, theirs = (
-        {place[:2] for place in partitions_of(side) if place[2]["error_code"] == "UNKNOWN_SERVER_ERROR"}
+        {place for place, entry in _by_id(side).items() if entry["error_code"] == "UNKNOWN_SERVER_ERROR"}
         for side in (case.expected, case.actual)
     )
     assigned = {
-        (topic_of(topic), index)
+        (topic["topic_id"], index)
         for exchange in case.earlier("share_group_heartbeat")
         if exchange.request.values["group_id"] == case.request.values["group_id"]
         for topics in find(exchange.expected, "topic_partitions")
         for topic in topics
         for index in topic["partitions"]
     }
-    return ours != theirs and assigned.isdisjoint(ours ^ theirs)
+    deleted = {place for place, entry in _by_id(case.expected).items() if entry["error_code"] == "UNKNOWN_TOPIC_ID"}
+    return ours != theirs and (assigned - deleted).isdisjoint(ours ^ theirs)
 
 
 @allow(Status.BEHAVIOUR)
