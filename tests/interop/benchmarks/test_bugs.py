@@ -125,7 +125,7 @@ def test_conditions_that_no_test_misses_are_listed():
 
 HARMFUL = [
     ("_by_rack", "racks.setdefault(candidate.rack, []).append(candidate)  ->  pass"),
-    ("_resource_problem", "resource not in image.topics  ->  False"),
+    ("config_records", "resource not in image.topics  ->  False"),
 ]
 """These fail in the set-up of an example, so that no child comes near its time limit."""
 UNREACHED = [("Journal.reload", "self.resume()  ->  pass"), ("Journal.resume", "RELOAD_AGAIN_MS)  ->  pass")]

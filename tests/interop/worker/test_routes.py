@@ -129,7 +129,7 @@ def test_created_target_takes_what_its_source_takes_also_through_a_second_route(
 
 
 def test_records_without_a_route_share_their_write_to_the_store(bootstrap, run, monkeypatch):
-    env, save, writes = Environment(bootstrap), RetryingStore.save, []
+    env, save, writes = Environment(bootstrap), RetryingStore.save_joined, []
 
     def counted(self, progress, held):
         writes.extend(progress.dead)
@@ -141,7 +141,7 @@ def test_records_without_a_route_share_their_write_to_the_store(bootstrap, run, 
         async with running(router(env, {"key": "another", "to": []})):
             return await env.read(f"{env.topic}.dead", 100, **COMMITTED)
 
-    monkeypatch.setattr(RetryingStore, "save", counted)
+    monkeypatch.setattr(RetryingStore, "save_joined", counted)
     assert len(run(scenario())) == 100
     assert 0 < len(writes) < 10
 
