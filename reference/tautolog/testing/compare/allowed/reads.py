@@ -91,7 +91,8 @@ def _first_partition_ends_a_fetch(case: Case) -> bool:
         earlier, entry = case.expected, difference.expected_entry
     else:
         return False
-    if case.last_step.api not in {"produce", "end_txn", "init_producer_id"} or not any(find(earlier, "records")):
+    has_ended = any(find(earlier, "records")) or errors_of(earlier) == {"OFFSET_OUT_OF_RANGE"}
+    if case.last_step.api not in {"produce", "end_txn", "init_producer_id"} or not has_ended:
         return False
     values = case.request.values
     offsets = {(topic, index): asked["fetch_offset"] for topic, index, asked in partitions_of(values)}
