@@ -173,7 +173,7 @@ class PartitionIntake:
         self.joined.set()
 
     async def _resume(self) -> None:
-        """Go on with the partitions that have come back after a rebalance, unless another worker has had them in between."""
+        """Go on with the partitions that are back after a rebalance, unless another worker has had them since."""
         if kept := [one for one in self._work.owned.open.values() if one.jobs.suspended and not one.revoked]:
             for partition in await self.opener.moved_meanwhile(kept):
                 log.warning(

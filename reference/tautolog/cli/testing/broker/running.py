@@ -1,4 +1,4 @@
-"""The fixed tests, the search, the comparison and the replay of `tautolog test-broker`, with their progress, signals and files."""
+"""Runs the fixed tests, search, comparison and replay of `test-broker`, with their progress, signals and files."""
 
 from __future__ import annotations
 
