@@ -36,6 +36,17 @@ _OWN_EPOCHS: Final = 2
 _OPEN: Final = (State.ONGOING, *DECIDED)
 
 
+def repeats_init(old: Transaction, new: Transaction) -> bool:
+    """Whether an InitProducerId has returned the unused epoch that its producer had been given before.
+
+    It need not fence anybody. The previous epoch is still valid, so no other producer has taken the id since then.
+    """
+    is_unused = old.state is State.EMPTY or (old.new_epochs and old.state not in _OPEN)
+    has_previous = old.last_epoch == old.epoch - 1 >= 0 or (old.epoch == 0 and old.previous_producer_id >= 0)
+    is_same = (new.identity, new.last_epoch) == (old.identity, old.last_epoch)
+    return new.state is State.EMPTY and is_unused and has_previous and is_same
+
+
 def _is_write_of(body: TxnOffsetCommitRequest, entry: Entry) -> bool:
     """Whether a batch has only offsets of this request. Its producer may also get a marker, or write other offsets."""
     batch = entry.batch
@@ -160,7 +171,7 @@ class Transactions(Rule):
         body = node.request and node.request.body
         ends = isinstance(body, EndTxnRequest) and body.transactional_id == name
         # Only an end that the producer has asked for can keep its epoch, because it must learn of each other one.
-        fences = new.state is State.EMPTY or (new.state in DECIDED and not ends)
+        fences = (new.state is State.EMPTY and not repeats_init(old, new)) or (new.state in DECIDED and not ends)
         held = min(old.epoch, highest_epoch)  # no producer gets the epoch after the last one
         if new.epoch < max(old.epoch, held + fences):
             text = f"transaction {name} goes to {new.state.title} with epoch {new.epoch}, after epoch {old.epoch}"

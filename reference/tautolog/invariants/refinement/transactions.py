@@ -30,6 +30,7 @@ from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.transactions.records import read_transaction
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
+from tautolog.invariants.coordinators.transactions import repeats_init
 from tautolog.invariants.refinement.lines import Line
 from tautolog.invariants.refinement.replication.history import PartitionHistory
 from tautolog.invariants.refinement.replication.watching import PartitionHistories
@@ -414,7 +415,8 @@ class _TransactionWriter:
         old = self._state
         epochs = {"producer": 0, "now": self._number(old), "later": self._number(new)}
         if new.state is State.EMPTY:
-            yield "init_producer_id", epochs
+            if not repeats_init(old, new):
+                yield "init_producer_id", epochs
         elif new.state is State.ONGOING:
             yield from self._begun(asked)
             for partition in self._in_trace(asked, _added(old, new)):

@@ -8,6 +8,7 @@ from tautolog.core.runtime.protections import Protection
 from tautolog.core.transactions.markers import Markers
 from tautolog.invariants.refinement import transactions
 from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerTopic,
@@ -18,7 +19,7 @@ from tautolog.sim import requests
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.transactions import TransactionalProducer
 
-PRODUCE, END_TXN, WRITE_MARKERS = 0, 26, 27
+PRODUCE, INIT_PRODUCER_ID, END_TXN, WRITE_MARKERS = 0, 22, 26, 27
 SETTINGS = {"transaction.state.log.num.partitions": "1", "transaction.state.log.replication.factor": "1"}
 
 
@@ -159,3 +160,13 @@ def test_repeated_marker_of_version_1_is_a_listed_cause(monkeypatch):
     marker = WritableTxnMarker(*identity, True, [WritableTxnMarkerTopic("orders", [0])], 0, 0)
     run.late(WRITE_MARKERS, WriteTxnMarkersRequest([marker]))
     assert (rejection(only_trace(run)), only_trace(run).ended) == ("", transactions.VERSION_1)
+
+
+@pytest.mark.slow
+def test_producer_that_asks_again_for_its_new_epoch_fences_nobody(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    identity = run.producer.node.producer_id, run.producer.node.epoch
+    for timeout_ms in (5000, 5000, 4000):
+        run.late(INIT_PRODUCER_ID, InitProducerIdRequest("id", timeout_ms, *identity), highest=4)
+        run.lab.run(500)
+    assert (run.validated().verdict, run.validated().reason) == ("holds", "")
