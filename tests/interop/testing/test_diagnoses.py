@@ -1,6 +1,5 @@
 """What `tautolog test-broker` says about a failure is true, and only a cause that it has seen excuses a test."""
 
-import itertools
 import json
 import threading
 import time
@@ -184,11 +183,17 @@ def test_lasting_error_is_a_violation_unless_it_names_a_refusal(api, path, error
     assert (result[0], error.name in result[1]) == (verdict, True)
 
 
-def test_write_that_times_out_once_leaves_no_verdict_and_no_false_duplicate(other):
-    codes = itertools.chain([ErrorCode.REQUEST_TIMED_OUT], itertools.repeat(0))
-    defect = defects.response(keys.PRODUCE, PRODUCED, error_code=lambda _: next(codes))
-    code, [(verdict, detail)], report = run(other, defect, "seek")
-    assert (code, verdict, report["failures"], "--time-scale" in detail) == (2, "unknown", [], False)
+@pytest.mark.parametrize(("timeouts", "expected"), [(1, (0, "holds")), (2, (2, "unknown"))])
+def test_write_that_times_out_ends_its_try_and_is_no_false_duplicate(timeouts, expected, other):
+    def time_out_once_in_a_try(key, response):
+        for written in response.responses if key == keys.PRODUCE else ():
+            if (written.name, written.topic_id) not in topics and len(topics) < timeouts:
+                topics.add((written.name, written.topic_id))
+                written.partition_responses[0].error_code = ErrorCode.REQUEST_TIMED_OUT
+
+    topics = set()
+    code, [(verdict, detail)], report = run(other, {"on_response": time_out_once_in_a_try}, "seek")
+    assert (code, verdict, report["failures"], "--time-scale" in detail) == (*expected, [], False)
 
 
 @pytest.mark.usefixtures("impatient")
