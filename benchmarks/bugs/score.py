@@ -8,7 +8,8 @@ the survivors by cause and by file, each with a NAME that runs it alone. A sampl
 that has their statements. An exception of the simulator or of a check does not count as noticed.
 
 The search runs once for all mutants, and forks wherever one would first differ (`forking.py`). 480 mutants need about
-25 CPU minutes on shared cores. The exit code is 1 if an example fails without a mutant, or if `--control` notices anything.
+25 CPU minutes on shared cores. The exit code is 1 if an example fails without a mutant, or if `--control` notices
+anything.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Many brokers and a separate controller in the simulator: the work of the controller for each broker and each partition.
+"""Many brokers and a separate controller in the simulator: the controller's work for each broker and partition.
 
 The table has the controller's CPU time, including its simulated sockets and files.
 """

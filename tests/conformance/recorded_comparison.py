@@ -1,8 +1,8 @@
 """Records what Apache Kafka responds in the examples of `test-broker --compare`, and plays that back without Java.
 
 `python -m conformance.recorded_comparison [FILE…]` (in `tests/`) writes `compared/` anew. It draws new examples with
-the current generator, and keeps one for each listed behaviour or bug of Kafka. For a new entry of that list, give it the
-`.json` file of the finding.
+the current generator, and keeps one for each listed behaviour or bug of Kafka. For a new entry of that list, give it
+the `.json` file of the finding.
 
 A recording has the requests in symbols, and each last response with Kafka's own names, ids and bytes. So a replay runs
 today's reference, normal form and list of allowed differences, and needs no generator.

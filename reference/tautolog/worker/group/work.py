@@ -145,12 +145,12 @@ class Work:
             self.outdated.set()
 
     def reopen(self, partition: Assigned) -> None:
-        """Continue at the committed offset, as after a refused record. The worker is healthy, and stays in its group."""
+        """Continue at the committed offset, as after a refused record. The healthy worker stays in its group."""
         partition.lose()
         self.outdated.set()
 
     def _leave_if_assigned(self, partition: Assigned) -> None:
-        """Join the group again if there was no rebalance: the lease is lost, but no other worker reads the partition."""
+        """Join again if there was no rebalance: the lease is lost, but no other worker reads the partition."""
         if partition in self.owned.open.values():
             self._leaving.begin(CutOff(f"the store has lost the lease on {partition}"))
 
