@@ -117,10 +117,18 @@ def test_broker_that_dies_leaves_no_verdict_but_the_last_requests(other):
     [(keys.FETCH, defects.FETCHED, "Fetch", 2), (keys.DESCRIBE_CONFIGS, "results", "DescribeConfigs", 0)],
 )
 def test_api_without_a_permission_is_named_and_a_run_without_records_does_not_hold(other, key, path, api, exit_code):
-    other.on_response = defects.response(key, path, error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED)["on_response"]
+    deny = defects.response(key, path, error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED)["on_response"]
+    show_authorizer = defects.response(keys.DESCRIBE_ACLS, error_code=ErrorCode.NONE)["on_response"]
+    other.on_response = lambda *message: deny(*message) or show_authorizer(*message)
     code, text = command("test-broker", other.bootstrap, *OPTIONS, "--markdown", "page.md")
     assert code == exit_code, text
     assert f"not permitted: {api}" in Path("page.md").read_text(encoding="utf-8")
+
+
+def test_broker_without_an_authorizer_must_not_deny_a_request(other):
+    vars(other).update(defects.response(keys.FETCH, defects.FETCHED, error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED))
+    code, text = command("test-broker", other.bootstrap, *OPTIONS)
+    assert (code, "TOPIC_AUTHORIZATION_FAILED instead of NONE" in text, "not permitted" in text) == (1, True, False)
 
 
 @pytest.mark.parametrize(

@@ -112,7 +112,7 @@ class Search:
             self._submit(shrinker.run, partial(self._shrunk, finding))
 
     def _needs_shrinking(self, finding: RepeatedDifference) -> bool:
-        """The search learns from one that parts the states what to avoid. The others can wait until its time is over."""
+        """The search learns what to avoid from one that parts the states. The others can wait until its end."""
         if finding.is_shrunk or finding in self._shrinkers or finding.kind == Kind.MINOR:
             return False
         if self.phase == "comparing":
@@ -130,7 +130,7 @@ class Search:
         self.exercised |= {(exchange.request.api, exchange.request.version) for exchange in sent}
         for index, response in played.responses.items():
             request, errors = sent[index].request, errors_of(response)
-            if any(error.endswith("AUTHORIZATION_FAILED") for error in errors):
+            if self.comparison.layout.may_deny and any(error.endswith("AUTHORIZATION_FAILED") for error in errors):
                 self._denied.add(request.title)
             elif not errors and _has_a_result(request.api, response):
                 self._served.add(request.title)

@@ -26,6 +26,8 @@ class Case(NamedTuple):
     expected: Values
     actual: Values
     history: Sequence[ScriptedExchange]
+    may_deny: bool = True
+    """False if the broker has said that it has no authorizer."""
 
     @property
     def request(self) -> Request:

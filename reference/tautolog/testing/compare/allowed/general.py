@@ -22,8 +22,8 @@ _ASKED_IN: Final = {
 
 @allow(Status.LEGAL)
 def _not_authorized(case: Case) -> bool:
-    """The login may lack a permission."""
-    return any(error.endswith("AUTHORIZATION_FAILED") for error in errors_of(case.actual))
+    """The login may lack a permission, unless the broker has no authorizer."""
+    return case.may_deny and any(error.endswith("AUTHORIZATION_FAILED") for error in errors_of(case.actual))
 
 
 @allow(Status.LEGAL)

@@ -163,6 +163,28 @@ def _commit_after_an_abort(case: Case) -> bool:
     return values["committed"] and is_aborted == [("CompleteAbort", values["producer_epoch"])]
 
 
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _late_init_forgets_the_outcome(case: Case) -> bool:
+    """A late copy of an InitProducerId makes Apache Kafka forget how a later transaction in its epoch has ended."""
+    if case.request.api == "end_txn":
+        name = case.request.values["transactional_id"]
+        is_forgotten = case.difference.how == "INVALID_TXN_STATE instead of NONE"
+    else:
+        name = case.difference.actual_entry["transactional_id"]
+        states = [case.difference.expected_entry, case.difference.actual_entry]
+        is_forgotten = list(find(states, "transaction_state")) in (
+            ["CompleteCommit", "Empty"],
+            ["CompleteAbort", "Empty"],
+        )
+    changes = [
+        exchange
+        for exchange in case.earlier("init_producer_id", "end_txn")
+        if exchange.request.values["transactional_id"] == name and exchange.request is not case.request
+        if outcome_of(exchange.expected) == "ok"
+    ]
+    return is_forgotten and changes[-1].request.api == "init_producer_id" and _is_retry(changes[-1], case)
+
+
 @allow(Status.BEHAVIOUR)
 def _records_before_the_first_sequence(case: Case) -> bool:
     """If a transactional batch is invalid, Apache Kafka can name that before a wrong epoch or first sequence number."""

@@ -52,6 +52,8 @@ class Layout:
     find_coordinator: int = 0
     advertised: Mapping[int, tuple[int, int]] = attrs.field(factory=dict)
     """The first and the last version of each API key, for the report."""
+    may_deny: bool = True
+    """False if the cluster has said that it has no authorizer."""
 
 
 @attrs.frozen
@@ -72,7 +74,7 @@ class Client:
         self.sent = 0
         prefix = brokers.new_prefix()
         self.symbols = Symbols(prefix, transactional_prefix or prefix, brokers.wall_ms(), sorted(layout.addresses))
-        self._layout = layout
+        self.layout = layout
         self._normalizer = Normalizer(self.symbols, layout.addresses)
         self._correlation_ids = count(1, 2)
         self._idle: dict[tuple[int, str], Connection] = {}
@@ -87,7 +89,7 @@ class Client:
             node_id = self._route(request)
         connection = self._idle.pop((node_id, _lane(request)), None)
         if connection is None:
-            connection = self.brokers.connect(self._layout.addresses.get(node_id))
+            connection = self.brokers.connect(self.layout.addresses.get(node_id))
             self._connections.append(connection)
         correlation_id = next(self._correlation_ids)
         values = self.symbols.resolve(request.values)
@@ -133,7 +135,7 @@ class Client:
             raw = self.receive(pending, max(seconds, 5)) or {FAILURE: SILENT}
         listing = _AT_ALL_BROKERS.get(request.api, "")
         if listing in raw and request.route == "right":
-            for index in range(1, len(self._layout.addresses)):
+            for index in range(1, len(self.layout.addresses)):
                 raw[listing] += self.ask(attrs.evolve(request, route=index), seconds).get(listing, [])
         return raw
 
@@ -148,7 +150,7 @@ class Client:
         (config,) = resource["configs"]
         values = {"resources": [resource | {"configuration_keys": [config["name"]]}]}
         waited = 0.0
-        for index in range(len(self._layout.addresses)):
+        for index in range(len(self.layout.addresses)):
             request = Request("describe_configs", _DESCRIBE_CONFIGS, "admin", values, route=index)
             while waited < seconds:
                 configs = [entry for entries in find(self.ask(request, seconds), "configs") for entry in entries]
@@ -160,7 +162,7 @@ class Client:
     def learn(self, request: Request, raw: Values, expected: Values | None = None) -> None:
         """Remember the ids and the leaders in a response."""
         self.symbols.learn(request, raw, expected)
-        if request.api == "metadata" and len(self._layout.addresses) > 1:
+        if request.api == "metadata" and len(self.layout.addresses) > 1:
             for topic in raw.get("topics", ()):
                 name = self.symbols.name_of(topic["name"] or "")
                 self._leaders |= {(name, entry["partition_index"]): entry["leader_id"] for entry in topic["partitions"]}
@@ -202,12 +204,12 @@ class Client:
                 return self._coordinator(key_type, key[0] if type(key) is list else key)
         if any(kind == 4 for kind in find(values, "resource_type")):
             return -1  # only the first broker is described, and only it knows its configs
-        return self._layout.controller_id
+        return self.layout.controller_id
 
     def _coordinator(self, key_type: int, key: str) -> int:
         if (key_type, key) not in self._coordinators:
             values = {"key": key, "coordinator_keys": [key], "key_type": key_type}
-            raw = self.ask(Request("find_coordinator", self._layout.find_coordinator, "admin", values, route=0), 10)
+            raw = self.ask(Request("find_coordinator", self.layout.find_coordinator, "admin", values, route=0), 10)
             self._coordinators[key_type, key] = next(find(raw, "node_id"), -1)
         return self._coordinators[key_type, key]
 

@@ -61,6 +61,8 @@ def identity(item: Any) -> str:
         return str(item)
     if "batch" in item:
         return f"offset {item['offset']}"
+    if "transactional_id" in item:  # beside an error, its producer id is 0, which a real producer can have too
+        return str(item["transactional_id"])
     return " ".join([str(item[name]) for name in _IDENTITY if item.get(name) not in {None, ""}])
 
 

@@ -20,6 +20,8 @@ from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaErr
 
 SECONDS: Final = 20
 """How long a request may take that prepares the comparison, or cleans up after it."""
+_ANY: Final = 1
+"""In a filter for ACLs."""
 _ESSENTIAL: Final = ("metadata", "create_topics")
 _LAST_OF_CLIENTS: Final = {"add_partitions_to_txn": 3}
 """The later versions are for brokers."""
@@ -83,6 +85,7 @@ def discover(brokers: Side, apis: Collection[str], max_versions: Mapping[str, in
         for api, word in _SWITCHED.items():
             if api in versions and _is_unsupported(client, offer.request(api, {"group_ids": ["~unused"]})):
                 versions = {name: common for name, common in versions.items() if word not in name}
+        layout = attrs.evolve(layout, may_deny=_may_deny(client))
         return attrs.evolve(offer, versions=versions, settings=_settings(client, offer)), layout
     finally:
         client.close()
@@ -140,6 +143,23 @@ def _has_transactions_2(brokers: Side, versions: Sequence[int]) -> bool:
 def _is_unsupported(client: Client, request: Request) -> bool:
     response = client.ask(request, SECONDS)
     return FAILURE in response or ErrorCode.UNSUPPORTED_VERSION in find(response, "error_code")
+
+
+def _may_deny(client: Client) -> bool:
+    """Ask for the ACLs of a topic of the run, because the error shows a cluster without an authorizer."""
+    described = schema.load("describe_acls")
+    first, last = client.layout.advertised.get(described.key, (0, -1))
+    common = [version for version in range(first, last + 1) if version in described.request.versions]
+    if not common:
+        return True
+    values = {
+        "resource_name_filter": "~unused",
+        "resource_type_filter": _ANY,
+        "operation": _ANY,
+        "permission_type": _ANY,
+    }
+    response = client.ask(Request("describe_acls", common[-1], "admin", values), SECONDS)
+    return bool(response.get("error_code") != ErrorCode.SECURITY_DISABLED)
 
 
 def _settings(client: Client, offer: Offer) -> dict[str, str]:
