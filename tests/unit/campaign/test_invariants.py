@@ -85,6 +85,18 @@ def test_commit_of_a_member_without_the_partition_is_found(world):
         commit("b")
 
 
+def test_commit_for_a_topic_that_nobody_reads_is_no_finding(world):
+    broker = two_members(world)
+    only_owners_commit(broker)
+    for member_id in "abab":  # the second heartbeat confirms the revocation
+        epoch = broker.groups.groups["readers"].assignments[member_id].epoch
+        idle = ConsumerGroupHeartbeatRequest("readers", member_id, epoch, None, None, -1, [], topic_partitions=[])
+        epoch = world.ask(broker.node_id, idle, 1).member_epoch
+        world.run(1000)
+    body = requests.commit_offset("readers", "orders", 1, generation_id_or_member_epoch=epoch, member_id="b")
+    assert world.ask(broker.node_id, body, 9).topics[0].partitions[0].error_code == 0
+
+
 def test_different_committed_record_is_found(world):
     _, partition = follower(world)
     partition.log.tail_truncation._truncate_now(1, None)  # `truncate` would first wait for a sync

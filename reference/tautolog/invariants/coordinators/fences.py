@@ -16,6 +16,7 @@ from tautolog.core.groups.epoch_member import LEFT_FOR_A_MOMENT
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
 from tautolog.invariants.cluster.confirmations import error_codes
+from tautolog.invariants.coordinators.owners import is_unread
 from tautolog.invariants.observer import Asked, Node, Observer, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
@@ -226,15 +227,11 @@ def _of_commit(node: Node, group: ClassicGroup | EpochGroup, body: OffsetCommitR
         return _ACCEPTED
     if epoch < current.epoch:
         return stale
-    members = group.members.values()
-    held = {part for given in group.assignments.values() for part in (*given.assigned, *given.revoking)}
-    subscribed = {name for member in members for name in group.topics_of(member)}
-    is_searching = any(member.pattern and member.pattern not in group.matches for member in members)
     for known, parts in topics:
         assert known is not None
         for part in parts:
             partition = known.topic_id, part.partition_index
-            if partition not in held and known.name not in subscribed and not is_searching:
+            if is_unread(group, known.name, partition):
                 continue
             stored = node.broker.groups.offsets.fetch(group.group_id, known.name, *partition)
             offset = None if stored is None else stored.offset

@@ -3,7 +3,7 @@
 * In a consumer group of KIP-848, the next owner gets a partition only when it was released. In a streams group, the same is true for an
   active task, and no two threads of a process have the same task.
 * A group accepts a commit only from the member that has the partition (KIP-848) or its task (KIP-1071), or from a member of the
-  current generation.
+  current generation. A consumer with its current epoch may also commit for a partition that nobody in its group reads.
 """
 
 from __future__ import annotations
@@ -60,6 +60,16 @@ def partitions_have_one_owner(broker: Broker, moved: Container[str] = ()) -> Non
                     raise CheckFailed(broker.node_id, text, Guarantee.ONE_OWNER)
 
 
+def is_unread(group: ConsumerGroup, topic: str, partition: TopicIdPartition) -> bool:
+    """Whether no member has a partition, or may subscribe to its topic. This uses none of the group's own indexes."""
+    if any(partition in given.assigned or partition in given.revoking for given in group.assignments.values()):
+        return False
+    return not any(
+        topic in group.topics_of(member) or (member.pattern and member.pattern not in group.matches)
+        for member in group.members.values()
+    )
+
+
 def only_owners_commit(broker: Broker) -> None:
     """Check each commit that this broker accepts from now on (`no_zombie_commits` in the model)."""
 
@@ -75,6 +85,8 @@ def only_owners_commit(broker: Broker) -> None:
             owned = partition
             if isinstance(group, StreamsGroup):
                 owned = task(group.configured.readers.get(partition[0], ""), partition[1])
+            elif epoch == current.epoch and is_unread(group, broker.image.by_id[partition[0]].name, partition):
+                continue
             if owned not in current.assigned and owned not in current.revoking:
                 name = partition_name(broker, partition)
                 text = f"group {group_id} accepts a commit of {member_id} for {name}, which this member does not have"

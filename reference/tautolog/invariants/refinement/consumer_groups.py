@@ -26,6 +26,7 @@ import attrs
 
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.epoch_member import LEFT, LEFT_FOR_A_MOMENT, NOTHING, Assignment
+from tautolog.invariants.coordinators.owners import is_unread
 from tautolog.invariants.refinement.groups import Kept, LogEnd
 from tautolog.invariants.refinement.lines import Line
 from tautolog.invariants.refinement.subjects import SubjectTrace
@@ -105,9 +106,7 @@ def _offsets(broker: Any, group: ConsumerGroup) -> dict[TopicIdPartition, Any]:
 
 def _in_use(broker: Any, group: ConsumerGroup, offsets: dict[TopicIdPartition, int]) -> dict[TopicIdPartition, int]:
     """Leave out the partitions that no member has, and to whose topic no member subscribes."""
-    held = {partition for given in group.assignments.values() for partition in (*given.assigned, *given.revoking)}
-    topics = {topic for member in group.members.values() for topic in group.topics_of(member)}
-    return {at: offset for at, offset in offsets.items() if at in held or broker.image.by_id[at[0]].name in topics}
+    return {at: offset for at, offset in offsets.items() if not is_unread(group, broker.image.by_id[at[0]].name, at)}
 
 
 class ConsumerGroupsTrace:
