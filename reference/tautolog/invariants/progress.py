@@ -210,7 +210,9 @@ class Progress(Rule):
         is_confirmed = not replica.node.broker.confirmed.is_awaited
         if not waits and is_confirmed and _has_expired_segment(replica):
             limit_ms = config("log.retention.check.interval.ms")
-            yield f"the expired segment at offset {log.segments[0].base_offset} is not deleted", limit_ms
+            # The cleaner can join it with younger records. It is then another segment, which expires later.
+            offsets = " to ".join(str(segment.base_offset) for segment in log.segments[:2])
+            yield f"the expired segment at offset {offsets} is not deleted", limit_ms
         replicas = replica.node.replicas.values()
         has_turn = len(replicas) <= log.local.limits.checkpoints_at_once  # else busier logs may always come first
         if (
