@@ -334,10 +334,8 @@ class Offsets:
     def check_fetch(self, group_id: str, member_id: str | None, epoch: int) -> ErrorCode:
         """Return whether a member may fetch offsets. Before it has joined, it sends no id and a negative epoch."""
         group = self._groups.get(group_id)
-        if group is None or isinstance(group, ClassicGroup) or (member_id is None and epoch < 0):
+        if not isinstance(group, ExclusiveGroup) or (member_id is None and epoch < 0):
             return ErrorCode.NONE
-        if not isinstance(group, ExclusiveGroup):
-            return ErrorCode.GROUP_ID_NOT_FOUND
         current = group.assignments.get(member_id or "")
         if current is None:
             return ErrorCode.UNKNOWN_MEMBER_ID

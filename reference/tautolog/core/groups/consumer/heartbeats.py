@@ -100,7 +100,7 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         if body.server_assignor is not None and body.server_assignor not in known:
             text = f"The assignor {body.server_assignor} is not supported. Use one of: {', '.join(known)}."
             raise Refused(ErrorCode.UNSUPPORTED_ASSIGNOR, text)
-        if body.subscribed_topic_regex:
+        if body.subscribed_topic_regex and body.member_epoch >= 0:  # nothing keeps a member from leaving
             _check_pattern(body.subscribed_topic_regex)
         self._check_coordinator(body.group_id)
 

@@ -69,6 +69,16 @@ def _topic_in_several_entries(case: Case) -> bool:
     return bool(ours) and ours == theirs and topics[0] == topics[1]
 
 
+@allow(Status.LEGAL)
+def _partition_named_twice(case: Case) -> bool:
+    """If a request names a partition twice, and the results are the same, a response may have one of them or both."""
+    if case.difference.how not in {"lacks items", "repeats items"} or "records" in case.difference.path:
+        return False
+    asked = [place[:2] for place in partitions_of(case.request.values)]
+    ours, theirs = (set(map(str, partitions_of(side))) for side in (case.expected, case.actual))
+    return case.request.api != "produce" and len(set(asked)) < len(asked) and bool(ours) and ours == theirs
+
+
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _batch_of_an_unknown_format(case: Case) -> bool:
     """If one batch has an unknown format, Apache Kafka refuses all batches of the request."""

@@ -80,7 +80,14 @@ def _choice_of_the_assignor(case: Case) -> bool:
         for request in joins
         if request.values.get("member_epoch", 0) == 0
     )
-    return len({(request.client, request.values["member_id"]) for request in joins}) > 1 and not is_defined
+    members = {(request.client, request.values["member_id"]) for request in joins}
+    instances = {
+        (request.client, request.values["member_id"], request.values.get("instance_id"))
+        for request in joins
+        if request.values.get("member_epoch") == 0 or request.values.get("instance_id")
+    }
+    has_changed_its_id = len(instances) > len({instance[:2] for instance in instances})
+    return len(members) > 1 and (has_changed_its_id or not is_defined)
 
 
 @allow(Status.LEGAL, ends_example=True)
@@ -195,32 +202,61 @@ def _vote_for_the_same_assignor(case: Case) -> bool:
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
+def _generation_after_a_downgrade(case: Case) -> bool:
+    """If a classic member replaces the last static one of the new protocol, Apache Kafka gives it the generation 0."""
+    values = case.request.values
+    instance_ids = {
+        exchange.request.values["instance_id"]
+        for exchange in case.earlier("consumer_group_heartbeat")
+        if exchange.request.values["group_id"] == values["group_id"] and outcome_of(exchange.expected) == "ok"
+    }
+    is_zero = case.is_at("join_group", "generation_id") and case.difference.actual == 0
+    return is_zero and not values["member_id"] and values["group_instance_id"] in instance_ids - {None}
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
 def _subscription_of_a_returning_member(case: Case) -> bool:
-    """Until the next rebalance, Apache Kafka lets OffsetDelete delete the offsets of a static member's new topics."""
-    if not case.is_at("offset_delete", "partitions.error_code", "NONE instead of GROUP_SUBSCRIBED_TO_TOPIC"):
+    """Until the next rebalance, OffsetDelete of Apache Kafka goes by the old topics of a static member that returns."""
+    errors = {case.difference.expected, case.difference.actual}
+    if not case.is_at("offset_delete", "partitions.error_code") or errors != {"NONE", "GROUP_SUBSCRIBED_TO_TOPIC"}:
         return False
-    joins = [
-        (exchange.request.values, exchange.expected["generation_id"])
+    joins = _completed_joins(case)
+    current = [join for join, joined in joins if joined["generation_id"] == joins[-1][1]["generation_id"]]
+    instance_ids = [join.get("group_instance_id") for join in current]
+    old = [
+        join
+        for number, (join, instance_id) in enumerate(zip(current, instance_ids, strict=True))
+        if not instance_id or join["member_id"] or instance_id not in instance_ids[:number]
+    ]
+    was_subscribed = case.place[0] in find(list(find(old, "topics")), "name")
+    return len(old) < len(current) and was_subscribed == (case.difference.actual != "NONE")
+
+
+def _completed_joins(case: Case) -> list[tuple[Values, Values]]:
+    """The request and the response of each JoinGroup that has succeeded in the request's group."""
+    return [
+        (exchange.request.values, exchange.expected)
         for exchange in case.earlier("join_group")
         if exchange.expected and outcome_of(exchange.expected) == "ok"
         if exchange.request.values["group_id"] == case.request.values["group_id"]
     ]
-    current = [values for values, generation in joins if generation == joins[-1][1]]
-    instance_ids = [values.get("group_instance_id") for values in current]
-    have_returned = [
-        bool(instance_id) and not values["member_id"] and instance_id in instance_ids[:number]
-        for number, (values, instance_id) in enumerate(zip(current, instance_ids, strict=True))
-        if case.place[0] in find(list(find(values["protocols"], "topics")), "name")
-    ]
-    return bool(have_returned) and all(have_returned)
 
 
 @allow(Status.BEHAVIOUR)
-def _unknown_topic_before_the_group(case: Case) -> bool:
-    """If an OffsetFetch names only unknown topic ids, Apache Kafka says so, and not that it is for a share group."""
-    if not case.is_at("offset_fetch", "groups.error_code", "NONE instead of GROUP_ID_NOT_FOUND"):
+def _stale_member_before_a_stale_producer(case: Case) -> bool:
+    """If both the member and the producer of a TxnOffsetCommit are stale, Apache Kafka 3 can name the member."""
+    if not case.is_at("txn_offset_commit", "error_code") or case.difference.expected != "INVALID_PRODUCER_EPOCH":
         return False
-    return {entry["error_code"] for _, _, entry in partitions_of(case.difference.actual_entry)} == {"UNKNOWN_TOPIC_ID"}
+    values = case.request.values
+    joins = _completed_joins(case)
+    owners = {join.get("group_instance_id") or joined["member_id"]: joined["member_id"] for join, joined in joins}
+    departures = [other.request.values for other in case.earlier("leave_group") if outcome_of(other.expected) == "ok"]
+    is_current = (
+        values["member_id"] in set(owners.values()) - set(find(departures, "member_id"))
+        and values["generation_id_or_member_epoch"] == joins[-1][1]["generation_id"]
+    )
+    errors = ("FENCED_INSTANCE_ID", "UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION")
+    return bool(values["member_id"]) and not is_current and case.difference.actual in errors
 
 
 @allow(Status.BEHAVIOUR)
@@ -265,6 +301,7 @@ def _unused_moments(
         elif api == "delete_groups":
             if {"group_id": group, "error_code": "NONE"} in response.get("results", ()):
                 offsets.clear()
+                pending.clear()
         elif api in {"end_txn", "init_producer_id"} and is_ok:
             ended = pending.pop(values["transactional_id"], set())
             offsets |= ended if values.get("committed") else set()
