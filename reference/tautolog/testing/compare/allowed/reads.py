@@ -105,7 +105,7 @@ def _compaction_has_run(case: Case) -> bool:
     """A compacted topic may at any time lose a record that has a later one with its key."""
     if not case.difference.path.endswith("partitions.records") or case.difference.how != "lacks items":
         return False
-    if not _has_had_config(case, "compact"):
+    if case.place[0] not in _topics_with_config(case, "compact"):
         return False
     ours, theirs = case.difference.expected, case.difference.actual
     returned = {record["offset"] for record in theirs}
@@ -134,9 +134,13 @@ def _fetch_above_the_stable_offset(case: Case) -> bool:
 @allow(Status.BEHAVIOUR)
 def _zstd_topic_in_an_old_fetch(case: Case) -> bool:
     """Apache Kafka 3 refuses a Fetch before version 10 if the topic has `compression.type=zstd`."""
-    if not case.is_at("fetch", "error_code") or case.difference.actual != "UNSUPPORTED_COMPRESSION_TYPE":
+    if case.request.api != "fetch" or case.request.version >= 10:
         return False
-    return case.request.version < 10 and _has_had_config(case, "zstd")
+    error, topics = "UNSUPPORTED_COMPRESSION_TYPE", _topics_with_config(case, "zstd")
+    if case.expected:
+        return case.is_at("fetch", "error_code") and case.difference.actual == error and case.place[0] in topics
+    refused = {topic for topic, _, entry in partitions_of(case.actual) if errors_of(entry)}
+    return errors_of(case.actual) == {error} and refused <= topics
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
@@ -220,17 +224,15 @@ def _listed_offsets(case: Case) -> Iterator[tuple[int | str, int, int]]:
                     yield asked["timestamp"], entry["offset"], log_start(case, topic, index)
 
 
-def _has_had_config(case: Case, word: str) -> bool:
-    """Whether a request has given the topic of the differing partition a config with this word in its value."""
+def _topics_with_config(case: Case, word: str) -> set[str]:
+    """The topics to which a request has given a config with this word in its value."""
     changes = case.earlier("create_topics", "alter_configs", "incremental_alter_configs")
-    configured = {
+    return {
         entry.get("name") or entry["resource_name"]
         for entries in find([change.request.values for change in changes], "topics", "resources")
         for entry in entries
         if any(word in (config["value"] or "") for config in entry["configs"])
     }
-    topics = [topic for topic, _, entry in partitions_of(case.actual) if entry is case.difference.actual_entry]
-    return bool(topics) and topics[0] in configured
 
 
 def _accepted(exchange: ScriptedExchange) -> set[tuple[str, int]]:
