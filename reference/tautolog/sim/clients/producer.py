@@ -6,7 +6,8 @@ unknown. It is ready at most `delivery_timeout_ms` after `send`.
 The broker appends the records of a partition in the order of the `send` calls, if the producer is idempotent or has at most one
 request in flight. This is as with Kafka's producer. An idempotent producer never causes a duplicate: a batch keeps its producer id,
 epoch and sequence number in all retries. The producer increases its epoch and restarts the sequence numbers of a partition at 0 in
-two cases: a batch failed and was perhaps written, or the broker has forgotten the producer (KIP-360).
+two cases: a batch failed and was perhaps written, or the broker has forgotten the producer (KIP-360). A former leader
+can look like such a broker, which is the one exception (`moved-record` in `docs/reference/guarantees.md`).
 """
 
 from __future__ import annotations
@@ -351,7 +352,7 @@ class Producer(ClusterClient):
     def _forgotten(self, lane: Lane, batch: Batch, error: int) -> None:
         """Handle a rejected sequence number: an earlier batch is missing, or the broker has forgotten this producer.
 
-        The broker accepts sequence numbers only in order, so no earlier attempt has written this batch. But one without a response can
+        The leader accepts sequence numbers only in order, so no earlier attempt has written this batch. But one without a response can
         still arrive, behind the missing batch.
         """
         batch.maybe_written = batch.may_arrive
