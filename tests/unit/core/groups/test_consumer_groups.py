@@ -540,3 +540,10 @@ def test_deleted_group_leaves_nothing_in_memory():
     member.request(-1)
     world.ask("delete_groups", 2, DeleteGroupsRequest(["g"]))
     assert not world.groups.heartbeats._checked
+
+
+def test_invalid_expression_does_not_keep_a_member_from_leaving():
+    member = ConsumerMember(world_of(), "a", "t")
+    member.beat()
+    assert member.request(member.epoch, member.owned, subscribed_topic_regex="(").error_code != 0
+    assert member.request(-1, None, subscribed_topic_regex="(").error_code == 0

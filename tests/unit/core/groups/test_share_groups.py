@@ -60,6 +60,12 @@ def test_partitions_are_assigned_when_their_state_is_initialized():
     assert world.others.requests == 4
 
 
+def test_offset_fetch_for_a_share_group_is_no_error():
+    world = world_of()
+    ShareMember(world, "a", "t").beat()
+    assert world.groups.offsets.check_fetch("g", "", -1) == ErrorCode.NONE
+
+
 def test_members_share_partitions():
     world = world_of(partitions=2)
     members = [ShareMember(world, name, "t") for name in "abc"]

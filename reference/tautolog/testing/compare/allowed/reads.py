@@ -49,9 +49,14 @@ def _batches_within_the_limit(case: Case) -> bool:
     if not case.is_at("fetch", "records", "lacks items", "has more items"):
         return False
     values = case.request.values
-    is_shared = values["max_bytes"] < 2**20 and len(list(partitions_of(values))) > 1
+    sides = (values, case.expected, case.actual)  # a session has partitions and limits from earlier requests
+    of_session = [
+        other.request.values for other in case.earlier("fetch") if other.request.client == case.request.client
+    ]
+    limits = find(of_session if values.get("session_epoch", 0) > 0 else values, "partition_max_bytes")
+    is_shared = values["max_bytes"] < 2**20 and max(len(list(partitions_of(side))) for side in sides) > 1
     shorter, longer = sorted((case.difference.expected, case.difference.actual), key=len)
-    is_limited = min(find(values, "max_bytes", "partition_max_bytes")) < 2**20
+    is_limited = min([values["max_bytes"], *limits]) < 2**20
     is_compressed = any(record["codec"] for record in longer)
     has_progress = any(find(case.actual, "records")) and any(find(case.expected, "records"))
     return (is_shared or (is_limited and is_compressed)) and has_progress and longer[: len(shorter)] == shorter

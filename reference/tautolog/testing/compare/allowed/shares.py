@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Final
 
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
@@ -118,6 +119,24 @@ def _share_start_before_the_first_acknowledgement(case: Case) -> bool:
         for topic, other, entry in partitions_of(exchange.request.values)
     )
     return case.difference.actual_entry["start_offset"] == -1 and not is_acknowledged
+
+
+@allow(Status.BEHAVIOUR)
+def _share_start_after_a_repeated_acknowledgement(case: Case) -> bool:
+    """Apache Kafka does not store a share group's start offset for an acknowledgement of records that lie before it."""
+    if not case.is_at("describe_share_group_offsets", "start_offset", "is too low"):
+        return False
+    ours, theirs = case.difference.expected_entry, case.difference.actual_entry
+    first_offsets = [
+        entry["acknowledgement_batches"][0]["first_offset"]
+        for exchange in case.earlier("share_fetch", "share_acknowledge")
+        for topic, index, entry in partitions_of(exchange.request.values)
+        if (topic, index) == case.place and entry["acknowledgement_batches"]
+    ]
+    is_repeated = any(
+        offset < ours["start_offset"] and offset <= earlier for earlier, offset in pairwise(first_offsets)
+    )
+    return is_repeated and ours.get("lag") == theirs.get("lag")
 
 
 @allow(Status.BEHAVIOUR)
