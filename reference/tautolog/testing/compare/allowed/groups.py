@@ -256,7 +256,21 @@ def _stale_member_before_a_stale_producer(case: Case) -> bool:
         and values["generation_id_or_member_epoch"] == joins[-1][1]["generation_id"]
     )
     errors = ("FENCED_INSTANCE_ID", "UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION")
-    return bool(values["member_id"]) and not is_current and case.difference.actual in errors
+    is_member = (
+        bool(values["member_id"] or values.get("group_instance_id")) or values["generation_id_or_member_epoch"] >= 0
+    )
+    return is_member and not is_current and case.difference.actual in errors
+
+
+@allow(Status.LEGAL)
+def _unknown_topic_at_another_broker(case: Case) -> bool:
+    """If a request for an unknown partition misses the coordinator, a broker may name either fault."""
+    is_unknown = case.difference.actual in ("UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID")
+    if case.request.route != "wrong" or case.difference.expected != "NOT_COORDINATOR" or not is_unknown:
+        return False
+    barriers = [other.expected for other in case.earlier("metadata") if other.request.purpose == "barrier"]
+    known = {place[:2] for latest in barriers[-1:] for place in partitions_of(latest or {})}
+    return case.place not in known or case.difference.actual == "UNKNOWN_TOPIC_ID"
 
 
 @allow(Status.BEHAVIOUR)

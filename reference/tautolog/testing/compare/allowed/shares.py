@@ -167,16 +167,16 @@ def _negative_share_offset(case: Case) -> bool:
 
 @allow(Status.LEGAL, ends_example=True)
 def _empty_fetch_after_a_deletion(case: Case) -> bool:
-    """The first ShareFetch after DeleteRecords may only move the start of the group, and return no records."""
+    """After DeleteRecords, a ShareFetch may only move the start of the group, and return no records."""
     if case.request.api != "share_fetch" or case.difference.how != "lacks items" or errors_of(case.actual):
         return False
-    last = case.earlier("share_fetch", "delete_records")[-2:-1]
-    deleted = {
-        (topic, index)
-        for exchange in last
-        for topic, index, result in partitions_of(exchange.expected or {})
-        if result.get("low_watermark", 0) > 0
-    }
+    deleted: set[tuple[str, int]] = set()
+    for exchange in case.earlier("share_fetch", "delete_records"):
+        for topic, index, result in partitions_of(exchange.expected or {}):
+            if result.get("low_watermark", 0) > 0:
+                deleted.add((topic, index))
+            elif result.get("acquired_records") and exchange.request is not case.request:
+                deleted.discard((topic, index))
     ours, theirs = (
         {place[:2] for place in partitions_of(side) if place[2]["acquired_records"]}
         for side in (case.expected, case.actual)
