@@ -218,8 +218,12 @@ class Cluster:
             self._ask(body)
 
     def _beaten(self, node_id, broker, answer):
-        if answer.should_shut_down and self._brokers.get(node_id) is broker:
-            self._controller.later(0, partial(self._end, node_id))
+        def shut_down():
+            if self._brokers.get(node_id) is broker:  # otherwise a later process has its id
+                self._end(node_id)
+
+        if answer.should_shut_down:
+            self._controller.later(0, shut_down)
 
     def _end(self, node_id):
         if (broker := self._brokers.pop(node_id, None)) is not None:
