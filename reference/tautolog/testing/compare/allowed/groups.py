@@ -193,12 +193,21 @@ def _replaced_request_of_a_member(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _vote_for_the_same_assignor(case: Case) -> bool:
-    """In Apache Kafka, a member without topics that asks for its group's assignor does not raise the group epoch."""
-    values = case.request.values
-    if not case.is_at("consumer_group_heartbeat", "member_epoch", "is too low") or not values["server_assignor"]:
+    """In Apache Kafka, a member's new wish for an assignor raises the group epoch only if the assignor changes."""
+    difference = case.difference
+    if "consumer_group" not in case.request.api or difference.how != "is too low" or "epoch" not in difference.path:
         return False
-    is_idle = values["member_epoch"] == 0 and not values["subscribed_topic_names"]
-    return is_idle and case.difference.actual == case.difference.expected - 1
+    wishes: dict[str, str | None] = {}
+    changes = 0
+    for exchange in case.earlier("consumer_group_heartbeat"):
+        values, response = exchange.request.values, exchange.expected or {}
+        if outcome_of(response) != "ok" or not (values["member_epoch"] == 0 or values["server_assignor"]):
+            continue
+        member_id, wish = response["member_id"], values["server_assignor"]
+        if member_id in wishes or not values["subscribed_topic_names"]:  # otherwise its topics raise the epoch
+            changes += wishes.get(member_id) != wish
+        wishes[member_id] = wish
+    return bool(difference.expected - difference.actual <= changes)
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
@@ -233,12 +242,13 @@ def _subscription_of_a_returning_member(case: Case) -> bool:
 
 
 def _completed_joins(case: Case) -> list[tuple[Values, Values]]:
-    """The request and the response of each JoinGroup that has succeeded in the request's group."""
+    """The request and the response of each JoinGroup that has succeeded so far in the request's group."""
     return [
         (exchange.request.values, exchange.expected)
         for exchange in case.earlier("join_group")
         if exchange.expected and outcome_of(exchange.expected) == "ok"
         if exchange.request.values["group_id"] == case.request.values["group_id"]
+        if exchange.ends_after is not None and exchange.ends_after < len(case.history)
     ]
 
 

@@ -261,3 +261,12 @@ def _minimum_behind_a_transaction(case: Case) -> bool:
     if not case.is_at("fetch", "", SILENT) or not values["isolation_level"] or values["min_bytes"] <= 1:
         return False
     return case.last_step.api in {"end_txn", "init_producer_id"}
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _minimum_of_compressed_records(case: Case) -> bool:
+    """Whether the batches that a broker has compressed reach `min_bytes` depends on its compressor."""
+    if not case.is_at("fetch", "", SILENT) or case.request.values["min_bytes"] <= 1:
+        return False
+    topics = {topic for codec in ("gzip", "snappy", "lz4", "zstd") for topic in _topics_with_config(case, codec)}
+    return any(topic in topics and entry["records"] for topic, _, entry in partitions_of(case.expected))
