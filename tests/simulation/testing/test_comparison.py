@@ -109,6 +109,22 @@ def test_each_field_of_each_api_of_clients_has_a_meaning_or_a_reason():
 # Tautolog against itself
 
 
+def test_write_that_closes_its_connection_on_both_sides_still_ends_a_waiting_fetch():
+    comparison = BrokerComparison(Reference())
+    partition = {"partition": 0, "fetch_offset": 0, "partition_max_bytes": 1000}
+    wait = {"max_wait_ms": 60_000, "min_bytes": 1, "topics": [{"topic": "~a", "partitions": [partition]}]}
+    batch = {
+        "entries": [{"timestamp": "t+0", "key": None, "value": "v", "headers": []}],
+        "copies": 1,
+        "codec": "uncompressed",
+        "damage": None,
+    }
+    writes = [{"index": index, "records": batch} for index in (0, 99)]
+    write = {"acks": 0, "topic_data": [{"name": "~a", "partition_data": writes}]}
+    script = comparison.rehearse([FOUNDER, Request("fetch", 12, "waiter", wait), Request("produce", 9, "plain", write)])
+    assert comparison.play(script, REPEATS[-1]).observations == []
+
+
 @pytest.mark.parametrize(("brokers", "examples"), [(1, size(12, 300)), (3, size(4, 100))])
 def test_tautolog_equals_the_reference_and_keeps_no_topic_or_group(brokers, examples):
     target = Reference(brokers, {"num.partitions": "3", "log.message.timestamp.after.max.ms": "9000000000"})

@@ -128,7 +128,8 @@ class Player:
         if last not in ended or exchange.expected is None:
             return last in ended
         actual = self._client.normal(exchange.request, ended[last])
-        return FAILURE in actual or bool(errors_of(actual)) != bool(errors_of(exchange.expected))
+        has_failed_alone = FAILURE in actual and FAILURE not in exchange.expected
+        return has_failed_alone or bool(errors_of(actual)) != bool(errors_of(exchange.expected))
 
     def _await(self, exchange: ScriptedExchange, pending: Pending) -> Values:
         seconds = self._pace.response
