@@ -273,6 +273,17 @@ def _stale_member_before_a_stale_producer(case: Case) -> bool:
 
 
 @allow(Status.LEGAL)
+def _member_before_its_expression(case: Case) -> bool:
+    """A broker may check a member and its group before it refuses the member's invalid regular expression."""
+    errors = ("GROUP_ID_NOT_FOUND", "UNKNOWN_MEMBER_ID", "FENCED_MEMBER_EPOCH", "NOT_COORDINATOR")
+    hows = [
+        f"{error} instead of INVALID_REGULAR_EXPRESSION"
+        for error in (*errors, "FENCED_INSTANCE_ID", "UNRELEASED_INSTANCE_ID")
+    ]
+    return case.is_at("consumer_group_heartbeat", "error_code", *hows)
+
+
+@allow(Status.LEGAL)
 def _unknown_topic_at_another_broker(case: Case) -> bool:
     """If a request for an unknown partition misses the coordinator, a broker may name either fault."""
     is_unknown = case.difference.actual in ("UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID")
@@ -321,7 +332,8 @@ def _unused_moments(
         done = {(topic, index) for topic, index, result in _results(api, response) if not errors_of(result)}
         if api == "delete_topics":
             deleted = {topic_of(topic) for topic in response.get("responses", ()) if not errors_of(topic)}
-            offsets = {place for place in offsets if place[0] not in deleted}
+            for places in (offsets, *pending.values()):
+                places.difference_update([place for place in places if place[0] in deleted])
         elif api == "delete_groups":
             if {"group_id": group, "error_code": "NONE"} in response.get("results", ()):
                 offsets.clear()

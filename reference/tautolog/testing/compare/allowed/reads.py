@@ -168,6 +168,25 @@ def _log_append_time_of_a_producer(case: Case) -> bool:
     return is_marked and is_search and 0 <= entry["offset"] <= case.difference.expected_entry["offset"]
 
 
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _max_timestamp_of_a_compressed_batch(case: Case) -> bool:
+    """Apache Kafka also corrects a max timestamp that is too high in a large compressed batch."""
+    damaged = {
+        (topic, index)
+        for exchange in case.earlier("produce")
+        for topic, index, entry in partitions_of(exchange.request.values)
+        if (batch := entry["records"]) and batch["damage"] == "max timestamp too high" and batch.get("codec")
+        if (topic, index) in _accepted(exchange)
+    }
+    if case.difference.path.endswith("records.max_timestamp"):
+        entry = case.difference.actual_entry
+        return any(
+            (topic, index) in damaged and any(record is entry for record in result["records"])
+            for topic, index, result in partitions_of(case.actual)
+        )
+    return any(timestamp == -3 for timestamp, _, _ in _listed_offsets(case)) and case.place in damaged
+
+
 @allow(Status.BUG)
 def _max_timestamp_of_a_deleted_record(case: Case) -> bool:
     """ListOffsets for the largest timestamp can return a record that DeleteRecords has deleted."""
