@@ -230,15 +230,15 @@ def _subscription_of_a_returning_member(case: Case) -> bool:
     if not case.is_at("offset_delete", "partitions.error_code") or errors != {"NONE", "GROUP_SUBSCRIBED_TO_TOPIC"}:
         return False
     joins = _completed_joins(case)
-    current = [join for join, joined in joins if joined["generation_id"] == joins[-1][1]["generation_id"]]
-    instance_ids = [join.get("group_instance_id") for join in current]
-    old = [
-        join
-        for number, (join, instance_id) in enumerate(zip(current, instance_ids, strict=True))
-        if not instance_id or join["member_id"] or instance_id not in instance_ids[:number]
-    ]
-    was_subscribed = case.place[0] in find(list(find(old, "topics")), "name")
-    return len(old) < len(current) and was_subscribed == (case.difference.actual != "NONE")
+    first: dict[str, Values] = {}  # of each member in this generation
+    has_returned = False
+    for join, joined in joins:
+        if joined["generation_id"] == joins[-1][1]["generation_id"]:
+            member = join.get("group_instance_id") or joined["member_id"]
+            has_returned |= member in first and not join["member_id"]
+            first.setdefault(member, join)
+    was_subscribed = case.place[0] in find(list(find(list(first.values()), "topics")), "name")
+    return has_returned and was_subscribed == (case.difference.actual != "NONE")
 
 
 def _completed_joins(case: Case) -> list[tuple[Values, Values]]:

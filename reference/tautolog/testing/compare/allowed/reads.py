@@ -63,6 +63,20 @@ def _batches_within_the_limit(case: Case) -> bool:
 
 
 @allow(Status.LEGAL)
+def _batches_beyond_a_megabyte(case: Case) -> bool:
+    """A broker may have a limit of its own for a response, as the reference has for more than 1 MiB."""
+    if not case.is_at("fetch", "records", "lacks items", "has more items"):
+        return False
+    shorter, longer = sorted((case.difference.expected, case.difference.actual), key=len)
+    sides = (case.expected, case.actual)
+    contents = [
+        str(record[field]) for batch in find(list(sides), "records") for record in batch for field in ("key", "value")
+    ]
+    is_large = any(content.startswith(f"{2**20} bytes") for content in contents)
+    return is_large and all(any(find(side, "records")) for side in sides) and longer[: len(shorter)] == shorter
+
+
+@allow(Status.LEGAL)
 def _partitions_within_the_limit(case: Case) -> bool:
     """A fetch session leaves out a partition whose records no longer fit the size limit of the response."""
     values = case.request.values
