@@ -201,13 +201,30 @@ def _vote_for_the_same_assignor(case: Case) -> bool:
     changes = 0
     for exchange in case.earlier("consumer_group_heartbeat"):
         values, response = exchange.request.values, exchange.expected or {}
-        if outcome_of(response) != "ok" or not (values["member_epoch"] == 0 or values["server_assignor"]):
+        if outcome_of(response) != "ok":
             continue
         member_id, wish = response["member_id"], values["server_assignor"]
+        if values["member_epoch"] == -1:
+            wishes.pop(member_id, None)
+        if values["member_epoch"] < 0 or (values["member_epoch"] > 0 and not wish):
+            continue
         if member_id in wishes or not values["subscribed_topic_names"]:  # otherwise its topics raise the epoch
             changes += wishes.get(member_id) != wish
         wishes[member_id] = wish
     return bool(difference.expected - difference.actual <= changes)
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _members_that_leave_together(case: Case) -> bool:
+    """Apache Kafka raises the epoch of a consumer group once for a LeaveGroup, and Tautolog for each of its members."""
+    difference = case.difference
+    if "consumer_group" not in case.request.api or difference.how != "is too low" or "epoch" not in difference.path:
+        return False
+    counts = [
+        sum(not errors_of(member) for member in (exchange.expected or {}).get("members", ()))
+        for exchange in case.earlier("leave_group")
+    ]
+    return bool(difference.expected - difference.actual == sum(count - 1 for count in counts if count))
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
@@ -380,7 +397,8 @@ def _tie_after_a_static_member_returns(case: Case) -> bool:
     wishes = {
         other.request.values.get("group_instance_id") or other.request.client: list(find(protocols, "name"))
         for other in case.earlier("join_group")
-        if other.request.values["group_id"] == values["group_id"] and outcome_of(other.expected) in {"ok", "waits"}
+        if other.request.values["group_id"] == values["group_id"]
+        if other.request is case.request or outcome_of(other.expected) in {"ok", "waits"}
         if (protocols := other.request.values["protocols"])
     }
     common = set.intersection(*map(set, wishes.values()))

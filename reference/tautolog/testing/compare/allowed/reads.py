@@ -64,15 +64,18 @@ def _batches_within_the_limit(case: Case) -> bool:
 
 @allow(Status.LEGAL)
 def _batches_beyond_a_megabyte(case: Case) -> bool:
-    """A broker may have a limit of its own for a response, as the reference has for more than 1 MiB."""
+    """A broker may leave the batches around one of a megabyte to the next fetch, although they fit the limits."""
     if not case.is_at("fetch", "records", "lacks items", "has more items"):
         return False
     shorter, longer = sorted((case.difference.expected, case.difference.actual), key=len)
     sides = (case.expected, case.actual)
-    contents = [
-        str(record[field]) for batch in find(list(sides), "records") for record in batch for field in ("key", "value")
-    ]
-    is_large = any(content.startswith(f"{2**20} bytes") for content in contents)
+    large = {
+        (topic, index)
+        for exchange in case.earlier("produce")
+        for topic, index, entry in partitions_of(exchange.request.values)
+        if (topic, index) in _accepted(exchange) and 2**20 in find(entry["records"], "key", "value")
+    }
+    is_large = any(place[:2] in large for place in partitions_of(case.expected))
     return is_large and all(any(find(side, "records")) for side in sides) and longer[: len(shorter)] == shorter
 
 

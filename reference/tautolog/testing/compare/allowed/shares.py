@@ -55,7 +55,7 @@ def _some_share_partitions(case: Case) -> bool:
     if case.request.api != "share_fetch" or case.difference.how not in OF_LISTS:
         return False
     ours, theirs = (
-        {place[:2]: place[2] for place in partitions_of(side) if place[2]["acquired_records"] or errors_of(place[2])}
+        {place: entry for place, entry in _by_id(side).items() if entry["acquired_records"] or errors_of(entry)}
         for side in (case.expected, case.actual)
     )
     if errors_of(case.expected) and not any(find(case.expected, "acquired_records")):  # the reference has ended so

@@ -147,6 +147,13 @@ def _wrong_id_before_a_stale_epoch(case: Case) -> bool:
     return case.is_at("txn_offset_commit", "error_code", how) and "transactional_id" in case.request.unusual
 
 
+@allow(Status.LEGAL, ends_example=True)
+def _wrong_id_in_an_open_transaction(case: Case) -> bool:
+    """A broker may check the transactional id of each TxnOffsetCommit, or only of the first one in a partition."""
+    is_refused = case.is_at("txn_offset_commit", "error_code", "INVALID_PRODUCER_ID_MAPPING instead of NONE")
+    return is_refused and "transactional_id" in case.request.unusual
+
+
 @allow(Status.BEHAVIOUR)
 def _commit_after_an_abort(case: Case) -> bool:
     """In Apache Kafka 4.4, a commit in the epoch of an aborted transaction gets INVALID_TXN_STATE (KAFKA-20785)."""
