@@ -228,14 +228,48 @@ def _members_that_leave_together(case: Case) -> bool:
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
+def _other_protocols_in_a_consumer_group(case: Case) -> bool:
+    """In a consumer group, Apache Kafka refuses a classic member that joins again with only other protocols."""
+    if not case.is_at("join_group", "error_code", "INCONSISTENT_GROUP_PROTOCOL instead of NONE"):
+        return False
+    values = case.request.values
+    own = [
+        {protocol["name"] for protocol in join["protocols"]}
+        for join, joined in _completed_joins(case)
+        if joined["member_id"] == case.expected["member_id"]
+        or (values.get("group_instance_id") and join.get("group_instance_id") == values["group_instance_id"])
+    ]
+    return bool(_heartbeats(case)) and own[-1].isdisjoint(own[-2])
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _old_epoch_of_a_returning_member(case: Case) -> bool:
+    """After a static member of a consumer group has returned, Apache Kafka accepts its commits with any older epoch."""
+    if not case.request.api.endswith("offset_commit") or case.difference.actual != "NONE":
+        return False
+    values, beats = case.request.values, _heartbeats(case)
+    away = {beat["instance_id"] for beat, _ in beats if beat["member_epoch"] == -2}
+    own = [(beat, response) for beat, response in beats if response["member_id"] == values["member_id"]]
+    has_returned = any(beat["member_epoch"] == 0 and beat["instance_id"] in away for beat, _ in own)
+    is_older = 0 <= values["generation_id_or_member_epoch"] < own[-1][1]["member_epoch"]
+    return has_returned and is_older and case.difference.expected in ("STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION")
+
+
+def _heartbeats(case: Case) -> list[tuple[Values, Values]]:
+    """The request and the response of each ConsumerGroupHeartbeat that has succeeded in the request's group."""
+    return [
+        (exchange.request.values, exchange.expected)
+        for exchange in case.earlier("consumer_group_heartbeat")
+        if exchange.expected and outcome_of(exchange.expected) == "ok"
+        if exchange.request.values["group_id"] == case.request.values["group_id"]
+    ]
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
 def _generation_after_a_downgrade(case: Case) -> bool:
     """If a classic member replaces the last static one of the new protocol, Apache Kafka gives it the generation 0."""
     values = case.request.values
-    instance_ids = {
-        exchange.request.values["instance_id"]
-        for exchange in case.earlier("consumer_group_heartbeat")
-        if exchange.request.values["group_id"] == values["group_id"] and outcome_of(exchange.expected) == "ok"
-    }
+    instance_ids = {beat["instance_id"] for beat, _ in _heartbeats(case)}
     is_zero = case.is_at("join_group", "generation_id") and case.difference.actual == 0
     return is_zero and not values["member_id"] and values["group_instance_id"] in instance_ids - {None}
 
