@@ -9,7 +9,15 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from tautolog.testing.compare.allowed import general, groups, reads, shares, transactions  # noqa: F401  # they add their entries
+from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their entries
+    general,
+    groups,
+    groups_848,
+    offsets,
+    reads,
+    shares,
+    transactions,
+)
 from tautolog.testing.compare.allowed.entries import ALLOWED, Allowed, Case, Status
 
 __all__ = ["ALLOWED", "Allowed", "Case", "Status", "entry_for"]
