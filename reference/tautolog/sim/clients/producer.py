@@ -352,8 +352,8 @@ class Producer(ClusterClient):
     def _forgotten(self, lane: Lane, batch: Batch, error: int) -> None:
         """Handle a rejected sequence number: an earlier batch is missing, or the broker has forgotten this producer.
 
-        The leader accepts sequence numbers only in order, so no earlier attempt has written this batch. But one without a response can
-        still arrive, behind the missing batch.
+        The leader accepts sequence numbers only in order, so no earlier attempt has written this batch. But one without
+        a response can still arrive, behind the missing batch.
         """
         batch.maybe_written = batch.may_arrive
         if batch.outcome:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
@@ -74,9 +75,14 @@ def _partition_named_twice(case: Case) -> bool:
     """If a request names a partition twice, and the results are the same, a response may have one of them or both."""
     if case.difference.how not in {"lacks items", "repeats items"} or "records" in case.difference.path:
         return False
-    asked = [place[:2] for place in partitions_of(case.request.values)]
-    ours, theirs = (set(map(str, partitions_of(side))) for side in (case.expected, case.actual))
-    return case.request.api != "produce" and len(set(asked)) < len(asked) and bool(ours) and ours == theirs
+    asked = Counter(place[:2] for place in partitions_of(case.request.values))
+    ours, theirs = (
+        Counter((topic, index, str(result)) for topic, index, result in partitions_of(side))
+        for side in (case.expected, case.actual)
+    )
+    differing = [result for result in ours if ours[result] != theirs[result]]
+    is_asked = all(max(ours[result], theirs[result]) <= asked[result[:2]] for result in differing)
+    return case.request.api != "produce" and ours.keys() == theirs.keys() and bool(differing) and is_asked
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)

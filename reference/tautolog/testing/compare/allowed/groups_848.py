@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from statistics import multimode
+
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.group_history import completed_joins, heartbeats
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.requests import errors_of, role_of
-from tautolog.testing.compare.script import outcome_of
+from tautolog.testing.compare.script import ScriptedExchange, outcome_of
 
 
 @allow(Status.LEGAL)
@@ -64,19 +66,32 @@ def _vote_for_the_same_assignor(case: Case) -> bool:
         return False
     wishes: dict[str, str | None] = {}
     changes = 0
-    for exchange in case.earlier("consumer_group_heartbeat"):
+    for exchange in _of_its_group(case, "consumer_group_heartbeat"):
         values, response = exchange.request.values, exchange.expected or {}
         if outcome_of(response) != "ok":
             continue
-        member_id, wish = response["member_id"], values["server_assignor"]
+        member_id, wish, winners = response["member_id"], values["server_assignor"], _winners(wishes)
         if values["member_epoch"] == -1:
             wishes.pop(member_id, None)
         if values["member_epoch"] < 0 or (values["member_epoch"] > 0 and not wish):
             continue
-        if member_id in wishes or not values["subscribed_topic_names"]:  # otherwise its topics raise the epoch
-            changes += wishes.get(member_id) != wish
+        is_only_change = member_id in wishes or not values["subscribed_topic_names"]
+        is_new = wishes.get(member_id) != wish
         wishes[member_id] = wish
+        changes += is_only_change and is_new and not winners.isdisjoint(_winners(wishes))
     return bool(difference.expected - difference.actual <= changes)
+
+
+def _winners(wishes: dict[str, str | None]) -> set[str]:
+    """The assignors with the most votes. Without any vote, the group has the default one."""
+    return set(multimode(filter(None, wishes.values()))) or {"uniform"}
+
+
+def _of_its_group(case: Case, api: str) -> list[ScriptedExchange]:
+    """The earlier exchanges of an API for the group that has the difference."""
+    named = [case.request.values.get("group_id"), case.difference.expected_entry.get("group_id")]
+    groups = list(filter(None, named)) or case.request.values["group_ids"]
+    return [exchange for exchange in case.earlier(api) if exchange.request.values["group_id"] in groups]
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
@@ -87,7 +102,7 @@ def _members_that_leave_together(case: Case) -> bool:
         return False
     counts = [
         sum(not errors_of(member) for member in (exchange.expected or {}).get("members", ()))
-        for exchange in case.earlier("leave_group")
+        for exchange in _of_its_group(case, "leave_group")
     ]
     return bool(difference.expected - difference.actual == sum(count - 1 for count in counts if count))
 
@@ -109,7 +124,7 @@ def _other_protocols_in_a_consumer_group(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _generation_after_a_downgrade(case: Case) -> bool:
-    """If a classic member replaces the last static one of the new protocol, Apache Kafka gives it the generation 0."""
+    """If a classic member replaces a static one of the new protocol, Apache Kafka can give it the generation 0."""
     values = case.request.values
     instance_ids = {beat["instance_id"] for beat, _ in heartbeats(case)}
     is_zero = case.is_at("join_group", "generation_id") and case.difference.actual == 0
@@ -119,12 +134,22 @@ def _generation_after_a_downgrade(case: Case) -> bool:
 @allow(Status.LEGAL)
 def _member_before_its_expression(case: Case) -> bool:
     """A broker may check a member and its group before it refuses the member's invalid regular expression."""
-    errors = ("GROUP_ID_NOT_FOUND", "UNKNOWN_MEMBER_ID", "FENCED_MEMBER_EPOCH", "NOT_COORDINATOR")
-    hows = [
-        f"{error} instead of INVALID_REGULAR_EXPRESSION"
-        for error in (*errors, "FENCED_INSTANCE_ID", "UNRELEASED_INSTANCE_ID")
+    if (
+        not case.is_at("consumer_group_heartbeat", "error_code")
+        or case.difference.expected != "INVALID_REGULAR_EXPRESSION"
+    ):
+        return False
+    values = case.request.values
+    epochs = [
+        response["member_epoch"] for _, response in heartbeats(case) if response["member_id"] == values["member_id"]
     ]
-    return case.is_at("consumer_group_heartbeat", "error_code", *hows)
+    is_stale = epochs[-1:] != [values["member_epoch"]]
+    faults = {
+        "NOT_COORDINATOR": case.request.route == "wrong",
+        **dict.fromkeys(["GROUP_ID_NOT_FOUND", "UNKNOWN_MEMBER_ID", "FENCED_MEMBER_EPOCH"], is_stale),
+        **dict.fromkeys(["FENCED_INSTANCE_ID", "UNRELEASED_INSTANCE_ID"], bool(values["instance_id"])),
+    }
+    return faults[case.difference.actual]
 
 
 @allow(Status.BUG, ends_example=True)

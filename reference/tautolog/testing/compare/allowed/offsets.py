@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.group_history import completed_joins, heartbeats, unused_moments
-from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of
+from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
 from tautolog.testing.compare.script import outcome_of
 
 
@@ -57,7 +57,7 @@ def _group_of_a_refused_commit(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _old_epoch_of_a_returning_member(case: Case) -> bool:
-    """After a static member of a consumer group has returned, Apache Kafka accepts its commits with any older epoch."""
+    """After a static member of a consumer group returns, Apache Kafka accepts any older epoch for its partitions."""
     if not case.request.api.endswith("offset_commit") or case.difference.actual != "NONE":
         return False
     values, beats = case.request.values, heartbeats(case)
@@ -65,7 +65,14 @@ def _old_epoch_of_a_returning_member(case: Case) -> bool:
     own = [(beat, response) for beat, response in beats if response["member_id"] == values["member_id"]]
     has_returned = any(beat["member_epoch"] == 0 and beat["instance_id"] in away for beat, _ in own)
     is_older = 0 <= values["generation_id_or_member_epoch"] < own[-1][1]["member_epoch"]
-    return has_returned and is_older and case.difference.expected in ("STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION")
+    assignments = [response["assignment"] for _, response in own if response["assignment"]]
+    owned = {place[:2] for place in partitions_of({"topics": assignments[-1]["topic_partitions"]})}
+    return (
+        has_returned
+        and is_older
+        and case.place in owned
+        and case.difference.expected in ("STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION")
+    )
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
@@ -114,7 +121,12 @@ def _unknown_topic_at_another_broker(case: Case) -> bool:
         return False
     barriers = [other.expected for other in case.earlier("metadata") if other.request.purpose == "barrier"]
     known = {place[:2] for latest in barriers[-1:] for place in partitions_of(latest or {})}
-    return case.place not in known or case.difference.actual == "UNKNOWN_TOPIC_ID"
+    ids = {
+        topic_id
+        for topic_id in find(case.request.values, "topic_id")
+        if topic_id and topic_of({"topic_id": topic_id}) == case.place[0]
+    }
+    return case.place not in known or not ids <= set(find(barriers[-1:], "topic_id"))
 
 
 @allow(Status.BEHAVIOUR)

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
 from tautolog.testing.compare.requests import errors_of, find, partitions_of
 from tautolog.testing.compare.script import ScriptedExchange
+from tautolog.testing.compare.sides.batches import TOO_HIGH_MS
 from tautolog.testing.compare.sides.client import SILENT
 
 _OF_DELETED_TOPICS: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
@@ -75,6 +77,11 @@ def _batches_beyond_a_megabyte(case: Case) -> bool:
         for topic, index, entry in partitions_of(exchange.request.values)
         if (topic, index) in _accepted(exchange) and 2**20 in find(entry["records"], "key", "value")
     }
+    values, extra = case.request.values, case.difference.actual[len(shorter) :]
+    end = case.difference.expected_entry["last_stable_offset" if values["isolation_level"] else "high_watermark"]
+    has_no_room = bool(shorter) and min(find(values, "max_bytes", "partition_max_bytes")) <= 2**20
+    if any(record["offset"] >= end or (has_no_room and f"{2**20} bytes" in str(record)) for record in extra):
+        return False
     is_large = any(place[:2] in large for place in partitions_of(case.expected))
     return is_large and all(any(find(side, "records")) for side in sides) and longer[: len(shorter)] == shorter
 
@@ -197,11 +204,14 @@ def _max_timestamp_of_a_compressed_batch(case: Case) -> bool:
     }
     if case.difference.path.endswith("records.max_timestamp"):
         entry = case.difference.actual_entry
-        return any(
+        is_damage = int(case.difference.expected[1:]) - int(case.difference.actual[1:]) == TOO_HIGH_MS
+        return is_damage and any(
             (topic, index) in damaged and any(record is entry for record in result["records"])
             for topic, index, result in partitions_of(case.actual)
         )
-    return any(timestamp == -3 for timestamp, _, _ in _listed_offsets(case)) and case.place in damaged
+    return (
+        any(timestamp == -3 and offset >= 0 for timestamp, offset, _ in _listed_offsets(case)) and case.place in damaged
+    )
 
 
 @allow(Status.BUG)
@@ -302,7 +312,8 @@ def _minimum_behind_a_transaction(case: Case) -> bool:
 @allow(Status.LEGAL, ends_example=True)
 def _minimum_of_compressed_records(case: Case) -> bool:
     """Whether the batches that a broker has compressed reach `min_bytes` depends on its compressor."""
-    if not case.is_at("fetch", "", SILENT) or case.request.values["min_bytes"] <= 1:
+    batches = sum(len(set(find(records, "batch"))) for records in find(case.expected, "records"))
+    if not case.is_at("fetch", "", SILENT) or case.request.values["min_bytes"] <= HEADER_SIZE * batches:
         return False
     topics = {topic for codec in ("gzip", "snappy", "lz4", "zstd") for topic in _topics_with_config(case, codec)}
     return any(topic in topics and entry["records"] for topic, _, entry in partitions_of(case.expected))

@@ -239,10 +239,48 @@ def _topic_after_its_subscription(case: Case) -> bool:
     )
 
 
+@allow(Status.LEGAL)
+def _ranges_of_acquired_records(case: Case) -> bool:
+    """A ShareFetch may join neighbouring ranges with the same delivery count, or split them."""
+    if case.request.api != "share_fetch" or "acquired_records" not in case.difference.path:
+        return False
+    ours, theirs = (
+        sorted(
+            (place, offset, span["delivery_count"])
+            for place, entry in _by_id(side).items()
+            for span in entry["acquired_records"]
+            for offset in _offsets_of(span)
+        )
+        for side in (case.expected, case.actual)
+    )
+    is_redelivery = any(count > 1 for _, _, count in ours)  # `batch_size` decides the ranges of a first delivery
+    return is_redelivery and ours == theirs
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _locks_in_a_forgotten_partition(case: Case) -> bool:
+    """When a share session ends, Apache Kafka releases no records of a partition that the session has forgotten."""
+    if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
+        return False
+    forgotten = {
+        place[:2]
+        for exchange in case.earlier("share_fetch")
+        for place in partitions_of({"topics": exchange.request.values.get("forgotten_topics_data")})
+    }
+    ours, theirs = _acquired(case.expected), _acquired(case.actual)
+    earlier = [exchange for exchange in case.earlier("share_fetch") if exchange.request is not case.request]
+    locked = {record for exchange in earlier for record in _acquired(exchange.expected or {})}
+    return theirs < ours and all(record in locked and record[:2] in forgotten for record in ours - theirs)
+
+
+def _offsets_of(span: Values) -> range:
+    return range(span["first_offset"], min(span["last_offset"] + 1, span["first_offset"] + _MAX_SPAN))
+
+
 def _acquired(response: Values) -> set[tuple[str, int, int]]:
     return {
         (topic, index, offset)
         for topic, index, entry in partitions_of(response)
         for span in entry["acquired_records"]
-        for offset in range(span["first_offset"], min(span["last_offset"] + 1, span["first_offset"] + _MAX_SPAN))
+        for offset in _offsets_of(span)
     }

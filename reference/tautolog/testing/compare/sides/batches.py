@@ -15,6 +15,8 @@ _CRC_AT: Final = 17
 _CHECKED_FROM: Final = 21
 _CONTROL: Final = 0x20
 _LONGEST_SHOWN_BYTES: Final = 24
+TOO_HIGH_MS: Final = 1000
+"""By how much a damaged header overstates the max timestamp."""
 _OF_PRODUCER: Final = ("producer_id", "producer_epoch", "base_sequence", "transactional")
 
 
@@ -62,7 +64,7 @@ def _damaged(data: bytes, damage: str | None) -> bytes:
         "log append time": (21, 2, header.attributes | batch.LOG_APPEND_TIME),
         "last offset too high": (23, 4, header.last_offset_delta + 1),
         "no max timestamp": (35, 8, -1),
-        "max timestamp too high": (35, 8, header.max_timestamp + 1000),
+        "max timestamp too high": (35, 8, header.max_timestamp + TOO_HIGH_MS),
         "unknown format": (16, 1, 3),
         "count too low": (57, 4, header.record_count - 1),
         "count too high": (57, 4, header.record_count + 1),
