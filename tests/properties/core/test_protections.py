@@ -162,7 +162,6 @@ def test_scenario_fails_only_without_its_protection(protection):
 
 QUORUM = (
     Protection.QUORUM_UP_TO_DATE_VOTE,
-    Protection.QUORUM_COUNT_VOTES_OF_EPOCH,
     Protection.QUORUM_LAST_FETCHED_EPOCH,
     Protection.QUORUM_PRE_VOTE,
     Protection.QUORUM_FLUSH_BEFORE_FETCH,
@@ -179,6 +178,13 @@ PARTITIONS = {
 @pytest.mark.parametrize("protection", size(QUORUM[:1], QUORUM), ids=str)
 def test_campaign_finds_the_bug_in_the_quorum(protection):
     assert fails_only_without(protection, test_quorum_voters.play, range(300))
+
+
+@pytest.mark.slow
+def test_campaign_with_five_voters_finds_votes_of_an_earlier_round():
+    """Few seeds lead to two leaders, so the search starts with one that is known to."""
+    play = partial(test_quorum_voters.play, members=5)
+    assert fails_only_without(Protection.QUORUM_COUNT_VOTES_OF_EPOCH, play, [161, *range(300)])
 
 
 @pytest.mark.slow
