@@ -104,6 +104,7 @@ def _stale_member_before_a_stale_producer(case: Case) -> bool:
     departures = [other.request.values for other in case.earlier("leave_group") if outcome_of(other.expected) == "ok"]
     is_current = (
         values["member_id"] in set(owners.values()) - set(find(departures, "member_id"))
+        and (not values.get("group_instance_id") or owners.get(values["group_instance_id"]) == values["member_id"])
         and values["generation_id_or_member_epoch"] == joins[-1][1]["generation_id"]
     )
     errors = ("FENCED_INSTANCE_ID", "UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION")

@@ -168,8 +168,8 @@ def _zstd_topic_in_an_old_fetch(case: Case) -> bool:
     error, topics = "UNSUPPORTED_COMPRESSION_TYPE", _topics_with_config(case, "zstd")
     if case.expected:
         return case.is_at("fetch", "error_code") and case.difference.actual == error and case.place[0] in topics
-    refused = {topic for topic, _, entry in partitions_of(case.actual) if errors_of(entry)}
-    return errors_of(case.actual) == {error} and refused <= topics
+    refused = {topic for topic, _, entry in partitions_of(case.actual) if error in errors_of(entry)}
+    return errors_of(case.actual) - errors_of(case.eventual) == {error} and refused <= topics
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
