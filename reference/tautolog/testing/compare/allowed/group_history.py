@@ -15,22 +15,21 @@ _JOINS: Final = ("join_group", "consumer_group_heartbeat", "share_group_heartbea
 
 def completed_joins(case: Case) -> list[tuple[Values, Values]]:
     """The request and the response of each JoinGroup that has succeeded so far in the request's group."""
-    return [
-        (exchange.request.values, exchange.expected)
-        for exchange in case.earlier("join_group")
-        if exchange.expected and outcome_of(exchange.expected) == "ok"
-        if exchange.request.values["group_id"] == case.request.values["group_id"]
-        if exchange.ends_after is not None and exchange.ends_after < len(case.history)
-    ]
+    return _succeeded(case, "join_group")
 
 
 def heartbeats(case: Case) -> list[tuple[Values, Values]]:
-    """The request and the response of each ConsumerGroupHeartbeat that has succeeded in the request's group."""
+    """The same for each ConsumerGroupHeartbeat."""
+    return _succeeded(case, "consumer_group_heartbeat")
+
+
+def _succeeded(case: Case, api: str) -> list[tuple[Values, Values]]:
     return [
         (exchange.request.values, exchange.expected)
-        for exchange in case.earlier("consumer_group_heartbeat")
+        for exchange in case.earlier(api)
         if exchange.expected and outcome_of(exchange.expected) == "ok"
         if exchange.request.values["group_id"] == case.request.values["group_id"]
+        if exchange.ends_after is not None and exchange.ends_after < len(case.history)
     ]
 
 
