@@ -82,12 +82,7 @@ PARTS: dict[str, dict[str, Section]] = {
         "moved-record": Section(
             "Violation: the retry of an idempotent producer stores a duplicate.",
             ("replication.commits_agree", "replication-cleanup.replicas_agree", "idempotence.no_duplicate"),
-            exceptions=(
-                "New records can get the offsets of [lost ones](#lost-record). A retry that reaches a former leader "
-                "can get OUT_OF_ORDER_SEQUENCE_NUMBER. If the producer then sends the batch in a new epoch (KIP-360), "
-                "and its first attempt still reaches the current leader, the batch is stored twice. The model "
-                "`idempotence` has no former leader."
-            ),
+            exceptions="New records can get the offsets of [lost ones](#lost-record).",
         ),
         "changed-record": Section(),
         "reordered-record": Section(properties=("idempotence.in_order", "idempotence.no_gap")),

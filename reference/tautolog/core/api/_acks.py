@@ -5,8 +5,10 @@ from __future__ import annotations
 from bisect import bisect_right
 from functools import partial
 from itertools import accumulate
+from operator import contains
 from typing import Final, TypeAlias
 
+from tautolog.core.partition.leader import leadership
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import FirstReplies, Request
 from tautolog.core.runtime.timers import Timer
@@ -18,7 +20,10 @@ ALL: Final = -1
 """The value of `acks=all`."""
 
 Awaited: TypeAlias = tuple[Partition, int, PartitionProduceResponse]
-"""A batch that is appended but not yet safe: its partition, the offset after it, and its part of the answer."""
+"""A batch that is appended but not yet safe: its partition, the offset after it, and its part of the answer.
+
+If that part has an error, the batch was refused, and this broker must first confirm that it still leads.
+"""
 
 
 class DelayedAnswer:
@@ -59,8 +64,13 @@ class DelayedAnswer:
         self._missing = dict(enumerate(awaited))
         self._timer = broker.after(max(body.timeout_ms, 0), self._time_out)
         for number, (partition, end_offset, answer) in enumerate(awaited):
-            when = partition.when_committed if self._all_replicas else partition.when_flushed
-            when(end_offset, partial(self._ended, number, partition, answer))
+            ended = partial(self._ended, number, partition, answer)
+            if answer.error_code:
+                leadership.confirm(broker, partition, partial(contains, self._missing, number), ended)
+            elif self._all_replicas:
+                partition.when_committed(end_offset, ended)
+            else:
+                partition.when_flushed(end_offset, ended)
         if self._bundle and len(awaited) < len(response.responses[0].partition_responses) and self._progress is None:
             self._progress = broker.after(0, self._answer_first)
 

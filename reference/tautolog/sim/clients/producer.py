@@ -6,8 +6,7 @@ unknown. It is ready at most `delivery_timeout_ms` after `send`.
 The broker appends the records of a partition in the order of the `send` calls, if the producer is idempotent or has at most one
 request in flight. This is as with Kafka's producer. An idempotent producer never causes a duplicate: a batch keeps its producer id,
 epoch and sequence number in all retries. The producer increases its epoch and restarts the sequence numbers of a partition at 0 in
-two cases: a batch failed and was perhaps written, or the broker has forgotten the producer (KIP-360). A former leader
-can look like such a broker, which is the one exception (`moved-record` in `docs/reference/guarantees.md`).
+two cases: a batch failed and was perhaps written, or the broker has forgotten the producer (KIP-360).
 """
 
 from __future__ import annotations

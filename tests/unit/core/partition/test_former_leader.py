@@ -43,3 +43,21 @@ def test_former_leader_that_has_refused_the_first_batch_gives_no_fatal_error_for
     world.separate(former)
     assert world.run(10_000, lambda: world.processes[other].broker.replicas.get("t", 0).leads)
     assert (produce(world, other, 0), produce(world, former, 1)) == (0, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+
+def test_leader_that_has_only_just_been_replaced_reports_no_gap():
+    """The producer would send the batch in a new epoch, while its first attempt can still reach the next leader."""
+    world = ClusterWorld(1).start()
+    controller = world.controller().node_id
+    former, other = sorted({1, 2, 3} - {controller})
+    world.ask(controller, requests.place_topic("t", [(former, other, controller)], timeout_ms=5000), 7)
+    world.run(100)
+    assert produce(world, former, 0) == 0
+    world.delays_ms[controller, former] = 600
+    world.ask(controller, requests.reassign("t", 0, [other, controller], timeout_ms=5000), 0)
+    assert world.run(100, lambda: world.processes[other].broker.replicas.get("t", 0).leads)
+    assert produce(world, other, 1) == 0
+    stale = world.processes[former].broker
+    assert stale.replicas.get("t", 0).leads
+    assert not stale.quorum.may_be_stale
+    assert produce(world, former, 2) in {ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.REQUEST_TIMED_OUT}
