@@ -13,6 +13,7 @@ from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their e
     general,
     groups,
     groups_848,
+    member_epochs,
     offsets,
     reads,
     shares,
