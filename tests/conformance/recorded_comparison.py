@@ -92,7 +92,7 @@ def replay(cluster: Values, example: Values) -> Played:
 
 
 def _requests(example: Values) -> list[Request]:
-    return [Request(**entry | {"unusual": tuple(entry["unusual"])}) for entry in example["requests"]]
+    return list(map(Request.from_json, example["requests"]))
 
 
 def _with_bytes(value: Values) -> Any:

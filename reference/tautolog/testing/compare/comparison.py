@@ -24,8 +24,6 @@ from tautolog.testing.stateful.unusable import UnusableKafkaError
 QUICK: Final = Pace(pause=0, retries=1.5, response=5)
 REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=15, response=10))
 """A difference counts only if it returns at each of these paces, so that a race with the test is none."""
-_REFERENCE: Final = threading.Lock()
-"""The simulator was not made for threads, and one at a time loses nothing under Python's own lock."""
 
 
 class BrokerComparison:
@@ -43,13 +41,11 @@ class BrokerComparison:
 
     def draw(self, chooser: Chooser) -> Script:
         """A new example, with the reference's responses."""
-        with _REFERENCE:
-            return scripts.draw(self.offer, chooser)
+        return scripts.draw(self.offer, chooser)
 
     def rehearse(self, steps: Iterable[DrawnStep | Request], traits: Choices | None = None) -> Script:
         """The example with these steps, with the reference's responses."""
-        with _REFERENCE:
-            return scripts.rehearse(self.offer, steps, traits)
+        return scripts.rehearse(self.offer, steps, traits)
 
     def play(self, script: Script, pace: Pace = QUICK, known: Container[str] = (), *, keep: bool = False) -> Played:
         """Play a script on the target under new names, and delete them unless `keep`. Raises `UnusableKafkaError`."""

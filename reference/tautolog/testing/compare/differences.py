@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from typing import Any, Final
 
@@ -180,8 +180,14 @@ def _kind_of_errors(request: Request, expected: set[str], actual: set[str], ours
         return Kind.REFUSED
     if "NONE" not in {ours, theirs}:
         expected, actual = {ours}, {theirs}
-    is_alike = {_REACTIONS.get(error) for error in expected} == {_REACTIONS.get(error) for error in actual}
-    return Kind.MINOR if is_alike or len(request.unusual) > 1 else Kind.OTHER_ERROR
+    return (
+        Kind.MINOR if reactions_to(expected) == reactions_to(actual) or len(request.unusual) > 1 else Kind.OTHER_ERROR
+    )
+
+
+def reactions_to(errors: Iterable[str]) -> set[str | None]:
+    """What clients do after these errors. None means that they report one to the application."""
+    return {_REACTIONS.get(error) for error in errors}
 
 
 def _how_lists_differ(field: str, expected: list[Any], actual: list[Any]) -> str:

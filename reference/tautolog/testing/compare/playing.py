@@ -172,8 +172,8 @@ class Player:
         exchange = self._exchanges[index]
         actual = self.played.responses[index] = self._client.normal(exchange.request, raw)
         expected = exchange.expected if exchange.ends_after == last else None
-        history, may_deny = self._exchanges[: last + 1], self._client.layout.may_deny
+        context = (self._exchanges[: last + 1], self._client.layout.may_deny, self.played.script.offer)
         return [
-            Observation(index, difference, entry_for(Case(difference, expected or {}, actual, history, may_deny)))
+            Observation(index, difference, entry_for(Case(difference, expected or {}, actual, *context)))
             for difference in differences(exchange.request, expected, actual)
         ]

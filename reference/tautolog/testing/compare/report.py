@@ -132,7 +132,7 @@ def read(text: str) -> tuple[str, list[Request]]:
     """The name of the difference and the requests in such a file. Raises `ValueError`."""
     try:
         content = json.loads(text)
-        requests = [Request(**entry | {"unusual": tuple(entry["unusual"])}) for entry in content["requests"]]
+        requests = [Request.from_json(entry) for entry in content["requests"]]
         for request in requests:
             _check(request)
         return str(content["difference"]), requests

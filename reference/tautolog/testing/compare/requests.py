@@ -42,6 +42,14 @@ class Request:
     """The broker that is responsible for the request, another one, or the one with this index."""
     unusual: tuple[str, ...] = ()
     """The fields that were drawn stale, invalid or extreme."""
+    usual: Request | None = None
+    """If one field is unusual: the same request with a usual value there."""
+
+    @classmethod
+    def from_json(cls, entry: Values) -> Request:
+        """The inverse of `attrs.asdict`."""
+        usual = entry.get("usual") and cls.from_json(entry["usual"])
+        return cls(**entry | {"unusual": tuple(entry["unusual"]), "usual": usual})
 
     @property
     def title(self) -> str:

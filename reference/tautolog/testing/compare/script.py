@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -25,6 +26,8 @@ _SETTLING_SECONDS: Final = 0.04
 _SHARE_STATE_SECONDS: Final = 0.6
 """The first join of a share group creates the topic of the share coordinators."""
 _RETRY_SECONDS: Final = 1
+_REFERENCE: Final = threading.Lock()
+"""The simulator was not made for threads, and one at a time loses nothing under Python's own lock."""
 
 
 @attrs.define
@@ -44,6 +47,7 @@ class ScriptedExchange:
 class Script:
     """An example. Its steps are drawn ones with their choices, or requests from a file."""
 
+    offer: Offer
     steps: list[DrawnStep | Request]
     traits: Choices
     exchanges: list[ScriptedExchange]
@@ -67,17 +71,19 @@ class Script:
             last = min(last, exchange.ends_after)
         steps = self.exchanges[last].step + 1
         exchanges = [exchange for exchange in self.exchanges if exchange.step < steps]
-        return Script(self.steps[:steps], self.traits, exchanges, self.situations[:steps])
+        return Script(self.offer, self.steps[:steps], self.traits, exchanges, self.situations[:steps])
 
 
 def draw(offer: Offer, chooser: Chooser) -> Script:
     """A new example."""
-    return _Rehearsal(ExampleState(offer, chooser, {})).run(themes.steps)
+    with _REFERENCE:
+        return _Rehearsal(ExampleState(offer, chooser, {})).run(themes.steps)
 
 
 def rehearse(offer: Offer, steps: Iterable[DrawnStep | Request], traits: Choices | None = None) -> Script:
     """The example with these steps. One in a version that the target lacks is left out."""
-    return _Rehearsal(ExampleState(offer, None, traits or {})).run(lambda _: steps)
+    with _REFERENCE:
+        return _Rehearsal(ExampleState(offer, None, traits or {})).run(lambda _: steps)
 
 
 class _Rehearsal:
@@ -86,7 +92,7 @@ class _Rehearsal:
         self._state = state
         self._reference = Reference(offer.brokers, offer.settings, offer.prefix_length)
         self._client = Client(self._reference, layout_of(self._reference, offer.versions))
-        self._script = Script([], state.traits, [], [])
+        self._script = Script(offer, [], state.traits, [], [])
         self._waiting: list[tuple[ScriptedExchange, Pending]] = []
         self._has_coordinators = False
 

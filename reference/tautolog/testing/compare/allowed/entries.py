@@ -8,7 +8,8 @@ from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.testing.compare.differences import FieldDifference
 from tautolog.testing.compare.requests import Request, Values, partitions_of
-from tautolog.testing.compare.script import ScriptedExchange
+from tautolog.testing.compare.script import ScriptedExchange, rehearse
+from tautolog.testing.compare.sides.offer import Offer
 
 
 class Status(StrEnum):
@@ -28,6 +29,7 @@ class Case(NamedTuple):
     history: Sequence[ScriptedExchange]
     may_deny: bool = True
     """False if the broker has said that it has no authorizer."""
+    offer: Offer | None = None
 
     @property
     def request(self) -> Request:
@@ -61,6 +63,17 @@ class Case(NamedTuple):
     def earlier(self, *apis: str) -> list[ScriptedExchange]:
         """The exchanges of these APIs in the history."""
         return [exchange for exchange in self.history if exchange.request.api in apis]
+
+    def response_to(self, *requests: Request) -> Values:
+        """What a new reference responds to the last of these requests, if they come in the place of the example's.
+
+        It is empty if that request waits. This repeats the example, so ask only after all cheaper conditions.
+        """
+        assert self.offer is not None
+        position = max(index for index, other in enumerate(self.history) if other.request is self.request)
+        before = [other.request for other in self.history[:position] if other.request.purpose != "barrier"]
+        exchanges = reversed(rehearse(self.offer, [*before, *requests]).exchanges)
+        return next((other.expected for other in exchanges if other.request is requests[-1]), None) or {}
 
 
 Predicate: TypeAlias = Callable[[Case], bool]

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import suppress
 from typing import Final
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
+from tautolog.testing.compare.differences import Kind, reactions_to
 from tautolog.testing.compare.requests import errors_of, find, partitions_of
 from tautolog.testing.compare.sides.client import SILENT
 from tautolog.testing.compare.sides.normal import identity
@@ -113,3 +115,19 @@ def _deletion_without_a_cleanup_policy(case: Case) -> bool:
         if type(config) is dict and config["name"] == "cleanup.policy"
     }
     return bool(policies.get(case.place[0]) == "")
+
+
+@allow(Status.LEGAL)
+def _either_of_two_faults(case: Case) -> bool:
+    """A request with an invalid field can have a second fault, such as a fenced sender. A broker may name either."""
+    difference, usual = case.difference, case.request.usual
+    if difference.kind != Kind.OTHER_ERROR or usual is None:
+        return False
+    response = case.response_to(usual)
+    second = errors_of(response)
+    with suppress(LookupError):  # the fault of another partition is no excuse
+        second = errors_of({place[:2]: place[2] for place in partitions_of(response)}[case.place])
+    ours = errors_of(difference.expected_entry) or errors_of(case.expected)
+    theirs = errors_of(difference.actual_entry) or errors_of(case.actual)
+    # If the reference has named the second fault, nothing says how it would name the field.
+    return bool(second) and (ours <= second or reactions_to(theirs) <= reactions_to(second))

@@ -131,27 +131,6 @@ def _generation_after_a_downgrade(case: Case) -> bool:
     return is_zero and not values["member_id"] and values["group_instance_id"] in instance_ids - {None}
 
 
-@allow(Status.LEGAL)
-def _member_before_its_expression(case: Case) -> bool:
-    """A broker may check a member and its group before it refuses the member's invalid regular expression."""
-    if (
-        not case.is_at("consumer_group_heartbeat", "error_code")
-        or case.difference.expected != "INVALID_REGULAR_EXPRESSION"
-    ):
-        return False
-    values = case.request.values
-    epochs = [
-        response["member_epoch"] for _, response in heartbeats(case) if response["member_id"] == values["member_id"]
-    ]
-    is_stale = epochs[-1:] != [values["member_epoch"]]
-    faults = {
-        "NOT_COORDINATOR": case.request.route == "wrong",
-        **dict.fromkeys(["GROUP_ID_NOT_FOUND", "UNKNOWN_MEMBER_ID", "FENCED_MEMBER_EPOCH"], is_stale),
-        **dict.fromkeys(["FENCED_INSTANCE_ID", "UNRELEASED_INSTANCE_ID"], bool(values["instance_id"])),
-    }
-    return faults[case.difference.actual]
-
-
 @allow(Status.BUG, ends_example=True)
 def _static_member_repeats_its_join(case: Case) -> bool:
     """A static member of a consumer group that repeats its join gets UNRELEASED_INSTANCE_ID for its own instance id."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.group_history import completed_joins, unused_moments
-from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
+from tautolog.testing.compare.requests import Values, errors_of, find
 from tautolog.testing.compare.script import outcome_of
 
 
@@ -71,22 +71,6 @@ def _stale_member_before_a_stale_producer(case: Case) -> bool:
         bool(values["member_id"] or values.get("group_instance_id")) or values["generation_id_or_member_epoch"] >= 0
     )
     return is_member and not is_current and case.difference.actual in errors
-
-
-@allow(Status.LEGAL)
-def _unknown_topic_at_another_broker(case: Case) -> bool:
-    """If a request for an unknown partition misses the coordinator, a broker may name either fault."""
-    is_unknown = case.difference.actual in ("UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID")
-    if case.request.route != "wrong" or case.difference.expected != "NOT_COORDINATOR" or not is_unknown:
-        return False
-    barriers = [other.expected for other in case.earlier("metadata") if other.request.purpose == "barrier"]
-    known = {place[:2] for latest in barriers[-1:] for place in partitions_of(latest or {})}
-    ids = {
-        topic_id
-        for topic_id in find(case.request.values, "topic_id")
-        if topic_id and topic_of({"topic_id": topic_id}) == case.place[0]
-    }
-    return case.place not in known or not ids <= set(find(barriers[-1:], "topic_id"))
 
 
 @allow(Status.BEHAVIOUR)

@@ -140,13 +140,6 @@ def _batch_overtakes_a_refused_one(case: Case) -> bool:
     return is_overtaken
 
 
-@allow(Status.BEHAVIOUR)
-def _wrong_id_before_a_stale_epoch(case: Case) -> bool:
-    """If a TxnOffsetCommit has a wrong transactional id and a stale epoch, Apache Kafka 3 can name the id."""
-    how = "INVALID_PRODUCER_ID_MAPPING instead of INVALID_PRODUCER_EPOCH"
-    return case.is_at("txn_offset_commit", "error_code", how) and "transactional_id" in case.request.unusual
-
-
 @allow(Status.LEGAL, ends_example=True)
 def _wrong_id_in_an_open_transaction(case: Case) -> bool:
     """A broker may check the transactional id of each TxnOffsetCommit, or only of the first one in a partition."""

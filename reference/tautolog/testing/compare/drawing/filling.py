@@ -41,6 +41,9 @@ def requests_of(state: ExampleState, step: DrawnStep) -> tuple[list[Request], Dr
         return [], step
     if step.api == "again":
         return [request], step
+    if len(request.unusual) == 1:
+        choices = {path: index for path, index in draw.made.items() if index > 0}
+        request = attrs.evolve(request, usual=_request(Draw(state, step, choices, None)))
     before = [*_setup(draw, request), *_additions(draw, request)]
     draw.actor.sent.append(request)
     return [*before, request], step._replace(choices=draw.made)
