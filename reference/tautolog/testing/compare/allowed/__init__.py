@@ -10,6 +10,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their entries
+    fetches,
     general,
     groups,
     groups_848,

@@ -35,9 +35,11 @@ def _topic_without_partitions(case: Case) -> bool:
     difference = case.difference
     if difference.how not in {"lacks items", "has more items"} or not difference.path.endswith(("topics", "responses")):
         return False
-    shorter, longer = sorted((difference.expected, difference.actual), key=len)
-    extra = [topic for topic in longer if topic not in shorter]
-    return all(topic.get("partitions") == [] and "error_code" not in topic for topic in extra)
+    ours, theirs = (
+        [topic for topic in side if topic.get("partitions") != [] or "error_code" in topic]
+        for side in (difference.expected, difference.actual)
+    )
+    return list(map(identity, ours)) == list(map(identity, theirs))
 
 
 @allow(Status.BEHAVIOUR)
@@ -69,7 +71,8 @@ def _topic_in_several_entries(case: Case) -> bool:
         return False
     ours, theirs = (sorted(map(str, partitions_of(side))) for side in (case.expected, case.actual))
     topics = [set(map(identity, side)) for side in (case.difference.expected, case.difference.actual)]
-    return bool(ours) and ours == theirs and topics[0] == topics[1]
+    has_own_results = any("error_code" in topic for topic in case.difference.expected)
+    return bool(ours) and ours == theirs and topics[0] == topics[1] and not has_own_results
 
 
 @allow(Status.LEGAL)

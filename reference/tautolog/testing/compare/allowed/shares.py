@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Final
 
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
-from tautolog.testing.compare.allowed.reads import log_start
+from tautolog.testing.compare.allowed.log_history import log_start
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
 from tautolog.testing.compare.script import outcome_of

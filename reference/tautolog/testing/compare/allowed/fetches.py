@@ -1,0 +1,183 @@
+"""The allowed differences in how much a Fetch returns, and in how long it waits."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.protocol.records.batch import HEADER_SIZE
+from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
+from tautolog.testing.compare.allowed.log_history import topics_with_config, written_batches
+from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
+from tautolog.testing.compare.sides.client import SILENT
+
+_OF_DELETED_TOPICS: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
+_MEGABYTE: Final = 2**20
+"""Only a record of this size brings a partition near a limit of this size."""
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _no_fetch_session(case: Case) -> bool:
+    """A broker may decline to open a fetch session."""
+    is_opening = case.request.values.get("session_epoch") == 0
+    return case.is_at("fetch", "session_id") and is_opening and case.difference.actual == 0
+
+
+@allow(Status.LEGAL)
+def _later_aborted_transactions(case: Case) -> bool:
+    """A fetch may list or leave out the aborted transactions that begin behind its records."""
+    if not case.is_at("fetch", "aborted_transactions", *OF_LISTS) or not case.request.values["isolation_level"]:
+        return False
+    difference = case.difference
+    # If the records differ, that is a difference of its own.
+    last = min(
+        max((record["offset"] for record in entry["records"]), default=-1)
+        for entry in (difference.expected_entry, difference.actual_entry)
+    )
+    ours, theirs = (
+        [transaction for transaction in side if transaction["first_offset"] <= last]
+        for side in (difference.expected, difference.actual)
+    )
+    return ours == theirs
+
+
+@allow(Status.LEGAL)
+def _records_before_the_position(case: Case) -> bool:
+    """A fetch need not return the records of its first batch that lie before the fetch offset."""
+    if not case.is_at("fetch", "records", "lacks items"):
+        return False
+    difference = case.difference
+    returned = {record["offset"] for record in difference.actual}
+    last_missing = max(record["offset"] for record in difference.expected if record["offset"] not in returned)
+    index = difference.actual_entry["partition_index"]
+    positions = [entry["fetch_offset"] for _, other, entry in partitions_of(case.request.values) if other == index]
+    return bool(positions) and last_missing < min(positions)
+
+
+@allow(Status.LEGAL)
+def _records_within_the_limits(case: Case) -> bool:
+    """A fetch that makes progress may end at another batch, if a size limit leaves that open.
+
+    What fits depends on the compressor, on how a broker counts a batch that does not fit, and on the order in which a
+    session reads its partitions.
+    """
+    path = case.difference.path
+    if not case.is_at("fetch", "", *OF_LISTS) or not path.endswith(("responses", "partitions", "records")):
+        return False
+    if not any(find(case.expected, "records")) or not any(find(case.actual, "records")):
+        return False
+    ours, theirs = ({place[:2]: place[2] for place in partitions_of(side)} for side in (case.expected, case.actual))
+    if path.endswith("records"):
+        places = {case.place}
+    elif case.request.values.get("session_epoch", 0) > 0:  # a session leaves out a partition without records
+        places = ours.keys() ^ theirs.keys()
+    else:
+        return False
+    return bool(places) and all(_may_end_elsewhere(case, ours.get(place), theirs.get(place)) for place in places)
+
+
+def _may_end_elsewhere(case: Case, ours: Values | None, theirs: Values | None) -> bool:
+    values = case.request.values
+    shorter, longer = sorted((entry["records"] if entry else [] for entry in (ours, theirs)), key=len)
+    end = (ours or theirs or {})["last_stable_offset" if values["isolation_level"] else "high_watermark"]
+    if len(shorter) == len(longer) or longer[: len(shorter)] != shorter or longer[-1]["offset"] >= end:
+        return False
+    is_incremental = values.get("session_epoch", 0) > 0  # it has partitions and limits from earlier requests
+    requests = [other.request for other in case.earlier("fetch") if other.request.client == case.request.client]
+    asked = [request.values for request in requests] if is_incremental else [values]
+    limit = min([values["max_bytes"], *find(asked, "partition_max_bytes")])
+    places = {place[:2] for side in (values, case.expected, case.actual) for place in partitions_of(side)}
+    if any(_MEGABYTE in find(batch, "key", "value") for place in places for batch in written_batches(case, *place)):
+        extra = theirs["records"][len(shorter) :] if theirs else []
+        has_overflowed = bool(shorter) and limit <= _MEGABYTE and f"{_MEGABYTE} bytes" in str(extra)
+        return not has_overflowed
+    is_shared = values["max_bytes"] < _MEGABYTE and len(places) > 1
+    is_compressed = any(record["codec"] for record in longer)
+    depends_on_order = is_incremental and not shorter  # only the first batch of a response may exceed a limit
+    return is_shared or (limit < _MEGABYTE and (is_compressed or depends_on_order))
+
+
+@allow(Status.LEGAL)
+def _deletion_ends_a_fetch(case: Case) -> bool:
+    """A waiting fetch may end when the first partition of a deleted topic is gone, and still serve the others."""
+    deletion = case.history[-1]
+    if not case.is_at("fetch", "error_code") or deletion.request.api != "delete_topics":
+        return False
+    deleted = {topic_of(topic) for topic in (deletion.expected or {})["responses"] if not errors_of(topic)}
+    errors = {case.difference.expected, case.difference.actual} - {"NONE"}
+    is_gone = not _OF_DELETED_TOPICS.isdisjoint(errors_of(case.actual))
+    return case.place[0] in deleted and is_gone and errors <= _OF_DELETED_TOPICS
+
+
+@allow(Status.LEGAL)
+def _first_partition_ends_a_fetch(case: Case) -> bool:
+    """A waiting fetch may end when a write has reached one of its partitions, and not yet the others."""
+    difference = case.difference
+    fields = ("high_watermark", "last_stable_offset", "records", "aborted_transactions")
+    if not any(case.is_at("fetch", field) for field in fields):
+        return False
+    if difference.how in {"is too low", "lacks items"}:
+        earlier, entry = case.actual, difference.actual_entry
+    elif difference.how in {"is too high", "has more items"}:  # the reference has ended so
+        earlier, entry = case.expected, difference.expected_entry
+    else:
+        return False
+    has_ended = any(find(earlier, "records")) or errors_of(earlier) == {"OFFSET_OUT_OF_RANGE"}
+    if case.last_step.api not in {"produce", "end_txn", "init_producer_id"} or not has_ended:
+        return False
+    values = case.request.values
+    offsets = {(topic, index): asked["fetch_offset"] for topic, index, asked in partitions_of(values)}
+    end = "last_stable_offset" if values["isolation_level"] else "high_watermark"
+    return not entry["records"] and bool(entry[end] <= offsets[case.place])
+
+
+@allow(Status.LEGAL)
+def _early_fetch_with_its_errors(case: Case) -> bool:
+    """A fetch need not wait if one of its partitions is unknown."""
+    errors = errors_of(case.actual)
+    is_early = case.request.api == "fetch" and not case.expected
+    return is_early and bool(errors) and errors <= _OF_DELETED_TOPICS and errors == errors_of(case.eventual)
+
+
+@allow(Status.BEHAVIOUR)
+def _fetch_above_the_stable_offset(case: Case) -> bool:
+    """Apache Kafka does not let a `read_committed` fetch wait whose offset is above the last stable offset."""
+    values = case.request.values
+    if case.request.api != "fetch" or not values["isolation_level"] or any(find(case.actual, "records")):
+        return False
+    offsets = {(topic, index): entry["fetch_offset"] for topic, index, entry in partitions_of(values)}
+    has_waited = any(other.request is case.request and other is not case.history[-1] for other in case.history)
+    return (has_waited or not case.expected) and any(
+        0 <= entry["last_stable_offset"] < offsets.get((topic, index), -1) <= entry["high_watermark"]
+        for topic, index, entry in partitions_of(case.actual)
+    )
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _minimum_behind_a_transaction(case: Case) -> bool:
+    """A `read_committed` fetch may go on waiting for `min_bytes`. The reference responds when a transaction ends."""
+    values = case.request.values
+    if not case.is_at("fetch", "", SILENT) or not values["isolation_level"] or values["min_bytes"] <= 1:
+        return False
+    return case.last_step.api in {"end_txn", "init_producer_id"}
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _minimum_of_compressed_records(case: Case) -> bool:
+    """Whether the batches that a broker has compressed reach `min_bytes` depends on its compressor."""
+    batches = sum(len(set(find(records, "batch"))) for records in find(case.expected, "records"))
+    if not case.is_at("fetch", "", SILENT) or case.request.values["min_bytes"] <= HEADER_SIZE * batches:
+        return False
+    topics = {topic for codec in ("gzip", "snappy", "lz4", "zstd") for topic in topics_with_config(case, codec)}
+    return any(topic in topics and entry["records"] for topic, _, entry in partitions_of(case.expected))
+
+
+@allow(Status.BEHAVIOUR)
+def _zstd_topic_in_an_old_fetch(case: Case) -> bool:
+    """Apache Kafka 3 refuses a Fetch before version 10 if the topic has `compression.type=zstd`."""
+    if case.request.api != "fetch" or case.request.version >= 10:
+        return False
+    error, topics = "UNSUPPORTED_COMPRESSION_TYPE", topics_with_config(case, "zstd")
+    if case.expected:
+        return case.is_at("fetch", "error_code") and case.difference.actual == error and case.place[0] in topics
+    refused = {topic for topic, _, entry in partitions_of(case.actual) if error in errors_of(entry)}
+    return errors_of(case.actual) - errors_of(case.eventual) == {error} and refused <= topics

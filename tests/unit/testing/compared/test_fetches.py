@@ -1,0 +1,77 @@
+"""What the entries about Fetch allow, and what they still reject."""
+
+import pytest
+
+from tautolog.testing.compare.allowed import Case, entry_for
+from tautolog.testing.compare.differences import Kind, differences
+from tautolog.testing.compare.requests import Request
+from tautolog.testing.compare.script import ScriptedExchange
+
+MEGABYTE = 2**20
+
+
+def partition(index, offsets=(), aborted=(), error="NONE"):
+    return {
+        "partition_index": index,
+        "error_code": error,
+        "high_watermark": 3,
+        "last_stable_offset": 3,
+        "aborted_transactions": [{"producer_id": "p#1", "first_offset": offset} for offset in aborted],
+        "records": [{"offset": offset, "codec": 0, "batch": f"{offset}-{offset}"} for offset in offsets],
+    }
+
+
+def response(*partitions):
+    return {"responses": [{"topic": "~a", "partitions": list(partitions)}]}
+
+
+def fetch(max_bytes=MEGABYTE, partition_max_bytes=MEGABYTE, session_epoch=-1):
+    partitions = [
+        {"partition": index, "fetch_offset": 0, "partition_max_bytes": partition_max_bytes} for index in (0, 1)
+    ]
+    values = {"isolation_level": 1, "max_bytes": max_bytes, "session_epoch": session_epoch}
+    return Request("fetch", 11, "session", values | {"topics": [{"topic": "~a", "partitions": partitions}]})
+
+
+def is_excused(request, expected, actual, *later):
+    history = [ScriptedExchange(request, 0, expected), *later]
+    failing = [seen for seen in differences(request, expected, actual) if seen.kind != Kind.MINOR]
+    assert failing
+    return all(entry_for(Case(seen, expected, actual, history)) for seen in failing)
+
+
+@pytest.mark.parametrize(
+    ("request_", "actual", "is_allowed"),
+    [
+        (fetch(max_bytes=400), [partition(0, [0, 1]), partition(1)], True),
+        (fetch(max_bytes=400), [partition(0, [0, 1]), partition(1, [0, 1, 2], aborted=[0, 2])], True),
+        (fetch(), [partition(0, [0, 1]), partition(1)], False),
+        (fetch(max_bytes=400), [partition(0), partition(1)], False),
+        (fetch(max_bytes=400), [partition(0, [1]), partition(1, [0], aborted=[0])], False),
+        (fetch(max_bytes=400), [partition(0, [0, 1, 2, 3]), partition(1, [0], aborted=[0])], False),
+        (fetch(max_bytes=400), [partition(0, [0, 1]), partition(1, [0, 1])], False),
+        (fetch(max_bytes=400), [partition(0, [0, 1])], False),
+        (fetch(partition_max_bytes=1, session_epoch=1), [partition(0, [0, 1])], True),
+        (fetch(partition_max_bytes=1), [partition(0, [0, 1]), partition(1)], False),
+    ],
+)
+def test_fetch_may_end_elsewhere_only_at_a_limit_and_without_a_gap(request_, actual, is_allowed):
+    expected = response(partition(0, [0, 1]), partition(1, [0], aborted=[0]))
+    assert is_excused(request_, expected, response(*actual)) == is_allowed
+
+
+@pytest.mark.parametrize(
+    ("deleted", "error", "is_allowed"),
+    [
+        ("~a", "UNKNOWN_TOPIC_OR_PARTITION", True),
+        ("~b", "UNKNOWN_TOPIC_OR_PARTITION", False),
+        ("~a", "OFFSET_OUT_OF_RANGE", False),
+        ("~a", "NONE", False),
+    ],
+)
+def test_waiting_fetch_may_see_any_partition_of_a_deleted_topic_go_first(deleted, error, is_allowed):
+    deletion = Request("delete_topics", 5, "admin", {"topic_names": [deleted]})
+    later = ScriptedExchange(deletion, 1, {"responses": [{"name": deleted, "error_code": "NONE"}]})
+    expected = response(partition(0, error="UNKNOWN_TOPIC_OR_PARTITION"), partition(1))
+    actual = response(partition(0, [0]), partition(1, error=error))
+    assert is_excused(fetch(), expected, actual, later) == is_allowed
