@@ -7,8 +7,6 @@ Kafka they also replay recorded responses, in which the reference must still dif
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their entries
     fetches,
     general,
@@ -20,16 +18,6 @@ from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their e
     shares,
     transactions,
 )
-from tautolog.testing.compare.allowed.entries import ALLOWED, Allowed, Case, Status
+from tautolog.testing.compare.allowed.entries import ALLOWED, Allowed, Case, Status, entry_for
 
 __all__ = ["ALLOWED", "Allowed", "Case", "Status", "entry_for"]
-
-
-def entry_for(case: Case) -> Allowed | None:
-    """The first entry that allows a difference."""
-    for entry in ALLOWED:
-        # A wrong response can have any shape, or come where the reference has none. No entry is meant for that.
-        with suppress(LookupError, TypeError, ValueError, AttributeError):
-            if entry.applies(case):
-                return entry
-    return None

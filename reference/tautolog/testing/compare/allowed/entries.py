@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from enum import StrEnum
 from typing import Final, NamedTuple, TypeAlias
 
@@ -104,3 +105,13 @@ def allow(status: Status, *, ends_example: bool = False) -> Callable[[Predicate]
         return applies
 
     return add
+
+
+def entry_for(case: Case) -> Allowed | None:
+    """The first entry that allows a difference."""
+    for entry in ALLOWED:
+        # A wrong response can have any shape, or come where the reference has none. No entry is meant for that.
+        with suppress(LookupError, TypeError, ValueError, AttributeError):
+            if entry.applies(case):
+                return entry
+    return None
