@@ -6,7 +6,7 @@ from bisect import bisect_right
 from functools import partial
 from itertools import accumulate
 from operator import contains
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.core.partition.leader import leadership
 from tautolog.core.partition.partition import Partition
@@ -15,15 +15,22 @@ from tautolog.core.runtime.timers import Timer
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.produce import PartitionProduceResponse, ProduceRequest, ProduceResponse
+from tautolog.protocol.records.batch import Batch
 
 ALL: Final = -1
 """The value of `acks=all`."""
 
-Awaited: TypeAlias = tuple[Partition, int, PartitionProduceResponse]
-"""A batch that is appended but not yet safe: its partition, the offset after it, and its part of the answer.
 
-If that part has an error, the batch was refused, and this broker must first confirm that it still leads.
-"""
+class SequenceGap(NamedTuple):
+    """A batch that was refused for its sequence number. This broker must confirm that it leads before it says so."""
+
+    batch: Batch
+    log_end_offset: int
+    """At the time of the refusal."""
+
+
+Awaited: TypeAlias = tuple[Partition, int | SequenceGap, PartitionProduceResponse]
+"""A batch whose result is not yet safe: its partition, the offset after it or its gap, and its part of the response."""
 
 
 class DelayedAnswer:
@@ -63,19 +70,30 @@ class DelayedAnswer:
         self._all_replicas = body.acks == ALL
         self._missing = dict(enumerate(awaited))
         self._timer = broker.after(max(body.timeout_ms, 0), self._time_out)
-        for number, (partition, end_offset, answer) in enumerate(awaited):
-            ended = partial(self._ended, number, partition, answer)
-            if answer.error_code:
-                leadership.confirm(broker, partition, partial(contains, self._missing, number), ended)
-            elif self._all_replicas:
-                partition.when_committed(end_offset, ended)
+        for number, (partition, condition, answer) in enumerate(awaited):
+            if isinstance(condition, SequenceGap):
+                self._confirm(number, partition, condition, answer)
             else:
-                partition.when_flushed(end_offset, ended)
+                when = partition.when_committed if self._all_replicas else partition.when_flushed
+                when(condition, partial(self._ended, number, partition, answer))
         if self._bundle and len(awaited) < len(response.responses[0].partition_responses) and self._progress is None:
             self._progress = broker.after(0, self._answer_first)
 
+    def _confirm(self, number: int, partition: Partition, gap: SequenceGap, result: PartitionProduceResponse) -> None:
+        def confirmed(error: ErrorCode) -> None:
+            if not error and not isinstance(partition.log.local.producers.check(gap.batch), ErrorCode):
+                # Another attempt has stored the batch meanwhile. Its producer must retry, and not begin a new epoch.
+                error = ErrorCode.REQUEST_TIMED_OUT
+            self._ended(number, partition, result, error)
+
+        if partition.log_end_offset > gap.log_end_offset:
+            # The commit of a later record proves the same, and the later requests of a bundle wait for that anyway.
+            partition.when_committed(gap.log_end_offset + 1, confirmed)
+        else:
+            leadership.confirm(self._broker, partition, partial(contains, self._missing, number), confirmed)
+
     def _ended(self, number: int, partition: Partition, answer: PartitionProduceResponse, error: ErrorCode) -> None:
-        if not error and self._all_replicas and not partition.has_min_isr():
+        if not error and self._all_replicas and not answer.error_code and not partition.has_min_isr():
             error = ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
         if error:
             refuse(answer, error)
@@ -91,9 +109,9 @@ class DelayedAnswer:
     def _answer_first(self) -> None:
         """Answer the requests of a bundle that come before its first missing batch."""
         self._progress = None
-        missing = {(answer.index, answer.base_offset) for _, _, answer in self._missing.values()}
+        missing = {id(answer) for _, _, answer in self._missing.values()}  # two refusals can be equal
         parts = self._response.responses[0].partition_responses
-        first = next((at for at, part in enumerate(parts) if (part.index, part.base_offset) in missing), 0)
+        first = next((at for at, part in enumerate(parts) if id(part) in missing), 0)
         count = bisect_right(list(accumulate(self._bundle)), first)
         if count > self._answered:
             self._answered = count
