@@ -112,7 +112,7 @@ def _unchanged(broker: Services, body: TxnOffsetCommitRequest) -> set[TopicIdPar
 
 def _refusal(broker: Services, body: TxnOffsetCommitRequest, version: int) -> ErrorCode:
     """Return whether this member may commit. Old clients do not name the member."""
-    if body.generation_id_or_member_epoch == _ANY_GENERATION and not body.member_id:
+    if body.generation_id_or_member_epoch == _ANY_GENERATION and not body.member_id and body.group_instance_id is None:
         return broker.groups.journal.check(body.group_id)
     unchanged = _unchanged(broker, body)
     named = [(topic.topic_id, index) for topic, index, _ in _positions(broker, body)]

@@ -378,8 +378,9 @@ class Offsets:
         return self._forget(group, kept)
 
     def topic_deleted(self, topic: str) -> None:
-        """Delete the offsets of a deleted topic. A write that fails is repeated."""
-        self._orphans.add((group_id, topic) for group_id in self._groups_of.get(topic, ()))
+        """Delete the offsets of a deleted topic, also in open transactions. A write that fails is repeated."""
+        group_ids = self._groups_of.get(topic, {}) | {key.group_id: None for key in self.open.of_topic(topic)}
+        self._orphans.add((group_id, topic) for group_id in group_ids)
 
     def _remove_orphans(self, key: tuple[str, str]) -> Attempt:
         group_id, topic = key
@@ -387,7 +388,15 @@ class Offsets:
         def orphans(group: Group, positions: list[TopicPartition]) -> list[TopicPartition]:
             return [position for position in positions if self._is_orphan(group.offsets[topic][position[1]])]
 
-        return self.remove(group_id, orphans, topic)
+        def is_open_orphan(pending: OffsetKey) -> bool:
+            values = self.open.values_of(pending) if pending.topic == topic else []
+            return bool(values) and all(map(self._is_orphan, values))
+
+        error = yield from self.remove(group_id, orphans, topic)
+        group = self._groups.get(group_id)
+        if error or group is None:
+            return error
+        return (yield from self.remove_open(group, is_open_orphan))
 
     def remove(
         self,
@@ -410,12 +419,12 @@ class Offsets:
             yield ENTRY * len(some) + (RECORD + len(group_id) // 64) * len(chosen) + 5 * RECORD * bool(chosen)
         return ErrorCode.NONE
 
-    def remove_open(self, group: Group) -> Attempt:
+    def remove_open(self, group: Group, is_chosen: Callable[[OffsetKey], bool] = lambda _: True) -> Attempt:
         """Delete the offsets of a group in open transactions. Otherwise a commit marker would bring the group back."""
         group_id = group.group_id
         found = iter(list(self.open.of_group(group_id)))
         while (some := list(islice(found, self._per_slice(group_id)))) and self._groups.get(group_id) is group:
-            if error := self._forget(group, [(key.topic, key.partition) for key in some]):
+            if error := self._forget(group, [(key.topic, key.partition) for key in some if is_chosen(key)]):
                 return error
             yield (RECORD + len(group_id) // 64) * len(some) + 5 * RECORD
         return ErrorCode.NONE

@@ -26,6 +26,7 @@ class OpenOffsets:
         self._open: dict[int, dict[int, dict[OffsetKey, tuple[int, CommittedOffset]]]] = {}
         self._holders: dict[OffsetKey, dict[tuple[int, int], None]] = {}
         self._of_group: dict[str, dict[OffsetKey, None]] = {}
+        self._of_topic: dict[str, dict[OffsetKey, None]] = {}
 
     def add(
         self, index: int, producer_id: int, log_offset: int, offsets: Iterable[tuple[OffsetKey, CommittedOffset]]
@@ -36,15 +37,25 @@ class OpenOffsets:
             known[key] = log_offset, committed
             self._holders.setdefault(key, {})[index, producer_id] = None
             self._of_group.setdefault(key.group_id, {})[key] = None
+            self._of_topic.setdefault(key.topic, {})[key] = None
 
     def _release(self, key: OffsetKey, index: int, producer_id: int) -> None:
         unlink(self._holders, key, (index, producer_id))
         if key not in self._holders:
             unlink(self._of_group, key.group_id, key)
+            unlink(self._of_topic, key.topic, key)
 
     def of_group(self, group_id: str) -> Collection[OffsetKey]:
         """The offsets of a group that open transactions have committed."""
         return self._of_group.get(group_id, ())
+
+    def of_topic(self, topic: str) -> Collection[OffsetKey]:
+        """The offsets of a topic that open transactions have committed."""
+        return self._of_topic.get(topic, ())
+
+    def values_of(self, key: OffsetKey) -> list[CommittedOffset]:
+        """What each open transaction has committed for this offset."""
+        return [self._open[index][producer_id][key][1] for index, producer_id in self._holders.get(key, ())]
 
     def is_latest(self, key: OffsetKey, index: int, producer_id: int) -> bool:
         """Whether the last commit of an offset in the log belongs to the open transaction of this producer."""
