@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from tautolog.common.steps import ENTRY, RECORD, Steps
@@ -11,9 +12,12 @@ from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.produce import ProduceRequest
-from tautolog.protocol.records.batch import COMPRESSION_MASK, TRANSACTIONAL
+from tautolog.protocol.records.batch import COMPRESSION_MASK, TRANSACTIONAL, parse
+from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicPartition
 
+ZSTD_SINCE: Final = 7
+"""The first version of Produce that may have batches with zstd."""
 MOST_REPEATS: Final = 128
 """The most batches in one request that may repeat a partition which the request has named before."""
 _CHECKSUM_SHIFT: Final = 12
@@ -44,6 +48,16 @@ def survey(body: ProduceRequest) -> tuple[bool, bool]:
 def is_transactional(records: Buffer | None) -> bool:
     """Whether the header of a batch says that it is transactional. Nothing else is checked."""
     return records is not None and len(records) > _ATTRIBUTES_AT and records[_ATTRIBUTES_AT] & TRANSACTIONAL != 0
+
+
+def has_transactional_batch(body: ProduceRequest) -> bool:
+    """Whether a whole batch is transactional. Bytes that are no batch fail only their own partition."""
+    for topic in body.topic_data:
+        for data in topic.partition_data:
+            with suppress(RecordsError):
+                if is_transactional(data.records) and parse(data.records or b"").is_transactional:
+                    return True
+    return False
 
 
 def same_producer(records: Buffer | None, other: Buffer | None) -> bool:

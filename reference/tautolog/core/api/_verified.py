@@ -10,7 +10,9 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
+from tautolog.core.api._checked import ZSTD_SINCE
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.produce.validation import marked_zstd, only_batch
 from tautolog.core.partition.results import Appended
 from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.protections import Protection
@@ -105,7 +107,10 @@ class Confirmation:
 
 
 def _transactional(broker: Services, request: Request) -> list[tuple[TopicPartition, Batch]]:
-    """Return the transactional batches for partitions that this broker leads. A request can name a partition twice."""
+    """Return the transactional batches for partitions that this broker leads. A request can name a partition twice.
+
+    As in Kafka, an entry that its version of Produce does not permit begins no transaction. The append refuses it.
+    """
     body = request.body
     assert isinstance(body, ProduceRequest)
     found = []
@@ -116,11 +121,10 @@ def _transactional(broker: Services, request: Request) -> list[tuple[TopicPartit
             partition = broker.replicas.open_now(name, data.index)  # as the append will
             if partition is None or not partition.leads or not data.records:
                 continue
-            try:
-                batch = parse(data.records)
-            except RecordsError:
-                continue  # the append refuses it
-            if batch.is_transactional:
+            if request.version < ZSTD_SINCE and marked_zstd(data.records):
+                continue
+            batch = only_batch(data.records)
+            if isinstance(batch, Batch) and batch.is_transactional:
                 found.append(((name, data.index), batch))
     return found
 

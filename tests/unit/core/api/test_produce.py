@@ -211,6 +211,11 @@ def test_broker_sets_log_append_time(broker):
     assert refused.error_code == ErrorCode.INVALID_TIMESTAMP
 
 
+def test_log_append_time_flag_without_a_timestamp_is_refused(broker):
+    refused = broker.produce("orders", patched(batch(stamps=[-1]), attributes=8))
+    assert refused.error_code == ErrorCode.INVALID_TIMESTAMP
+
+
 def test_log_append_time_flag_of_a_client_is_removed(broker):
     assert broker.produce("orders", patched(batch(), attributes=8)).error_code == 0
     records = broker.fetch([("orders", 0, 0)]).responses[0].partitions[0].records
@@ -261,6 +266,14 @@ def test_only_an_admin_client_may_write_to_internal_topics(broker):
     refused = broker.produce("__consumer_offsets", batch())
     assert refused.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION
     assert broker.produce("__consumer_offsets", batch(), client_id="__admin_client").error_code == 0
+
+
+def test_cut_batch_that_claims_a_transaction_does_not_refuse_the_other_partitions(broker):
+    data = batch(transactional=True, producer_id=1, producer_epoch=0, base_sequence=0)
+    both = [PartitionProduceData(0, batch()), PartitionProduceData(1, data[:-1])]
+    body = ProduceRequest(None, -1, 1000, [TopicProduceData("orders", partition_data=both)])
+    results = broker.ask("produce", body, 9).responses[0].partition_responses
+    assert [result.error_code for result in results] == [0, ErrorCode.INVALID_RECORD]
 
 
 def test_transactional_records_need_a_transactional_id(broker):

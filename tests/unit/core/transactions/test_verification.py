@@ -7,8 +7,11 @@ from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.transactions import verification
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.record import build
 
 pytestmark = pytest.mark.usefixtures("producer_ids_from_zero")
@@ -73,3 +76,23 @@ def test_second_batch_for_a_partition_does_not_pass_a_damaged_first_one(world):
     damaged.records = bytearray(damaged.records)
     damaged.records[-1] ^= 1
     assert produce(world, 12, damaged, batch(1)) == [ErrorCode.CORRUPT_MESSAGE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
+
+
+def doubled(data):
+    return PartitionProduceData(data.index, bytes(data.records) * 2)
+
+
+def test_two_batches_in_one_entry_begin_no_transaction(world):
+    assert world.ask(EndTxnRequest("payments", 0, 0, committed=True), 5).producer_epoch == 1
+    assert produce(world, 12, doubled(batch(0, epoch=1))) == [ErrorCode.INVALID_RECORD]
+    assert not world.broker.transactions.transactions["payments"].partitions
+
+
+def test_producer_of_a_malformed_entry_is_not_verified(world):
+    assert produce(world, 12, doubled(batch(0, epoch=9)), batch(0, 1)) == [ErrorCode.INVALID_RECORD, 0]
+
+
+def test_producer_of_a_zstd_batch_in_an_old_version_is_not_verified(world):
+    plain = batch(0, epoch=9).records
+    zstd = PartitionProduceData(0, packed(plain, parse(plain), Codec.zstd)[0])
+    assert produce(world, 6, zstd, batch(0, 1)) == [ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, 0]

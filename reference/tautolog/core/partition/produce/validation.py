@@ -216,10 +216,11 @@ def reading(records: Buffer | None, config: LogConfig, now_ms: int) -> Steps[Che
     newest = yield from _newest_of_valid(body, plain, batch, config, now_ms)
     if isinstance(newest, InvalidBatch):
         return newest
-    if config.message_timestamp_type == "LogAppendTime":
-        if batch.attributes & LOG_APPEND_TIME:
-            return _named(ErrorCode.INVALID_TIMESTAMP, [(0, "Only brokers set the timestamp type LogAppendTime")])
-    elif newest != batch.max_timestamp or batch.attributes & LOG_APPEND_TIME:
+    claims_append_time = batch.attributes & LOG_APPEND_TIME
+    has_create_time = config.message_timestamp_type != "LogAppendTime"
+    if claims_append_time and (not has_create_time or batch.max_timestamp == NO_TIMESTAMP):
+        return _named(ErrorCode.INVALID_TIMESTAMP, [(0, "Only brokers set the timestamp type LogAppendTime")])
+    if has_create_time and (claims_append_time or newest != batch.max_timestamp):
         stamp(data, batch, newest, log_append_time=False)
     codec = config.codec
     if codec is not None and codec[0] != batch.compression:
