@@ -37,7 +37,7 @@ def is_excused(request, expected, actual, *later):
     history = [ScriptedExchange(request, 0, expected), *later]
     failing = [seen for seen in differences(request, expected, actual) if seen.kind != Kind.MINOR]
     assert failing
-    return all(entry_for(Case(seen, expected, actual, history)) for seen in failing)
+    return all(entry_for(Case(seen, expected or {}, actual, history)) for seen in failing)
 
 
 @pytest.mark.parametrize(
@@ -75,3 +75,14 @@ def test_waiting_fetch_may_see_any_partition_of_a_deleted_topic_go_first(deleted
     expected = response(partition(0, error="UNKNOWN_TOPIC_OR_PARTITION"), partition(1))
     actual = response(partition(0, [0]), partition(1, error=error))
     assert is_excused(fetch(), expected, actual, later) == is_allowed
+
+
+@pytest.mark.parametrize(("index", "is_allowed"), [(0, True), (1, False)])
+@pytest.mark.parametrize("is_reference_first", [False, True])
+def test_waiting_fetch_may_fail_early_or_late_only_for_a_deleted_offset(index, is_allowed, is_reference_first):
+    result = {"partition_index": index, "error_code": "NONE", "low_watermark": 1}
+    deleted = {"topics": [{"name": "~a", "partitions": [result]}]}
+    deletion = ScriptedExchange(Request("delete_records", 2, "admin", {}), 1, deleted)
+    failed = response(partition(0, error="OFFSET_OUT_OF_RANGE"), partition(1))
+    expected, actual = (failed, {"failure": "does not respond"}) if is_reference_first else (None, failed)
+    assert is_excused(fetch(), expected, actual, deletion) == is_allowed

@@ -6,8 +6,8 @@ from typing import Final
 
 from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
-from tautolog.testing.compare.allowed.log_history import topics_with_config, written_batches
-from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
+from tautolog.testing.compare.allowed.log_history import deleted_topics, log_start, topics_with_config, written_batches
+from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of
 from tautolog.testing.compare.sides.client import SILENT
 
 _OF_DELETED_TOPICS: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
@@ -102,10 +102,22 @@ def _deletion_ends_a_fetch(case: Case) -> bool:
     deletion = case.history[-1]
     if not case.is_at("fetch", "error_code") or deletion.request.api != "delete_topics":
         return False
-    deleted = {topic_of(topic) for topic in (deletion.expected or {})["responses"] if not errors_of(topic)}
     errors = {case.difference.expected, case.difference.actual} - {"NONE"}
     is_gone = not _OF_DELETED_TOPICS.isdisjoint(errors_of(case.actual))
-    return case.place[0] in deleted and is_gone and errors <= _OF_DELETED_TOPICS
+    return case.place[0] in deleted_topics(deletion) and is_gone and errors <= _OF_DELETED_TOPICS
+
+
+@allow(Status.LEGAL)
+def _deleted_position_of_a_waiting_fetch(case: Case) -> bool:
+    """If DeleteRecords passes the offset of a waiting fetch, that fetch may fail at any time until its timeout."""
+    if not case.is_at("fetch", "") or case.difference.path or case.history[-1].request is case.request:
+        return False
+    asked = partitions_of(case.request.values)
+    passed = {(topic, index) for topic, index, entry in asked if entry["fetch_offset"] < log_start(case, topic, index)}
+    ended = case.expected if case.difference.how == SILENT else case.actual
+    failed = {place[:2] for place in partitions_of(ended) if place[2]["error_code"] == "OFFSET_OUT_OF_RANGE"}
+    has_other_errors = errors_of(ended) - {"OFFSET_OUT_OF_RANGE"} - (errors_of(case.eventual) & _OF_DELETED_TOPICS)
+    return bool(passed) and failed == passed and not has_other_errors
 
 
 @allow(Status.LEGAL)

@@ -5,18 +5,25 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tautolog.testing.compare.allowed.entries import Case
-from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of
+from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
+from tautolog.testing.compare.script import ScriptedExchange
 
 
 def log_start(case: Case, topic: str, index: int) -> int:
     """The log start offset of a partition, after the DeleteRecords requests so far."""
-    starts: list[int] = [
-        result["low_watermark"]
-        for exchange in case.earlier("delete_records")
-        for *place, result in partitions_of(exchange.expected or {})
-        if place == [topic, index]
-    ]
-    return max([0, *starts])
+    start = 0
+    for exchange in case.earlier("delete_records", "delete_topics"):
+        if exchange.request.api == "delete_topics" and topic in deleted_topics(exchange):
+            start = 0
+        for *place, result in partitions_of(exchange.expected or {}):
+            if place == [topic, index]:
+                start = max(start, result["low_watermark"])
+    return start
+
+
+def deleted_topics(exchange: ScriptedExchange) -> set[str]:
+    """The topics that a DeleteTopics has deleted."""
+    return {topic_of(topic) for topic in (exchange.expected or {})["responses"] if not errors_of(topic)}
 
 
 def topics_with_config(case: Case, word: str) -> set[str]:

@@ -9,7 +9,6 @@ from tautolog.testing.compare.allowed.log_history import log_start, topics_with_
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.requests import find, partitions_of
 from tautolog.testing.compare.sides.batches import TOO_HIGH_MS
-from tautolog.testing.compare.sides.client import SILENT
 
 
 @allow(Status.LEGAL, ends_example=True)
@@ -99,11 +98,6 @@ def _stable_offset_below_the_start(case: Case) -> bool:
         places = [place[:2] for place in partitions_of(case.actual) if place[2] is theirs]
         return any(ours["last_stable_offset"] == log_start(case, *place) < ours["high_watermark"] for place in places)
     is_committed = case.request.values.get("isolation_level") == 1
-    if case.is_at("fetch", "", SILENT):  # it waits at that offset, which the reference has deleted
-        batches = find([other.request.values for other in case.earlier("produce")], "records")
-        asked = partitions_of(case.request.values)
-        is_deleted = any(0 <= entry["fetch_offset"] < log_start(case, topic, index) for topic, index, entry in asked)
-        return is_committed and is_deleted and any(batch.get("transactional") for batch in batches)
     return is_committed and any(
         timestamp == -1 and 0 <= theirs["offset"] < start == ours["offset"]
         for timestamp, _, start in _listed_offsets(case)
