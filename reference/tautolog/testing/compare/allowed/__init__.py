@@ -12,11 +12,13 @@ from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their e
     general,
     groups,
     groups_848,
+    leaves,
     member_epochs,
     offsets,
     reads,
     shares,
     transactions,
+    unused_groups,
 )
 from tautolog.testing.compare.allowed.entries import ALLOWED, Allowed, Case, Status, entry_for
 

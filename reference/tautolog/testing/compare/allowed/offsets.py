@@ -2,36 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.allowed.group_history import completed_joins, unused_moments
-from tautolog.testing.compare.requests import Values, errors_of, find
-from tautolog.testing.compare.script import outcome_of
+from tautolog.testing.compare.allowed.group_history import completed_joins
+from tautolog.testing.compare.requests import Request, errors_of, find
 
-
-@allow(Status.BEHAVIOUR, ends_example=True)
-def _group_of_a_refused_commit(case: Case) -> bool:
-    """In Apache Kafka, a group's first commit can create the group although it is refused."""
-    phantoms = set()
-    for exchange in case.history[:-1]:
-        request = exchange.request
-        errors = set(find(exchange.expected, "error_code"))
-        is_too_large = request.api == "offset_commit" and "OFFSET_METADATA_TOO_LARGE" in errors
-        if (is_too_large or request.api == "txn_offset_commit") and "NONE" not in errors:
-            phantoms.add(request.values["group_id"])
-    difference = case.difference
-    if case.is_at("list_groups", "groups", "has more items"):
-        extra = [group for group in difference.actual if group not in difference.expected]
-        return all(group["group_id"] in phantoms and not group["protocol_type"] for group in extra)
-    ours = difference.expected_entry
-    if (ours.get("group_id") or case.request.values.get("group_id")) not in phantoms:
-        return False
-    if case.request.api in {"share_group_heartbeat", "alter_share_group_offsets"}:
-        return bool(difference.actual == "GROUP_ID_NOT_FOUND")  # the id belongs to a group of another type
-    if case.request.api.endswith("offset_commit"):
-        return difference.expected in ("GROUP_ID_NOT_FOUND", "ILLEGAL_GENERATION") and (
-            difference.actual == "UNKNOWN_MEMBER_ID"
-        )
-    return ours.get("error_code") == "GROUP_ID_NOT_FOUND" or ours.get("group_state") == "Dead"
+_OF_PRODUCERS: Final = frozenset(
+    ["INVALID_PRODUCER_EPOCH", "INVALID_PRODUCER_ID_MAPPING", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE"]
+)
+_OF_MEMBERS: Final = frozenset(["FENCED_INSTANCE_ID", "UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"])
+_FIRST_STATIC_HEARTBEAT: Final = 3
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
@@ -40,37 +21,36 @@ def _subscription_of_a_returning_member(case: Case) -> bool:
     errors = {case.difference.expected, case.difference.actual}
     if not case.is_at("offset_delete", "partitions.error_code") or errors != {"NONE", "GROUP_SUBSCRIBED_TO_TOPIC"}:
         return False
-    joins = completed_joins(case)
-    first: dict[str, Values] = {}  # of each member in this generation
     has_returned = False
-    for join, joined in joins:
-        if joined["generation_id"] == joins[-1][1]["generation_id"]:
-            member = join.get("group_instance_id") or joined["member_id"]
-            has_returned |= member in first and not join["member_id"]
-            first.setdefault(member, join)
-    was_subscribed = case.place[0] in find(list(find(list(first.values()), "topics")), "name")
+    subscriptions: list[str] = []  # those with which the generation has begun
+    for join, joined in completed_joins(case):
+        if joined["members"] and not joined.get("skip_assignment"):
+            has_returned = False
+            subscriptions = list(find(joined["members"], "metadata"))
+        elif join.get("group_instance_id") and not join["member_id"]:
+            has_returned = True
+    # A member whose subscription is unreadable may read any topic.
+    was_subscribed = any(case.place[0] in subscription or not subscription for subscription in subscriptions)
     return has_returned and was_subscribed == (case.difference.actual != "NONE")
 
 
-@allow(Status.BEHAVIOUR)
+@allow(Status.LEGAL)
 def _stale_member_before_a_stale_producer(case: Case) -> bool:
-    """If both the member and the producer of a TxnOffsetCommit are stale, Apache Kafka 3 can name the member."""
-    if not case.is_at("txn_offset_commit", "error_code") or case.difference.expected != "INVALID_PRODUCER_EPOCH":
+    """If both the member and the producer of a TxnOffsetCommit are stale, a broker may name either."""
+    difference, values = case.difference, case.request.values
+    if not case.is_at("txn_offset_commit", "error_code"):
         return False
-    values = case.request.values
-    joins = completed_joins(case)
-    owners = {join.get("group_instance_id") or joined["member_id"]: joined["member_id"] for join, joined in joins}
-    departures = [other.request.values for other in case.earlier("leave_group") if outcome_of(other.expected) == "ok"]
-    is_current = (
-        values["member_id"] in set(owners.values()) - set(find(departures, "member_id"))
-        and (not values.get("group_instance_id") or owners.get(values["group_instance_id"]) == values["member_id"])
-        and values["generation_id_or_member_epoch"] == joins[-1][1]["generation_id"]
-    )
-    errors = ("FENCED_INSTANCE_ID", "UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION")
-    is_member = (
-        bool(values["member_id"] or values.get("group_instance_id")) or values["generation_id_or_member_epoch"] >= 0
-    )
-    return is_member and not is_current and case.difference.actual in errors
+    if difference.expected not in _OF_PRODUCERS or difference.actual not in _OF_MEMBERS:
+        return False
+    member = {
+        "member_id": values["member_id"],
+        "group_instance_id": values["group_instance_id"],
+        "generation_id": values["generation_id_or_member_epoch"],
+    }
+    if not member["member_id"] and not member["group_instance_id"] and member["generation_id"] < 0:
+        return False
+    heartbeat = Request("heartbeat", _FIRST_STATIC_HEARTBEAT, "admin", member | {"group_id": values["group_id"]})
+    return errors_of(case.response_to(heartbeat)) == {difference.actual}
 
 
 @allow(Status.BEHAVIOUR)
@@ -80,10 +60,7 @@ def _first_offset_fetch_at_another_broker(case: Case) -> bool:
     return is_empty and case.request.version == 1 and errors_of(case.expected) == {"NOT_COORDINATOR"}
 
 
-@allow(Status.BEHAVIOUR, ends_example=True)
+@allow(Status.BEHAVIOUR)
 def _commit_for_an_unknown_group(case: Case) -> bool:
-    """If a member commits for a group that does not exist, Apache Kafka 3 refuses that with other errors."""
-    if case.is_at("offset_commit", "error_code", "ILLEGAL_GENERATION instead of GROUP_ID_NOT_FOUND"):
-        return True
-    is_refused = case.is_at("txn_offset_commit", "error_code", "UNKNOWN_MEMBER_ID instead of ILLEGAL_GENERATION")
-    return is_refused and unused_moments(case, case.request.values["group_id"])[-1]
+    """If a member commits for a group that does not exist, Apache Kafka 3 returns ILLEGAL_GENERATION in all versions."""
+    return case.is_at("offset_commit", "error_code", "ILLEGAL_GENERATION instead of GROUP_ID_NOT_FOUND")

@@ -1,0 +1,107 @@
+"""The allowed differences in whether a group without members exists."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from tautolog.testing.compare.allowed.alternatives import Replacements, follows_from_any
+from tautolog.testing.compare.allowed.entries import Case, Status, allow
+from tautolog.testing.compare.allowed.group_history import differing_groups, unused_before
+from tautolog.testing.compare.requests import Request, find
+from tautolog.testing.compare.script import ScriptedExchange, outcome_of
+
+_BROKER: Final = "broker-itself"
+"""The client of a request that stands for what the broker may have done on its own."""
+_SESSION_TIMEOUT_MS: Final = 120_000
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _unused_group_is_removed(case: Case) -> bool:
+    """A broker may remove a group, and its pending member ids, whenever it has neither members nor offsets."""
+    return _holds_for_a_group(case, _removals)
+
+
+@allow(Status.BEHAVIOUR, ends_example=True)
+def _group_of_a_refused_commit(case: Case) -> bool:
+    """In Apache Kafka, a group's first commit can create the group although it is refused."""
+    return _holds_for_a_group(case, _creations)
+
+
+@allow(Status.BUG, ends_example=True)
+def _refused_join_hides_a_consumer_group(case: Case) -> bool:
+    """A JoinGroup with an unknown member id makes a consumer group without members vanish, and hides its offsets."""
+    return _holds_for_a_group(case, _losses)
+
+
+def _holds_for_a_group(case: Case, alternatives: Callable[[Case, str], Iterator[Replacements]]) -> bool:
+    return any(follows_from_any(case, alternatives(case, group)) for group in differing_groups(case))
+
+
+def _removals(case: Case, group: str) -> Iterator[Replacements]:
+    """A removal takes effect at the next request for the group, and a later one hides all earlier ones."""
+    if _has_acted(case, group):
+        return
+    naming = [
+        index
+        for index, exchange in enumerate(case.history)
+        if exchange.request is case.request or (exchange.request.is_change and _names(exchange.request, group))
+    ]
+    unused = unused_before(case, group)
+    for index in reversed(naming[1:]):  # before the first one, there was no group
+        if unused[index]:
+            yield {index: [_deletion(group), case.history[index].request]}
+
+
+def _creations(case: Case, group: str) -> Iterator[Replacements]:
+    """A JoinGroup without protocols is refused too, and creates an empty group in the reference."""
+    if _has_acted(case, group, "join_group"):
+        return
+    unused = unused_before(case, group)
+    for index, exchange in reversed(list(enumerate(case.history))):
+        if _is_refused_commit(exchange) and _names(exchange.request, group) and unused[index]:
+            values = {"group_id": group, "session_timeout_ms": _SESSION_TIMEOUT_MS, "member_id": "", "protocols": []}
+            yield {index: [Request("join_group", 0, _BROKER, values), exchange.request]}
+            return
+
+
+def _is_refused_commit(exchange: ScriptedExchange) -> bool:
+    """Apache Kafka creates the group before it checks the metadata, and version 3 before it checks the producer."""
+    errors = set(find(exchange.expected, "error_code"))
+    if "NONE" in errors:
+        return False
+    api = exchange.request.api
+    return api == "txn_offset_commit" or (api == "offset_commit" and "OFFSET_METADATA_TOO_LARGE" in errors)
+
+
+def _losses(case: Case, group: str) -> Iterator[Replacements]:
+    """The reference refuses the deletion if the group has members."""
+    if _has_acted(case, group):
+        return
+    is_consumer_group = False
+    for index, exchange in enumerate(case.history):
+        request, outcome = exchange.request, outcome_of(exchange.expected)
+        if not _names(request, group):
+            continue
+        if request.api == "consumer_group_heartbeat" and outcome == "ok":
+            is_consumer_group = True
+        elif request.api == "join_group" and any(find(exchange.expected, "leader")):
+            is_consumer_group = False
+        elif request.api == "join_group" and outcome == "UNKNOWN_MEMBER_ID" and is_consumer_group:
+            yield {index: [request, _deletion(group)]}
+            # Reads show the loss only after the coordinator's next write.
+            last = len(case.history) - 1
+            yield {last: [_deletion(group), case.history[last].request]}
+
+
+def _deletion(group: str) -> Request:
+    return Request("delete_groups", 0, _BROKER, {"groups_names": [group]})
+
+
+def _has_acted(case: Case, group: str, api: str = "delete_groups") -> bool:
+    """Whether the history is already an alternative of this kind. Otherwise the search would never end."""
+    return any(other.request.client == _BROKER and _names(other.request, group) for other in case.earlier(api))
+
+
+def _names(request: Request, group: str) -> bool:
+    return request.values.get("group_id") == group or group in request.values.get("groups_names", ())
