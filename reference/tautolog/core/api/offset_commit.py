@@ -88,12 +88,13 @@ def _commit(broker: Services, version: int, body: OffsetCommitRequest, asked: li
             result = OffsetCommitResponsePartition(part.partition_index)
             answer.partitions.append(result)
             metadata = part.committed_metadata or ""
-            if unchanged and (topic.topic_id, part.partition_index) in unchanged:
-                results.append(result)
-            elif refused and (topic.topic_id, part.partition_index) not in owned:
+            is_unchanged = unchanged and (topic.topic_id, part.partition_index) in unchanged
+            if refused and not is_unchanged and (topic.topic_id, part.partition_index) not in owned:
                 result.error_code = refused
             elif metadata in too_large:
                 result.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
+            elif is_unchanged:
+                results.append(result)
             else:
                 results.append(result)
                 commits[topic.name, part.partition_index] = CommittedOffset(

@@ -158,10 +158,10 @@ class ExclusiveGroup(EpochGroup):
         state = MemberState.STABLE if complete else MemberState.UNRELEASED_PARTITIONS
         return Assignment(self.assignment_epoch, current.epoch, state, {**kept, **free})
 
-    def can_get_more(self, member_id: str) -> bool:
-        """Return whether a partition that the member waits for is free now."""
+    def can_get_the_rest(self, member_id: str) -> bool:
+        """Return whether the member waits for partitions, and all of them are free now."""
         missing = self.targets.get(member_id, frozenset()) - self.assignments[member_id].assigned.keys()
-        return any(self._free(partition, member_id) for partition in missing)
+        return bool(missing) and all(self._free(partition, member_id) for partition in missing)
 
     def _free(self, partition: TopicIdPartition, member_id: str) -> bool:
         if Protection.KIP_848_WITHHOLD_UNRELEASED in self.without:

@@ -86,11 +86,15 @@ class HeartbeatSteps(ABC, Generic[G]):
         known = group.members.get(member_id)
         if member != known:  # `join` and `change_subscription` in the model
             group.set_member(member_id, member)
-        changed = member.wants() != (known or Subscription()).wants()
+        changed = self._needs_assignment(group, known or Subscription(), member)
         if not changed and group.group_id not in self._groups:
             group.set_epoch(group.epoch, group.topics_hash)  # a new group needs this record, even without a topic
         self.check_topics(group, changed=changed)
         self._assign(group)
+
+    def _needs_assignment(self, group: G, before: Subscription, member: Subscription) -> bool:  # noqa: ARG002  # subclasses use it
+        """Return whether a change of a member, which the group already has, needs another target assignment."""
+        return member.wants() != before.wants()
 
     def check_topics(self, group: G, *, changed: bool) -> None:
         """Increase the group epoch if the subscriptions have `changed`, or the topics themselves since the last call."""
@@ -140,15 +144,17 @@ class HeartbeatSteps(ABC, Generic[G]):
 
     # -- the end of a membership
 
-    def remove(self, group: G, member_id: str) -> ErrorCode:
-        """Remove a member. The others get its partitions with the next target assignment."""
-        group.remove(member_id)
+    def remove(self, group: G, *member_ids: str) -> ErrorCode:
+        """Remove members in one epoch. The others get their partitions with the next target assignment."""
+        for member_id in member_ids:
+            group.remove(member_id)
         error = self._write_removal(group)
         if error:
             self._undo(group)
         else:
             group.written()
-            self._forget(group.group_id, member_id)
+            for member_id in member_ids:
+                self._forget(group.group_id, member_id)
         return error
 
     def _write_removal(self, group: G) -> ErrorCode:

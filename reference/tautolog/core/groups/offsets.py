@@ -339,7 +339,10 @@ class Offsets:
         current = group.assignments.get(member_id or "")
         if current is None:
             return ErrorCode.UNKNOWN_MEMBER_ID
-        return ErrorCode.NONE if epoch == current.epoch else ErrorCode.STALE_MEMBER_EPOCH
+        if epoch == current.epoch:
+            return ErrorCode.NONE
+        is_classic = group.members[member_id or ""].classic is not None
+        return ErrorCode.ILLEGAL_GENERATION if is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def positions(self, group_id: str) -> Iterator[tuple[str, list[int]]]:
         """Yield the topics and partitions with committed offsets of a group, sorted."""

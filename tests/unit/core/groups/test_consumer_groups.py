@@ -547,3 +547,28 @@ def test_invalid_expression_does_not_keep_a_member_from_leaving():
     member.beat()
     assert member.request(member.epoch, member.owned, subscribed_topic_regex="(").error_code != 0
     assert member.request(-1, None, subscribed_topic_regex="(").error_code == 0
+
+
+def test_fenced_member_learns_that_before_its_expression_is_checked():
+    member = ConsumerMember(world_of(), "a", "t")
+    member.beat()
+    assert member.request(member.epoch + 1, subscribed_topic_regex="(").error_code == ErrorCode.FENCED_MEMBER_EPOCH
+
+
+def test_static_member_that_leaves_without_an_id_is_fenced_in_version_0():
+    world = world_of()
+    ConsumerMember(world, "a", "t", instance_id="i").beat()
+    body = ConsumerGroupHeartbeatRequest("g", "", -2, instance_id="i")
+    errors = [world.ask("consumer_group_heartbeat", version, body).error_code for version in (0, 1)]
+    assert errors == [ErrorCode.FENCED_INSTANCE_ID, ErrorCode.INVALID_REQUEST]
+
+
+def test_unchanged_position_with_too_much_metadata_is_refused():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    first.beat()
+    first.commit(5, 3)
+    settle(first, second)
+    topic = OffsetCommitRequestTopic("t", partitions=[OffsetCommitRequestPartition(3, 5, -1, "m" * 4097)])
+    response = world.ask("offset_commit", 9, OffsetCommitRequest("g", first.epoch, "a", topics=[topic]))
+    assert response.topics[0].partitions[0].error_code == ErrorCode.OFFSET_METADATA_TOO_LARGE

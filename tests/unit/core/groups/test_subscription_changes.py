@@ -39,6 +39,16 @@ def test_static_members_that_return_with_another_assignor_get_its_assignment():
     assert [member.indexes() for member in members] == [[2, 3], [0, 1]]
 
 
+def test_wish_for_an_assignor_starts_a_rebalance_only_if_the_assignor_changes():
+    world = world_of()
+    member = ConsumerMember(world, "a", "t")
+    member.beat()
+    assert member.request(member.epoch, server_assignor="uniform").member_epoch == member.epoch
+    assert ConsumerMember(world, "b", server_assignor="uniform").beat().member_epoch == member.epoch
+    ConsumerMember(world, "c", server_assignor="range").beat()
+    assert member.request(member.epoch, server_assignor="range").member_epoch == member.epoch + 1
+
+
 def test_static_member_returns_without_the_wishes_of_its_last_process():
     """A relative of KAFKA-19720: a client that has no regular expression and no assignor leaves these fields out."""
     world = world_of()
@@ -91,6 +101,8 @@ def test_classic_member_joins_again_only_for_a_new_target_assignment():
     classic.join()
     assert (classic.sync(), classic.beat()) == (0, 0)
     list(world.wait(1000))
+    assert classic.beat() == 0, "the heartbeats of the other member compute the assignment"
+    modern.beat()
     assert classic.beat() == ErrorCode.REBALANCE_IN_PROGRESS
     rebalance(classic, modern)
     assert len(classic.owned) == len(modern.owned) == 2

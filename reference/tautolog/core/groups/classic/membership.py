@@ -121,11 +121,15 @@ class Membership:
         error = ErrorCode.INVALID_GROUP_ID if not group_id else self._journal.check(group_id)
         if error:
             return LeaveGroupResponse(error_code=error)
-        results = [
-            MemberResponse(leaver.member_id, leaver.group_instance_id, self._leave(group_id, leaver))
-            for leaver in leavers
-        ]
         group = self._groups.of_type(ClassicGroup, group_id)
+        if (mixed := self._mixed(group_id)) is not None:
+            errors = self._classic_members.leave(mixed, leavers)
+        else:
+            errors = [self._leave(group_id, leaver) for leaver in leavers]
+        results = [
+            MemberResponse(leaver.member_id, leaver.group_instance_id, error)
+            for leaver, error in zip(leavers, errors, strict=True)
+        ]
         if group is not None and not all(result.error_code for result in results):
             self._rebalance_after_leaving(group)
         if version >= 3:
@@ -134,9 +138,6 @@ class Membership:
 
     def _leave(self, group_id: str, leaver: MemberIdentity) -> ErrorCode:
         member_id, instance_id = leaver.member_id, leaver.group_instance_id
-        mixed = self._mixed(group_id)
-        if mixed is not None:
-            return self._classic_members.leave(mixed, member_id, instance_id)
         group = self._groups.of_type(ClassicGroup, group_id)
         if group is None:
             return ErrorCode.UNKNOWN_MEMBER_ID

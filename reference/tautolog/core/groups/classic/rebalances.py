@@ -222,7 +222,8 @@ class Rebalances:
 
     def dismiss(self, member: ClassicGroupMember, error: ErrorCode) -> None:
         """Answer the waiting requests of a member with an error, and cancel its session timeout."""
-        member_id = member.member_id if error is ErrorCode.FENCED_INSTANCE_ID else ""
+        # After REBALANCE_IN_PROGRESS it is a member of the converted group, and may not know its id yet.
+        member_id = member.member_id if error in {ErrorCode.FENCED_INSTANCE_ID, ErrorCode.REBALANCE_IN_PROGRESS} else ""
         self.answer_join(member, join_refused(error, member_id))
         self.answer_sync(member, sync_refused(error))
         if member.session_timer is not None:

@@ -114,7 +114,7 @@ def can_downgrade(group: ConsumerGroup, config: BrokerConfig) -> bool:
     """Return whether all members use the classic protocol, and the group may become a classic group."""
     return (
         0 < len(group.members) <= config.get_int("group.max.size")
-        and all(member.classic is not None for member in group.members.values())
+        and group.has_only_classic_members()
         and _allowed(config, "downgrade")
     )
 

@@ -64,6 +64,10 @@ class ConsumerGroup(ExclusiveGroup):
         """Whether no member subscribes to a topic, or still has this partition of it."""
         return partition not in self.in_use and self._knows_its_topics() and not self.is_subscribed(topic)
 
+    def has_only_classic_members(self) -> bool:
+        """Whether no member uses the protocol of KIP-848."""
+        return all(member.classic is not None for member in self.members.values())
+
     def _knows_its_topics(self) -> bool:
         return self.patterns.keys() <= self.matches.keys()
 
@@ -86,6 +90,12 @@ class ConsumerGroup(ExclusiveGroup):
         """Return the known assignor that most members ask for. The default is the first one."""
         votes = [member.assignor for member in self.members.values()]
         return max(known, key=votes.count)
+
+    def has_changed_assignor(self, known: Sequence[str], old_vote: str | None, new_vote: str | None) -> bool:
+        """Return whether the group had another assignor before one of its members changed its vote."""
+        votes = [member.assignor for member in self.members.values()]
+        votes[votes.index(new_vote)] = old_vote
+        return max(known, key=votes.count) != self.assignor(known)
 
     # -- changes
 

@@ -20,7 +20,7 @@ from tautolog.core.groups.consumer.conversion import can_downgrade, downgraded, 
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.consumer.searches import PatternSearch
 from tautolog.core.groups.epoch_group import EpochGroup
-from tautolog.core.groups.epoch_member import Assignment, Subscription, by_topic
+from tautolog.core.groups.epoch_member import LEFT_FOR_A_MOMENT, Assignment, Subscription, by_topic
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
 from tautolog.core.groups.records import group_key, too_long
@@ -86,7 +86,8 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         """Raise `Refused` if a field is missing or invalid."""
         joins = body.member_epoch == JOINING
         wrong = invalid_identity(body)
-        if not body.member_id and (not joins or version >= _CLIENT_CHOOSES_ID):
+        needs_id = version >= _CLIENT_CHOOSES_ID or body.member_epoch not in {JOINING, LEFT_FOR_A_MOMENT}
+        if needs_id and not body.member_id:
             wrong = "the member id is empty"
         elif joins and (body.topic_partitions is None or body.topic_partitions):
             wrong = "a joining member must send an empty list of partitions"
@@ -100,8 +101,6 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         if body.server_assignor is not None and body.server_assignor not in known:
             text = f"The assignor {body.server_assignor} is not supported. Use one of: {', '.join(known)}."
             raise Refused(ErrorCode.UNSUPPORTED_ASSIGNOR, text)
-        if body.subscribed_topic_regex and body.member_epoch >= 0:  # nothing keeps a member from leaving
-            _check_pattern(body.subscribed_topic_regex)
         self._check_coordinator(body.group_id)
 
     def _beat(
@@ -113,6 +112,8 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         owned = None if body.topic_partitions is None else _partitions(body.topic_partitions)
         try:
             self._find_member(group, member_id, body, owned, self._config.get_int("group.consumer.max.size"))
+            if body.subscribed_topic_regex:
+                _check_pattern(body.subscribed_topic_regex)
             known = group.members.get(member_id, Subscription())
             member = _subscription(known, body, client_host, client_id)
             if member.pattern and self._checks_permissions:
@@ -168,6 +169,15 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
             return upgraded(group, self._metadata.image, self._config, self._runtime.without)
         except RecordsError:
             raise Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} uses the classic protocol.") from None
+
+    def _needs_assignment(self, group: ConsumerGroup, before: Subscription, member: Subscription) -> bool:
+        """A member's vote for an assignor counts only if the group gets another assignor."""
+        if (member.topics, member.pattern) != (before.topics, before.pattern):
+            return True
+        if member.assignor == before.assignor:
+            return False
+        known = self._config.get_list("group.consumer.assignors")
+        return group.has_changed_assignor(known, before.assignor, member.assignor)
 
     def check_topics(self, group: ConsumerGroup, *, changed: bool) -> None:
         """See `HeartbeatSteps.check_topics`. Also find the topics that match regular expressions.

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from statistics import multimode
-
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.allowed.group_history import completed_joins, heartbeats
+from tautolog.testing.compare.allowed.group_history import heartbeats
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.requests import errors_of, role_of
-from tautolog.testing.compare.script import ScriptedExchange, outcome_of
+from tautolog.testing.compare.requests import role_of
+from tautolog.testing.compare.script import outcome_of
 
 
 @allow(Status.LEGAL)
@@ -56,70 +54,6 @@ def _choice_of_the_assignor(case: Case) -> bool:
     }
     has_changed_its_id = len(instances) > len({instance[:2] for instance in instances})
     return len(members) > 1 and (has_changed_its_id or not is_defined)
-
-
-@allow(Status.BEHAVIOUR, ends_example=True)
-def _vote_for_the_same_assignor(case: Case) -> bool:
-    """In Apache Kafka, a member's new wish for an assignor raises the group epoch only if the assignor changes."""
-    difference = case.difference
-    if "consumer_group" not in case.request.api or difference.how != "is too low" or "epoch" not in difference.path:
-        return False
-    wishes: dict[str, str | None] = {}
-    changes = 0
-    for exchange in _of_its_group(case, "consumer_group_heartbeat"):
-        values, response = exchange.request.values, exchange.expected or {}
-        if outcome_of(response) != "ok":
-            continue
-        member_id, wish, winners = response["member_id"], values["server_assignor"], _winners(wishes)
-        if values["member_epoch"] == -1:
-            wishes.pop(member_id, None)
-        if values["member_epoch"] < 0 or (values["member_epoch"] > 0 and not wish):
-            continue
-        is_only_change = member_id in wishes or not values["subscribed_topic_names"]
-        is_new = wishes.get(member_id) != wish
-        wishes[member_id] = wish
-        changes += is_only_change and is_new and not winners.isdisjoint(_winners(wishes))
-    return bool(difference.expected - difference.actual <= changes)
-
-
-def _winners(wishes: dict[str, str | None]) -> set[str]:
-    """The assignors with the most votes. Without any vote, the group has the default one."""
-    return set(multimode(filter(None, wishes.values()))) or {"uniform"}
-
-
-def _of_its_group(case: Case, api: str) -> list[ScriptedExchange]:
-    """The earlier exchanges of an API for the group that has the difference."""
-    named = [case.request.values.get("group_id"), case.difference.expected_entry.get("group_id")]
-    groups = list(filter(None, named)) or case.request.values["group_ids"]
-    return [exchange for exchange in case.earlier(api) if exchange.request.values["group_id"] in groups]
-
-
-@allow(Status.BEHAVIOUR, ends_example=True)
-def _members_that_leave_together(case: Case) -> bool:
-    """Apache Kafka raises the epoch of a consumer group once for a LeaveGroup, and Tautolog for each of its members."""
-    difference = case.difference
-    if "consumer_group" not in case.request.api or difference.how != "is too low" or "epoch" not in difference.path:
-        return False
-    counts = [
-        sum(not errors_of(member) for member in (exchange.expected or {}).get("members", ()))
-        for exchange in _of_its_group(case, "leave_group")
-    ]
-    return bool(difference.expected - difference.actual == sum(count - 1 for count in counts if count))
-
-
-@allow(Status.BEHAVIOUR, ends_example=True)
-def _other_protocols_in_a_consumer_group(case: Case) -> bool:
-    """In a consumer group, Apache Kafka refuses a classic member that joins again with only other protocols."""
-    if not case.is_at("join_group", "error_code", "INCONSISTENT_GROUP_PROTOCOL instead of NONE"):
-        return False
-    values = case.request.values
-    own = [
-        {protocol["name"] for protocol in join["protocols"]}
-        for join, joined in completed_joins(case)
-        if joined["member_id"] == case.expected["member_id"]
-        or (values.get("group_instance_id") and join.get("group_instance_id") == values["group_instance_id"])
-    ]
-    return bool(heartbeats(case)) and own[-1].isdisjoint(own[-2])
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
