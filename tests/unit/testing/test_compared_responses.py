@@ -107,36 +107,6 @@ def test_waiting_fetch_may_end_between_the_partitions_of_a_write(has_waited, act
     assert {entry is not None for entry in entries} == {is_allowed}
 
 
-def offsets(indexes, **fields):
-    return {"topics": [{"name": "~a", "partitions": [{"partition_index": index} | fields for index in indexes]}]}
-
-
-@pytest.mark.parametrize(
-    ("commits", "is_allowed"),
-    [
-        ([("~tx-1", 0, "NONE"), ("~tx-1", 0, "INVALID_PRODUCER_EPOCH")], True),
-        ([("~tx-1", 0, "NONE")], False),
-        ([("~tx-1", 0, "NONE"), ("~tx-1", 1, "INVALID_PRODUCER_EPOCH")], False),
-        ([("~tx-1", 0, "NONE"), ("~tx-2", 0, "INVALID_PRODUCER_EPOCH")], False),
-        ([("~tx-1", 0, "NONE"), ("~tx-1", 0, "ILLEGAL_GENERATION")], False),
-        ([("~tx-1", 0, "NONE"), ("~tx-1", 0, "INVALID_PRODUCER_EPOCH"), ("~tx-1", 0, "NONE")], False),
-    ],
-)
-def test_lost_offset_is_listed_only_after_a_stale_commit_of_its_producer(commits, is_allowed):
-    history = [
-        ScriptedExchange(
-            Request("txn_offset_commit", 3, "transactional-1", {"group_id": "~simple", "transactional_id": owner}),
-            0,
-            offsets([index], error_code=error),
-        )
-        for owner, index, error in commits
-    ]
-    request = Request("offset_fetch", 6, "reader", {"group_id": "~simple"})
-    expected, actual = offsets([0], committed_offset=5), offsets([0], committed_offset=-1)
-    [difference] = differences(request, expected, actual)
-    assert (entry_for(Case(difference, expected, actual, history)) is not None) == is_allowed
-
-
 def test_member_that_does_not_wait_for_the_others_is_not_allowed():
     request = Request("join_group", 5, "classic-1", {"group_id": "~classic", "member_id": ""})
     joined = {"error_code": "NONE", "generation_id": 1, "leader": "classic-1#1"}

@@ -15,6 +15,8 @@ from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their e
     leaves,
     member_epochs,
     offsets,
+    pending_offsets,
+    producers,
     reads,
     shares,
     transactions,

@@ -1,93 +1,33 @@
-"""The allowed differences of producers and their transactions."""
+"""The allowed differences of the transaction coordinator, and of the writes that a broker verifies with it."""
 
 from __future__ import annotations
 
-from itertools import takewhile
-from typing import Final
-
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
-from tautolog.testing.compare.script import ScriptedExchange, outcome_of
-
-_FENCED: Final = frozenset(["PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"])
-_TEMPORARY: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
+from tautolog.testing.compare.allowed.transaction_history import FENCED, ends_transaction, is_retry, open_transaction
+from tautolog.testing.compare.requests import errors_of, find, partitions_of
+from tautolog.testing.compare.script import outcome_of
+from tautolog.testing.compare.sides.normal import OFFSETS_TOPIC
 
 
 @allow(Status.BUG, ends_example=True)
 def _fenced_producer_aborts_its_successor(case: Case) -> bool:
     """The InitProducerId of a fenced producer is refused, but aborts the open transaction of its successor."""
-    if case.is_at("init_producer_id", "error_code") and case.request.values.get("producer_epoch", -1) >= 0:
-        # The abort raises the epoch. So the retry of a late copy is fenced, and that of a future epoch is accepted.
-        errors = {case.difference.expected, case.difference.actual}
-        return errors - _FENCED == {"NONE"} and _open_epoch(case) not in {None, case.request.values["producer_epoch"]}
-    if case.request.api != "describe_transactions" or case.request.purpose != "barrier":
+    init = case.last_step
+    if init.api != "init_producer_id" or init.values.get("producer_epoch", -1) < 0:
         return False
-    init = next(exchange for exchange in reversed(case.history) if exchange.request.purpose == "step")
-    is_fenced = outcome_of(init.expected) in _FENCED
-    states = [state for side in (case.expected, case.actual) for state in find(side, "transaction_state")]
-    return init.request.api == "init_producer_id" and is_fenced and states == ["Ongoing", "CompleteAbort"]
-
-
-@allow(Status.BUG, ends_example=True)
-def _late_batch_blocks_the_next_one(case: Case) -> bool:
-    """After a late copy of a batch, the next transaction's right batch gets OUT_OF_ORDER_SEQUENCE_NUMBER."""
-    if not case.is_at("produce", "error_code", "OUT_OF_ORDER_SEQUENCE_NUMBER instead of NONE"):
+    if case.request.api == "describe_transactions":
+        states = list(find([case.expected, case.actual], "transaction_state"))
+        is_own = list(find(case.expected, "producer_id")) == [init.values["producer_id"]]
+        is_fenced = outcome_of(case.earlier("init_producer_id")[-1].expected) in FENCED
+        return is_own and is_fenced and states == ["Ongoing", "CompleteAbort"]
+    errors = (
+        {case.difference.expected, case.difference.actual} if case.is_at("init_producer_id", "error_code") else set()
+    )
+    if len(errors & FENCED) != 1 or "NONE" not in errors:
         return False
-    batches = [
-        (topic, index, entry["records"])
-        for topic, index, entry in partitions_of(case.request.values)
-        if index == case.difference.actual_entry["index"] and entry["records"].get("transactional")
-    ]
-    for topic, index, batch in batches:
-        written: set[tuple[int, int]] = set()
-        late: list[int] = []  # the sequence numbers that have come in vain since the last write
-        for exchange in case.earlier("produce")[:-1]:
-            refused = [place[:2] for place in partitions_of(exchange.expected or {}) if errors_of(place[2])]
-            for *place, entry in partitions_of(exchange.request.values):
-                earlier = entry["records"]
-                if place != [topic, index] or earlier.get("producer_id") != batch["producer_id"]:
-                    continue
-                if (topic, index) in refused or (earlier["producer_epoch"], earlier["base_sequence"]) in written:
-                    late.append(earlier["base_sequence"])
-                else:
-                    written.add((earlier["producer_epoch"], earlier["base_sequence"]))
-                    late.clear()
-        if late and min(late) < batch["base_sequence"]:
-            return True
-    return False
-
-
-@allow(Status.BUG, ends_example=True)
-def _stale_commit_drops_a_pending_offset(case: Case) -> bool:
-    """Apache Kafka 3 loses an offset of an open transaction if it refuses a stale TxnOffsetCommit for its partition."""
-    if case.request.api != "offset_fetch":
-        return False
-    pending: dict[tuple[str, str, int], str] = {}  # the transactional id of each
-    lost = set()
-    for exchange in case.earlier("txn_offset_commit", "offset_commit", "end_txn", "init_producer_id"):
-        values, response = exchange.request.values, exchange.expected or {}
-        if "group_id" not in values and outcome_of(response) == "ok" and not _is_retry(exchange, case):
-            pending = {place: owner for place, owner in pending.items() if owner != values["transactional_id"]}
-        for topic, index, result in partitions_of(response):
-            place = (values["group_id"], topic, index)
-            if not errors_of(result):
-                lost.discard(place)
-                if "transactional_id" in values:
-                    pending[place] = values["transactional_id"]
-            elif errors_of(result) & _FENCED and pending.get(place) == values["transactional_id"]:
-                lost.add(place)
-    ours, theirs = _offsets(case, case.expected), _offsets(case, case.actual)
-    differing = {place for place in ours.keys() | theirs.keys() if ours.get(place) != theirs.get(place)}
-    return bool(differing) and differing <= lost
-
-
-def _offsets(case: Case, response: Values) -> dict[tuple[str, str, int], Values]:
-    """The entries of an OffsetFetch, by their group, topic and partition."""
-    return {
-        (group.get("group_id") or case.request.values["group_id"], topic, index): result
-        for group in response.get("groups", [response])
-        for topic, index, result in partitions_of(group)
-    }
+    # The abort raises the epoch. So the retry of a late copy is fenced, and that of the next epoch is accepted.
+    lead = init.values["producer_epoch"] - open_transaction(case, init.values["producer_id"])["producer_epoch"]
+    return bool(lead == 1 if case.difference.actual == "NONE" else lead < 0)
 
 
 @allow(Status.BUG)
@@ -103,48 +43,49 @@ def _duration_of_no_transaction(case: Case) -> bool:
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _new_epoch_in_a_transaction(case: Case) -> bool:
     """Apache Kafka 3 fences a producer that asks for a new epoch while its transaction is open."""
-    if not case.is_at("init_producer_id", "error_code") or case.difference.expected != "NONE":
+    if not case.is_at("init_producer_id", "error_code", *(f"{error} instead of NONE" for error in FENCED)):
         return False
-    return case.difference.actual in _FENCED and _open_epoch(case) == case.request.values.get("producer_epoch", -1)
+    values = case.request.values
+    return bool(open_transaction(case, values["producer_id"])["producer_epoch"] == values["producer_epoch"])
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _future_epoch_in_a_transaction(case: Case) -> bool:
     """Apache Kafka 3 does not verify a write with a future epoch if its producer's transaction is open there."""
-    first_with_transactions_2 = {"produce": 12, "txn_offset_commit": 5}.get(case.request.api, 0)
-    if case.request.version >= first_with_transactions_2 or case.difference.expected != "INVALID_PRODUCER_EPOCH":
+    request = case.request
+    first_with_transactions_2 = {"produce": 12, "txn_offset_commit": 5}.get(request.api, 0)
+    is_unverified = case.difference.expected in ("INVALID_PRODUCER_EPOCH", "INVALID_PRODUCER_ID_MAPPING")
+    if request.version >= first_with_transactions_2 or not is_unverified:
         return False
-    values, epoch = case.request.values, _open_epoch(case)
-    writes = list(find(values, "records")) or [values]
-    return epoch is not None and any(write.get("producer_epoch", -1) > epoch for write in writes)
-
-
-@allow(Status.BUG, ends_example=True)
-def _batch_overtakes_a_refused_one(case: Case) -> bool:
-    """A producer's second batch can overtake its first one, which was refused with a temporary error (KAFKA-15591)."""
-    if not case.is_at("produce", "error_code", "NONE instead of OUT_OF_ORDER_SEQUENCE_NUMBER"):
-        return False
-    batch = {place[:2]: place[2]["records"] for place in partitions_of(case.request.values)}[case.place]
-    is_overtaken = False
-    for exchange in case.earlier("produce")[:-1]:
-        errors = {place[:2]: place[2]["error_code"] for place in partitions_of(exchange.expected or {})}
-        for topic, index, entry in partitions_of(exchange.request.values):
-            earlier = entry["records"]
-            is_own = all(earlier.get(field) == batch[field] for field in ("producer_id", "producer_epoch"))
-            if (topic, index) != case.place or not is_own:
-                continue
-            if errors.get(case.place) == "NONE":
-                is_overtaken = False
-            elif errors.get(case.place) in _TEMPORARY:
-                is_overtaken |= earlier["base_sequence"] < batch["base_sequence"]
-    return is_overtaken
+    write = request.values
+    topic, index = OFFSETS_TOPIC, None
+    if request.api == "produce":
+        topic, index = case.place
+        write = next(place[2]["records"] for place in partitions_of(request.values) if place[:2] == case.place)
+    state = open_transaction(case, write["producer_id"])
+    added = [entry.get("partitions", [None]) for entry in state["topics"] if entry["topic"] == topic]
+    return bool(write["producer_epoch"] > state["producer_epoch"]) and index in added[0]
 
 
 @allow(Status.LEGAL, ends_example=True)
-def _wrong_id_in_an_open_transaction(case: Case) -> bool:
-    """A broker may check the transactional id of each TxnOffsetCommit, or only of the first one in a partition."""
-    is_refused = case.is_at("txn_offset_commit", "error_code", "INVALID_PRODUCER_ID_MAPPING instead of NONE")
-    return is_refused and "transactional_id" in case.request.unusual
+def _verification_of_each_commit(case: Case) -> bool:
+    """A broker may verify each TxnOffsetCommit, or only the first one in a partition, which several groups can share."""
+    values, difference = case.request.values, case.difference
+    if not case.is_at("txn_offset_commit", "error_code"):
+        return False
+    if difference.actual == "INVALID_PRODUCER_ID_MAPPING":
+        return difference.expected == "NONE" and "transactional_id" in case.request.unusual
+    if difference.actual not in {"INVALID_TXN_STATE", "TRANSACTION_ABORTABLE"} or case.request.version >= 5:
+        return False
+    added: set[str] = set()  # the reference has all groups in one partition
+    for exchange in case.earlier("add_offsets_to_txn", "end_txn", "init_producer_id"):
+        if exchange.request.values["transactional_id"] != values["transactional_id"]:
+            continue
+        if ends_transaction(exchange, case):
+            added.clear()
+        elif exchange.request.api == "add_offsets_to_txn" and not errors_of(exchange.expected):
+            added.add(exchange.request.values["group_id"])
+    return bool(added) and values["group_id"] not in added
 
 
 @allow(Status.BEHAVIOUR)
@@ -182,84 +123,26 @@ def _late_init_forgets_the_outcome(case: Case) -> bool:
         if exchange.request.values["transactional_id"] == name and exchange.request is not case.request
         if outcome_of(exchange.expected) == "ok"
     ]
-    return is_forgotten and changes[-1].request.api == "init_producer_id" and _is_retry(changes[-1], case)
+    return is_forgotten and changes[-1].request.api == "init_producer_id" and is_retry(changes[-1], case)
 
 
-@allow(Status.BEHAVIOUR)
-def _records_before_the_first_sequence(case: Case) -> bool:
-    """If a transactional batch is invalid, Apache Kafka can name that before a wrong epoch or first sequence number."""
-    faults = ("INVALID_RECORD", "INVALID_TIMESTAMP", "MESSAGE_TOO_LARGE", "CORRUPT_MESSAGE")
-    ours = "OUT_OF_ORDER_SEQUENCE_NUMBER" if case.request.version >= 12 else "INVALID_PRODUCER_EPOCH"
-    hows = [f"{fault} instead of {ours}" for fault in faults]
-    return case.is_at("produce", "error_code", *hows) and case.request.values["transactional_id"] is not None
-
-
-@allow(Status.BEHAVIOUR)
-def _batches_of_several_producers(case: Case) -> bool:
-    """If the transactional batches of a request differ in their producer or epoch, Apache Kafka refuses all batches."""
-    if not case.is_at("produce", "error_code") or case.difference.actual != "INVALID_PRODUCER_ID_MAPPING":
+@allow(Status.BUG, ends_example=True)
+def _marker_after_a_future_epoch(case: Case) -> bool:
+    """If a producer writes outside its transaction with a future epoch, Apache Kafka may never end that transaction."""
+    end = case.last_step
+    is_effect = case.request.purpose == "barrier" or case.difference.actual == "CONCURRENT_TRANSACTIONS"
+    if end.api not in {"end_txn", "init_producer_id"} or not is_effect:
         return False
-    batches = [batch for batch in find(case.request.values, "records") if batch.get("transactional")]
-    return len({(batch["producer_id"], batch["producer_epoch"]) for batch in batches}) > 1
-
-
-@allow(Status.BEHAVIOUR)
-def _replaced_offset_stays_unstable(case: Case) -> bool:
-    """In Apache Kafka, an offset is unstable until its transaction ends, even if a plain commit has replaced it."""
-    if not case.is_at("offset_fetch", "error_code", "UNSTABLE_OFFSET_COMMIT instead of NONE"):
-        return False
-    pending: dict[str, set[tuple[str, str, int]]] = {}
-    for exchange in case.earlier("txn_offset_commit", "end_txn", "init_producer_id"):
-        values = exchange.request.values
-        if exchange.request.api == "txn_offset_commit":
-            pending.setdefault(values["transactional_id"], set()).update(
-                (values["group_id"], topic, index)
-                for topic, index, result in partitions_of(exchange.expected or {})
-                if not errors_of(result)
-            )
-        elif outcome_of(exchange.expected) == "ok" and not _is_retry(exchange, case):
-            pending.pop(values["transactional_id"], None)
-    unstable = {
-        place for place, result in _offsets(case, case.actual).items() if result is case.difference.actual_entry
-    }
-    return bool(case.request.values["require_stable"]) and any(unstable <= places for places in pending.values())
-
-
-def _open_epoch(case: Case) -> int | None:
-    """The epoch of the open transaction that the request's transactional id had before the request, if it had one."""
-    epoch, is_open = None, False
-    for exchange in case.history[:-1]:
-        request = exchange.request
-        if request.values.get("transactional_id") != case.request.values["transactional_id"]:
-            continue
-        if request.api not in {"init_producer_id", "end_txn"}:
-            is_open |= epoch in find(request.values, "producer_epoch") or request.api == "produce"
-        elif exchange.expected and not errors_of(exchange.expected):
-            following = exchange.expected.get("producer_epoch", epoch)
-            is_open &= following == epoch and "producer_epoch" in exchange.expected  # a retry ends nothing
-            epoch = following
-    return epoch if is_open else None
-
-
-def _is_retry(exchange: ScriptedExchange, case: Case) -> bool:
-    """Whether an earlier InitProducerId or EndTxn has returned the same producer id and epoch."""
-    earlier = takewhile(lambda other: other is not exchange, case.earlier("end_txn", "init_producer_id"))
-    return "producer_epoch" in (exchange.expected or {}) and any(
-        other.expected == exchange.expected for other in earlier
-    )
-
-
-@allow(Status.LEGAL)
-def _pending_offset_of_a_deleted_topic(case: Case) -> bool:
-    """The deletion of a topic may also drop its offsets in open transactions, so that they are no longer unstable."""
-    if not case.is_at("offset_fetch", "error_code", "NONE instead of UNSTABLE_OFFSET_COMMIT"):
-        return False
-    topic, index = case.place
-    is_deleted = False
-    for exchange in case.earlier("delete_topics", "txn_offset_commit"):
-        response = exchange.expected or {}
-        if exchange.request.api == "delete_topics":
-            is_deleted |= any(topic_of(result) == topic and not errors_of(result) for result in response["responses"])
-        elif any(place[:2] == (topic, index) and not errors_of(place[2]) for place in partitions_of(response)):
-            is_deleted = False
-    return is_deleted
+    # Where a marker has the partition's epoch already, Apache Kafka writes it, and the reference takes it for a retry.
+    epochs: dict[str, int] = {}
+    for exchange in case.earlier("init_producer_id", "end_txn", "produce"):
+        values, response = exchange.request.values, exchange.expected or {}
+        if values.get("transactional_id") == end.values["transactional_id"] and "producer_epoch" in response:
+            epochs[response["producer_id"]] = response["producer_epoch"]
+        accepted = [place[:2] for place in partitions_of(response) if not errors_of(place[2])]
+        for topic, index, entry in partitions_of(values):
+            batch = entry["records"]
+            is_own = (topic, index) in accepted and batch.get("producer_id") in epochs
+            if is_own and not batch["transactional"] and batch["producer_epoch"] > epochs[batch["producer_id"]]:
+                return True
+    return False
