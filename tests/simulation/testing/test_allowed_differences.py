@@ -4,6 +4,7 @@ from collections import Counter
 from copy import deepcopy
 from random import Random
 
+import attrs
 import pytest
 
 from support.sizes import FIRST_SEED, size
@@ -112,3 +113,46 @@ def test_write_with_a_wrong_id_may_get_the_error_of_a_fenced_producer_only_if_it
     actual["responses"][0]["partition_responses"][0]["error_code"] = error.name
     [entry] = entries_for(script, len(script.exchanges) - 1, actual).values()
     assert (entry is not None) == is_allowed
+
+
+def two_partitions(api, client, **values):
+    """The plain request for the partitions 0 and 1."""
+    steps = [DrawnStep("create_topics", "founder", {}), DrawnStep(api, client, {})]
+    request = BrokerComparison(Reference()).rehearse(steps).requests()[-1]
+    [topic] = request.values.get("topics") or request.values["topic_data"]
+    partitions = topic.get("partitions") or topic["partition_data"]
+    partitions.append(partitions[0] | {"partition" if api == "fetch" else "index": 1})
+    return attrs.evolve(request, values=request.values | values)
+
+
+def fetched(*steps):
+    script = BrokerComparison(Reference()).rehearse([DrawnStep("create_topics", "founder", {}), *steps])
+    index = max(index for index, exchange in enumerate(script.exchanges) if exchange.request.api == "fetch")
+    return script, index, script.exchanges[index].expected
+
+
+def with_partitions(response, *partitions):
+    return response | {"responses": [response["responses"][0] | {"partitions": list(partitions)}]}
+
+
+@pytest.mark.parametrize("is_deletion", [False, True])
+def test_waiting_fetch_may_show_each_partition_before_or_after_the_change_that_ends_it(is_deletion):
+    write = two_partitions("produce", "plain")
+    earlier, change = ([write], DrawnStep("delete_topics", "admin", {})) if is_deletion else ([], write)
+    read = two_partitions("fetch", "reader")
+    script, index, response = fetched(
+        *earlier, two_partitions("fetch", "waiter", min_bytes=1 + 999 * is_deletion), change
+    )
+    before = fetched(*earlier, read)[2]["responses"][0]["partitions"]
+    after = fetched(*earlier, change, read)[2]["responses"][0]["partitions"]
+
+    def is_excused(*partitions):
+        return all(entries_for(script, index, with_partitions(response, *partitions)).values())
+
+    assert is_excused(before[0], after[1])
+    assert is_excused(after[0], before[1])
+    if is_deletion:
+        assert not is_excused(before[0] | {"error_code": "OFFSET_OUT_OF_RANGE"}, after[1])
+    else:
+        assert not is_excused(*before)
+        assert not is_excused(after[0] | {"records": []}, after[1])

@@ -73,40 +73,6 @@ def test_allowed_difference_hides_no_defect_in_the_same_field(isolation, positio
     assert (entry_for(Case(difference, fetched(), actual, [])) is not None) == is_allowed
 
 
-def two_partitions(*ends):
-    partitions = [
-        fetched(offsets=range(count))["responses"][0]["partitions"][0]
-        | {"partition_index": index, "high_watermark": end, "last_stable_offset": end}
-        for index, (count, end) in enumerate(ends)
-    ]
-    return {"responses": [{"topic": "~a", "partitions": partitions}]}
-
-
-@pytest.mark.parametrize(
-    ("has_waited", "actual", "is_allowed"),
-    [
-        (True, two_partitions((2, 2), (0, 0)), True),
-        (False, two_partitions((2, 2), (0, 0)), False),
-        (True, two_partitions((2, 2), (0, 2)), False),
-        (True, two_partitions((2, 2), (1, 1)), False),
-        (True, two_partitions((0, 0), (0, 0)), False),
-    ],
-)
-@pytest.mark.parametrize("is_reference_behind", [False, True])
-def test_waiting_fetch_may_end_between_the_partitions_of_a_write(has_waited, actual, is_allowed, is_reference_behind):
-    partitions = [{"partition": index, "fetch_offset": 0, "partition_max_bytes": 2**20} for index in (0, 1)]
-    values = {"isolation_level": 0, "max_bytes": 2**20, "topics": [{"topic": "~a", "partitions": partitions}]}
-    request = Request("fetch", 11, "waiter", values)
-    expected = two_partitions((2, 2), (2, 2))
-    if is_reference_behind:
-        expected, actual = actual, expected
-    history = [ScriptedExchange(request, 0, expected), ScriptedExchange(WRITE, 1, {})]
-    if not has_waited:
-        history.reverse()
-    entries = [entry_for(Case(seen, expected, actual, history)) for seen in differences(request, expected, actual)]
-    assert {entry is not None for entry in entries} == {is_allowed}
-
-
 def test_member_that_does_not_wait_for_the_others_is_not_allowed():
     request = Request("join_group", 5, "classic-1", {"group_id": "~classic", "member_id": ""})
     joined = {"error_code": "NONE", "generation_id": 1, "leader": "classic-1#1"}

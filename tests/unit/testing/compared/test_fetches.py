@@ -60,23 +60,6 @@ def test_fetch_may_end_elsewhere_only_at_a_limit_and_without_a_gap(request_, act
     assert is_excused(request_, expected, response(*actual)) == is_allowed
 
 
-@pytest.mark.parametrize(
-    ("deleted", "error", "is_allowed"),
-    [
-        ("~a", "UNKNOWN_TOPIC_OR_PARTITION", True),
-        ("~b", "UNKNOWN_TOPIC_OR_PARTITION", False),
-        ("~a", "OFFSET_OUT_OF_RANGE", False),
-        ("~a", "NONE", False),
-    ],
-)
-def test_waiting_fetch_may_see_any_partition_of_a_deleted_topic_go_first(deleted, error, is_allowed):
-    deletion = Request("delete_topics", 5, "admin", {"topic_names": [deleted]})
-    later = ScriptedExchange(deletion, 1, {"responses": [{"name": deleted, "error_code": "NONE"}]})
-    expected = response(partition(0, error="UNKNOWN_TOPIC_OR_PARTITION"), partition(1))
-    actual = response(partition(0, [0]), partition(1, error=error))
-    assert is_excused(fetch(), expected, actual, later) == is_allowed
-
-
 @pytest.mark.parametrize(("index", "is_allowed"), [(0, True), (1, False)])
 @pytest.mark.parametrize("is_reference_first", [False, True])
 def test_waiting_fetch_may_fail_early_or_late_only_for_a_deleted_offset(index, is_allowed, is_reference_first):

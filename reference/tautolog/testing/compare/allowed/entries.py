@@ -49,6 +49,15 @@ class Case(NamedTuple):
         return steps[-1]
 
     @property
+    def later_requests(self) -> list[Request]:
+        """The requests that were sent while this one waited, without the barriers."""
+        return [other.request for other in self.history[self._position + 1 :] if other.request.purpose != "barrier"]
+
+    @property
+    def _position(self) -> int:
+        return max(index for index, other in enumerate(self.history) if other.request is self.request)
+
+    @property
     def place(self) -> tuple[str, int]:
         """The topic and the index of the partition that has the differing field. Raises `LookupError` if none has."""
         parts = self.actual.get("groups", [self.actual])
@@ -71,8 +80,7 @@ class Case(NamedTuple):
         It is empty if that request waits. This repeats the example, so ask only after all cheaper conditions.
         """
         assert self.offer is not None
-        position = max(index for index, other in enumerate(self.history) if other.request is self.request)
-        before = [other.request for other in self.history[:position] if other.request.purpose != "barrier"]
+        before = [other.request for other in self.history[: self._position] if other.request.purpose != "barrier"]
         exchanges = reversed(rehearse(self.offer, [*before, *requests]).exchanges)
         return next((other.expected for other in exchanges if other.request is requests[-1]), None) or {}
 

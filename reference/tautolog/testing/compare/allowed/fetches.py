@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
+import attrs
+
 from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
-from tautolog.testing.compare.allowed.log_history import deleted_topics, log_start, topics_with_config, written_batches
+from tautolog.testing.compare.allowed.log_history import log_start, topics_with_config, written_batches
+from tautolog.testing.compare.differences import reactions_to
 from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of
 from tautolog.testing.compare.sides.client import SILENT
 
 _OF_DELETED_TOPICS: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
+_CHANGING: Final = ("error_code", "high_watermark", "last_stable_offset", "records", "aborted_transactions")
 _MEGABYTE: Final = 2**20
 """Only a record of this size brings a partition near a limit of this size."""
 
@@ -97,14 +101,25 @@ def _may_end_elsewhere(case: Case, ours: Values | None, theirs: Values | None) -
 
 
 @allow(Status.LEGAL)
-def _deletion_ends_a_fetch(case: Case) -> bool:
-    """A waiting fetch may end when the first partition of a deleted topic is gone, and still serve the others."""
-    deletion = case.history[-1]
-    if not case.is_at("fetch", "error_code") or deletion.request.api != "delete_topics":
+def _fetch_ends_during_a_change(case: Case) -> bool:
+    """A write, a marker or a deletion may end a waiting fetch when it has reached only some of its partitions."""
+    difference = case.difference
+    field = difference.path.removeprefix("responses.partitions.")
+    if case.request.api != "fetch" or field not in _CHANGING or case.last_step is case.request:
         return False
-    errors = {case.difference.expected, case.difference.actual} - {"NONE"}
-    is_gone = not _OF_DELETED_TOPICS.isdisjoint(errors_of(case.actual))
-    return case.place[0] in deleted_topics(deletion) and is_gone and errors <= _OF_DELETED_TOPICS
+    if not any(find(case.actual, "records")) and not errors_of(case.actual):
+        return False  # nothing has ended the wait
+    *earlier, change = case.later_requests
+    read = attrs.evolve(case.request, values=case.request.values | {"max_wait_ms": 0})
+    end = "last_stable_offset" if case.request.values["isolation_level"] else "high_watermark"
+    theirs = difference.actual_entry
+    for requests in (earlier, [*earlier, change]):
+        ours = {place[:2]: place[2] for place in partitions_of(case.response_to(*requests, read))}[case.place]
+        if field == "error_code" and reactions_to(errors_of(ours)) != reactions_to(errors_of(theirs)):
+            continue
+        if all(ours[name] == theirs[name] for name in (field, end) if name != "error_code"):
+            return True
+    return False
 
 
 @allow(Status.LEGAL)
@@ -118,28 +133,6 @@ def _deleted_position_of_a_waiting_fetch(case: Case) -> bool:
     failed = {place[:2] for place in partitions_of(ended) if place[2]["error_code"] == "OFFSET_OUT_OF_RANGE"}
     has_other_errors = errors_of(ended) - {"OFFSET_OUT_OF_RANGE"} - (errors_of(case.eventual) & _OF_DELETED_TOPICS)
     return bool(passed) and failed == passed and not has_other_errors
-
-
-@allow(Status.LEGAL)
-def _first_partition_ends_a_fetch(case: Case) -> bool:
-    """A waiting fetch may end when a write has reached one of its partitions, and not yet the others."""
-    difference = case.difference
-    fields = ("high_watermark", "last_stable_offset", "records", "aborted_transactions")
-    if not any(case.is_at("fetch", field) for field in fields):
-        return False
-    if difference.how in {"is too low", "lacks items"}:
-        earlier, entry = case.actual, difference.actual_entry
-    elif difference.how in {"is too high", "has more items"}:  # the reference has ended so
-        earlier, entry = case.expected, difference.expected_entry
-    else:
-        return False
-    has_ended = any(find(earlier, "records")) or errors_of(earlier) == {"OFFSET_OUT_OF_RANGE"}
-    if case.last_step.api not in {"produce", "end_txn", "init_producer_id"} or not has_ended:
-        return False
-    values = case.request.values
-    offsets = {(topic, index): asked["fetch_offset"] for topic, index, asked in partitions_of(values)}
-    end = "last_stable_offset" if values["isolation_level"] else "high_watermark"
-    return not entry["records"] and bool(entry[end] <= offsets[case.place])
 
 
 @allow(Status.LEGAL)
