@@ -105,3 +105,11 @@ def test_classic_member_fetches_offsets_with_a_wrong_generation(world):
     _, classic = mixed(world)
     body = OffsetFetchRequest(groups=[OffsetFetchRequestGroup("g", classic.member_id, classic.generation - 1)])
     assert world.ask("offset_fetch", 9, body).groups[0].error_code == ErrorCode.ILLEGAL_GENERATION
+
+
+def test_only_a_static_member_converts_its_group_by_joining_with_the_classic_protocol(world):
+    ConsumerMember(world, "a", "t").beat()
+    classic = ClassicMember(world, "t")
+    classic.member_id = "a"
+    assert classic.join().error_code == 0
+    assert described(world).members[0].member_type == 0

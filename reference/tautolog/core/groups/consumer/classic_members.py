@@ -74,7 +74,7 @@ class ClassicMembers:
         except Refused as refused:
             return join_refused(refused.error)
         self._heartbeats.steps.expect(group.group_id, member_id, member.rebalance_timeout_ms)
-        if can_downgrade(group, self._config):
+        if holder is not None and can_downgrade(group, self._config):
             self._heartbeats.downgrade(group)  # if this cannot be written, the member works in the consumer group
         return JoinGroupResponse(
             generation_id=current.epoch, protocol_type=CONSUMER, protocol_name=name, member_id=member_id
