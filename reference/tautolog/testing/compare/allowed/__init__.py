@@ -8,6 +8,7 @@ Kafka they also replay recorded responses, in which the reference must still dif
 from __future__ import annotations
 
 from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their entries
+    assignments,
     fetches,
     general,
     groups,

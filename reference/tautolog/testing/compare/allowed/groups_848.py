@@ -1,78 +1,142 @@
-"""The allowed differences of the groups in which the broker assigns the partitions (KIP-848)."""
+"""The allowed differences of joining a consumer group (KIP-848), and of changing the protocol of a group."""
 
 from __future__ import annotations
 
-from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.allowed.group_history import heartbeats
-from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.requests import role_of
-from tautolog.testing.compare.script import outcome_of
+from typing import Final
 
+from tautolog.testing.compare.allowed.consumer_state import description, epochs_in, memberships
+from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
+from tautolog.testing.compare.allowed.group_history import differing_groups
+from tautolog.testing.compare.differences import EARLY
+from tautolog.testing.compare.requests import Values, errors_of, find
+from tautolog.testing.compare.script import ScriptedExchange, outcome_of
 
-@allow(Status.LEGAL)
-def _repeated_assignment(case: Case) -> bool:
-    """A heartbeat may repeat an assignment that has not changed."""
-    difference = case.difference
-    if not case.request.api.endswith("group_heartbeat") or difference.path != "assignment":
-        return False
-    before = [
-        exchange.expected["assignment"]
-        for exchange in case.earlier(case.request.api)
-        if exchange.request.client == case.request.client
-        and exchange.expected is not case.expected
-        and (exchange.expected or {}).get("assignment")
-        and exchange.expected is not None
-    ]
-    is_joining = case.request.values["member_epoch"] == 0
-    return not is_joining and before[-1:] == [difference.expected or difference.actual]
+_REFUSED_CONVERSIONS: Final = ("GROUP_ID_NOT_FOUND", "INVALID_REGULAR_EXPRESSION")
+_OF_A_REBALANCE: Final = {
+    "join_group": ("generation_id", "leader", "members", "skip_assignment"),
+    "describe_groups": (
+        *("groups.group_state", "groups.protocol_data"),
+        *("groups.members.member_metadata", "groups.members.member_assignment"),
+    ),
+    "list_groups": ("groups.group_state",),
+}
+"""The fields that show whether a classic group rebalances."""
 
 
 @allow(Status.LEGAL, ends_example=True)
-def _choice_of_the_assignor(case: Case) -> bool:
-    """Only the assignor `range` defines which of several members gets a partition, by the ids that they have chosen."""
-    difference = case.difference
-    is_about_assignment = "assignment" in difference.path or difference.path.endswith(("member_epoch", "group_state"))
-    if difference.kind != Kind.WRONG_DATA or not is_about_assignment:
+def _epoch_of_a_join(case: Case) -> bool:
+    """A join that replaces a member or converts its group may begin a new epoch or not. The epoch only must not fall."""
+    values = case.request.values
+    if not case.is_at("consumer_group_heartbeat", "member_epoch") or values["member_epoch"] != 0:
         return False
-    joins = [
-        exchange.request for exchange in case.earlier("consumer_group_heartbeat", "share_group_heartbeat", "join_group")
-    ]
-    is_share = "share" in case.request.api
-    joins = [request for request in joins if (role_of(request.client) == "share") == is_share]
-    groups = {request.values["group_id"] for request in joins if request.api != "join_group"}
-    joins = [request for request in joins if request.values["group_id"] in groups]
-    is_defined = all(
-        request.values["member_id"] and request.values.get("server_assignor") == "range"
-        for request in joins
-        if request.values.get("member_epoch", 0) == 0
-    )
-    members = {(request.client, request.values["member_id"]) for request in joins}
-    instances = {
-        (request.client, request.values["member_id"], request.values.get("instance_id"))
-        for request in joins
-        if request.values.get("member_epoch") == 0 or request.values.get("instance_id")
-    }
-    has_changed_its_id = len(instances) > len({instance[:2] for instance in instances})
-    return len(members) > 1 and (has_changed_its_id or not is_defined)
+    earlier = memberships(case, values["group_id"])[:-1]
+    if case.difference.actual < min(max([1, *epochs_in(earlier)]), case.difference.expected):
+        return False
+    group = description(case, values["group_id"])
+    if not group:
+        return any(exchange.request.api == "join_group" for exchange in earlier)
+    own_ids = {values["member_id"], values["instance_id"]} - {None}
+    return not own_ids.isdisjoint(find(group, "member_id", "instance_id"))
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
-def _generation_after_a_downgrade(case: Case) -> bool:
-    """If a classic member replaces a static one of the new protocol, Apache Kafka can give it the generation 0."""
-    values = case.request.values
-    instance_ids = {beat["instance_id"] for beat, _ in heartbeats(case)}
-    is_zero = case.is_at("join_group", "generation_id") and case.difference.actual == 0
-    return is_zero and not values["member_id"] and values["group_instance_id"] in instance_ids - {None}
+def _static_member_changes_its_protocol(case: Case) -> bool:
+    """If a static member converts its group by changing its protocol, Apache Kafka can do without a rebalance."""
+    return any(_follows_change_of_protocol(case, group) for group in differing_groups(case))
+
+
+def _follows_change_of_protocol(case: Case, group: str) -> bool:
+    exchanges = memberships(case, group)
+    if case.request.api == "consumer_group_heartbeat":  # it gets the partitions of the classic member, if any
+        is_assignment = case.difference.path.startswith("assignment")
+        return is_assignment and _changes_protocol(exchanges) and not description(case, group)
+    # If Apache Kafka does rebalance, it gives the member the generation 0.
+    if not case.is_at("join_group", "generation_id") or case.difference.actual != 0:
+        exchanges = [exchange for exchange in exchanges if not _is_open(case, exchange)]
+        if not exchanges or not _shows_rebalance(case):
+            return False
+    # The last JoinGroup names no leader if it has reached a consumer group, and no rebalance has ended since.
+    has_no_leader = (exchanges[-1].expected or {}).get("leader") == ""
+    return has_no_leader and _changes_protocol(exchanges) and not description(case, group, after=True)
+
+
+@allow(Status.LEGAL)
+def _assignment_after_a_downgrade(case: Case) -> bool:
+    """Until its leader assigns partitions, a group that has become classic may describe its last target assignment."""
+    if not case.is_at("describe_groups", "member_assignment"):
+        return False
+    for group in differing_groups(case):
+        has_target = has_leader = False
+        for exchange in case.earlier("consumer_group_heartbeat", "join_group", "sync_group"):
+            if exchange.request.values["group_id"] != group or outcome_of(exchange.expected) != "ok":
+                continue
+            if exchange.request.api == "consumer_group_heartbeat":
+                has_target = True
+                has_leader = False
+            elif exchange.request.api == "join_group":
+                has_leader = any(find(exchange.expected, "leader"))
+            elif has_leader and not _is_open(case, exchange):
+                has_target = False
+        if has_target:
+            return True
+    return False
+
+
+def _is_open(case: Case, exchange: ScriptedExchange) -> bool:
+    """Whether the reference had not responded to a request before the last one was sent."""
+    return exchange.ends_after is None or exchange.ends_after >= len(case.history) - 1
+
+
+def _changes_protocol(exchanges: list[ScriptedExchange]) -> bool:
+    """Whether the last of these requests takes an instance id that was last used with the other protocol."""
+    *earlier, last = (exchange.request for exchange in exchanges)
+    instance_id = _instance_id(last.values)
+    apis = [request.api for request in earlier if instance_id and _instance_id(request.values) == instance_id]
+    return bool(apis) and apis[-1] != last.api
+
+
+def _instance_id(values: Values) -> str | None:
+    return values.get("instance_id") or values.get("group_instance_id")
+
+
+def _shows_rebalance(case: Case) -> bool:
+    difference, api = case.difference, case.request.api
+    if api in {"heartbeat", "sync_group"}:
+        return (difference.expected, difference.actual) == ("REBALANCE_IN_PROGRESS", "NONE")
+    if api == "list_groups" and difference.how in OF_LISTS:
+        return bool(case.request.values["states_filter"])
+    return difference.path in _OF_A_REBALANCE.get(api, ()) or case.is_at("join_group", "", EARLY)
+
+
+@allow(Status.BUG, ends_example=True)
+def _conversion_during_a_rebalance(case: Case) -> bool:
+    """A heartbeat can fail to convert a classic group that rebalances, and yet ends its members' waiting requests."""
+    group = case.request.values["group_id"]
+    if case.is_at("consumer_group_heartbeat", "error_code") and case.difference.actual == "UNKNOWN_SERVER_ERROR":
+        joins = [join for join in case.earlier("join_group") if join.request.values["group_id"] == group]
+        return case.request.values["member_epoch"] == 0 and any(_is_open(case, join) for join in joins)
+    if case.request.api not in {"join_group", "sync_group"} or errors_of(case.actual) != {"REBALANCE_IN_PROGRESS"}:
+        return False
+    position = max(index for index, exchange in enumerate(case.history) if exchange.request is case.request)
+    return any(
+        exchange.request.values["group_id"] == group
+        and exchange.request.values["member_epoch"] == 0
+        and outcome_of(exchange.expected) in _REFUSED_CONVERSIONS
+        for exchange in case.history[position:]
+        if exchange.request.api == "consumer_group_heartbeat"
+    )
 
 
 @allow(Status.BUG, ends_example=True)
 def _static_member_repeats_its_join(case: Case) -> bool:
     """A static member of a consumer group that repeats its join gets UNRELEASED_INSTANCE_ID for its own instance id."""
-    if not case.is_at("consumer_group_heartbeat", "error_code", "UNRELEASED_INSTANCE_ID instead of NONE"):
+    if not case.is_at("consumer_group_heartbeat", "error_code") or case.difference.actual != "UNRELEASED_INSTANCE_ID":
         return False
-    fields = ("group_id", "member_id", "instance_id")
-    return any(
-        all(exchange.request.values[field] == case.request.values[field] for field in fields)
-        for exchange in case.earlier("consumer_group_heartbeat")[:-1]
-        if outcome_of(exchange.expected) == "ok"
-    )
+    values = case.request.values
+    uses = [
+        exchange.expected
+        for exchange in memberships(case, values["group_id"])
+        if exchange.expected and exchange.expected is not case.expected
+        if values["instance_id"] and _instance_id(exchange.request.values) == values["instance_id"]
+    ]
+    return values["member_epoch"] == 0 and uses[-1]["member_id"] == values["member_id"] and uses[-1]["member_epoch"] > 0

@@ -2,48 +2,93 @@
 
 from __future__ import annotations
 
+from typing import Final
+
+import attrs
+
+from tautolog.testing.compare.allowed.consumer_state import description, member_of, memberships, partitions_in
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.allowed.group_history import heartbeats
-from tautolog.testing.compare.requests import find, partitions_of
-from tautolog.testing.compare.script import outcome_of
+from tautolog.testing.compare.allowed.group_history import differing_groups
+from tautolog.testing.compare.requests import Request, Values, partitions_of
+from tautolog.testing.compare.script import ScriptedExchange
+
+_COMMITS: Final = ("offset_commit", "txn_offset_commit")
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _commit_of_a_foreign_partition(case: Case) -> bool:
-    """Apache Kafka lets a member of a consumer group commit, with its current epoch, for a partition of another one."""
-    values = case.request.values
-    if not case.request.api.endswith("offset_commit") or not case.difference.path.endswith("error_code"):
+    """Apache Kafka stores what a member of a consumer group commits, with its current epoch, for another's partition."""
+    if case.request.api == "offset_fetch":
+        return _shows_commit_that_is_not_stored(case)
+    if case.request.api not in _COMMITS or case.difference.expected not in ("UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"):
         return False
-    if case.difference.expected not in {"UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"}:
-        return False
-    is_consumer_group = any(
-        exchange.request.values["group_id"] == values["group_id"] and outcome_of(exchange.expected) == "ok"
-        for exchange in case.earlier("consumer_group_heartbeat")
-    )
-    epochs = [
-        next(find(exchange.expected, "member_epoch", "generation_id"))
-        for exchange in case.earlier("consumer_group_heartbeat", "join_group")
-        if outcome_of(exchange.expected) == "ok" and (exchange.expected or {})["member_id"] == values.get("member_id")
+    notes = [
+        entry["committed_metadata"]
+        for *place, entry in partitions_of(case.request.values)
+        if tuple(place) == case.place
     ]
-    is_current = epochs[-1:] == [values.get("generation_id_or_member_epoch")] and epochs[-1] > 0
-    return is_consumer_group and is_current and case.difference.actual in {"NONE", "OFFSET_METADATA_TOO_LARGE"}
+    errors = ["NONE", "OFFSET_METADATA_TOO_LARGE"] if any(notes) else ["NONE"]
+    return case.difference.actual in errors and bool(_foreign_partitions(case))
+
+
+def _foreign_partitions(case: Case) -> set[tuple[str, int]]:
+    """The partitions of a commit that its member does not have. There are none unless the member's epoch is current."""
+    values = case.request.values
+    if not any(exchange.request.api != "join_group" for exchange in memberships(case, values["group_id"])):
+        return set()
+    member = member_of(description(case, values["group_id"]), values.get("member_id"))
+    if not member or member["member_epoch"] != values["generation_id_or_member_epoch"]:
+        return set()
+    return {place[:2] for place in partitions_of(values)} - _places(member["assignment"])
+
+
+def _shows_commit_that_is_not_stored(case: Case) -> bool:
+    """Tautolog accepts the position at which a member has lost a partition, and does not store it."""
+    for commit in reversed(case.earlier(*_COMMITS)):
+        request = commit.request
+        if request.values["group_id"] not in differing_groups(case) or not _has_succeeded(commit, case.place):
+            continue
+        as_commit = case._replace(difference=attrs.evolve(case.difference, request=request))
+        if _is_shown(case, request) and case.place in _foreign_partitions(as_commit):
+            return True
+        if request.api == "offset_commit" and case.difference.actual != "UNSTABLE_OFFSET_COMMIT":
+            break  # it has replaced all earlier ones
+    return False
+
+
+def _has_succeeded(commit: ScriptedExchange, place: tuple[str, int]) -> bool:
+    return any(
+        result[:2] == place and result[2]["error_code"] == "NONE" for result in partitions_of(commit.expected or {})
+    )
+
+
+def _is_shown(case: Case, commit: Request) -> bool:
+    """Whether the broker's OffsetFetch has the values of this commit, or waits for its transaction."""
+    fetched = case.difference.actual_entry
+    if fetched["error_code"] == "UNSTABLE_OFFSET_COMMIT":
+        return commit.api == "txn_offset_commit" and bool(case.request.values["require_stable"])
+    return fetched["error_code"] == "NONE" and any(
+        entry["committed_offset"] == fetched["committed_offset"]
+        and (entry["committed_metadata"] or "") == fetched["metadata"]
+        and fetched.get("committed_leader_epoch") in {None, entry.get("committed_leader_epoch", -1)}
+        for topic, index, entry in partitions_of(commit.values)
+        if (topic, index) == case.place
+    )
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _old_epoch_of_a_returning_member(case: Case) -> bool:
     """After a static member of a consumer group returns, Apache Kafka accepts any older epoch for its partitions."""
-    if not case.request.api.endswith("offset_commit") or case.difference.actual != "NONE":
+    difference, values = case.difference, case.request.values
+    is_stale = difference.expected in ("STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION")
+    if case.request.api not in _COMMITS or not is_stale or difference.actual != "NONE":
         return False
-    values, beats = case.request.values, heartbeats(case)
-    away = {beat["instance_id"] for beat, _ in beats if beat["member_epoch"] == -2}
-    own = [(beat, response) for beat, response in beats if response["member_id"] == values["member_id"]]
-    has_returned = any(beat["member_epoch"] == 0 and beat["instance_id"] in away for beat, _ in own)
-    is_older = 0 <= values["generation_id_or_member_epoch"] < own[-1][1]["member_epoch"]
-    assignments = [response["assignment"] for _, response in own if response["assignment"]]
-    owned = {place[:2] for place in partitions_of({"topics": assignments[-1]["topic_partitions"]})}
-    return (
-        has_returned
-        and is_older
-        and case.place in owned
-        and case.difference.expected in ("STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION")
-    )
+    beats = [exchange.request.values for exchange in memberships(case, values["group_id"])]
+    away = {beat["instance_id"] for beat in beats if beat.get("member_epoch") == -2}
+    member = member_of(description(case, values["group_id"]), values["member_id"]) if away else {}
+    is_older = 0 <= values["generation_id_or_member_epoch"] < member["member_epoch"]
+    return is_older and member["instance_id"] in away and case.place in _places(member["assignment"])
+
+
+def _places(assignment: Values) -> set[tuple[str, int]]:
+    return {(topic_id.partition("#")[0], index) for topic_id, index in partitions_in([assignment])}

@@ -1,0 +1,208 @@
+"""The allowed differences of the partitions that a broker gives to the members of a group (KIP-848, KIP-932)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final, TypeAlias
+
+from tautolog.testing.compare.allowed.consumer_state import (
+    Partitions,
+    description,
+    member_of,
+    memberships,
+    partitions_in,
+)
+from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
+from tautolog.testing.compare.allowed.group_history import differing_groups
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.requests import Values, find, role_of
+from tautolog.testing.compare.script import ScriptedExchange
+
+_ASSIGNED_STATES: Final = ("Reconciling", "Stable")
+_Cause: TypeAlias = Callable[[list[ScriptedExchange]], bool]
+"""Whether the memberships of a group have something that lets the assignments differ."""
+
+
+@allow(Status.LEGAL)
+def _repeated_assignment(case: Case) -> bool:
+    """A heartbeat may repeat an assignment that has not changed."""
+    difference = case.difference
+    if not case.request.api.endswith("group_heartbeat") or difference.path != "assignment":
+        return False
+    before = [
+        exchange.expected["assignment"]
+        for exchange in case.earlier(case.request.api)
+        if exchange.request.values["group_id"] == case.request.values["group_id"]
+        if exchange.expected and exchange.expected is not case.expected and exchange.expected.get("assignment")
+        if exchange.expected["member_id"] == case.expected["member_id"]
+    ]
+    is_joining = case.request.values["member_epoch"] == 0
+    return not is_joining and before[-1:] == [difference.expected or difference.actual]
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _choice_of_the_assignor(case: Case) -> bool:
+    """Only the assignor `range` defines which of several members gets a partition, by the ids that they have chosen."""
+    if case.request.api in {"share_group_heartbeat", "share_group_describe"}:
+        members = {
+            (beat.request.client, beat.request.values["member_id"]) for beat in case.earlier("share_group_heartbeat")
+        }
+        is_about_assignment = "assignment" in case.difference.path.split(".")
+        return is_about_assignment and case.difference.kind == Kind.WRONG_DATA and len(members) > 1
+    return any(
+        len(group["members"]) > 1 or case.request.api != "consumer_group_heartbeat"
+        for group in _safe(case, _has_choice)
+    )
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _new_topics_during_a_revocation(case: Case) -> bool:
+    """If a member changes its topics while it must revoke partitions, a broker may ask for more now or afterwards."""
+    return any(_safe(case, _changes_topics_while_revoking))
+
+
+@allow(Status.BUG, ends_example=True)
+def _assignment_from_outdated_members(case: Case) -> bool:
+    """A member that joins with another instance id, or without topics after one has left, can spoil the assignment."""
+    has_left = any(find([beat.expected for beat in case.earlier("leave_group")], "error_code")) or any(
+        beat.request.values["member_epoch"] == -1 for beat in case.earlier("consumer_group_heartbeat")
+    )
+    return any(_affected(case, _changes_instance_id)) or (has_left and any(_affected(case, _joins_without_topics)))
+
+
+# -- the causes
+
+
+def _has_choice(exchanges: list[ScriptedExchange]) -> bool:
+    member_ids = {(exchange.expected or {}).get("member_id") for exchange in exchanges}
+    joins = [exchange.request.values for exchange in exchanges if not exchange.request.values.get("member_epoch")]
+    is_defined = all(join["member_id"] and join.get("server_assignor") == "range" for join in joins)
+    return len(member_ids) > 1 and not is_defined
+
+
+def _changes_topics_while_revoking(exchanges: list[ScriptedExchange]) -> bool:
+    topics: dict[str, list[str]] = {}
+    assigned: dict[str, Partitions] = {}
+    revoking: dict[str, Partitions] = {}
+    for beat, response in _heartbeats(exchanges):
+        member_id = response["member_id"]
+        if beat["topic_partitions"] is not None and revoking.get(member_id, set()).isdisjoint(partitions_in([beat])):
+            revoking.pop(member_id, None)
+        if beat["subscribed_topic_names"] is not None:
+            if revoking.get(member_id) and beat["subscribed_topic_names"] != topics[member_id]:
+                return True
+            topics[member_id] = beat["subscribed_topic_names"]
+        if response["assignment"]:
+            new = set(partitions_in([response["assignment"]]))
+            revoking.setdefault(member_id, set()).update(assigned.get(member_id, set()) - new)
+            assigned[member_id] = new
+    return False
+
+
+def _changes_instance_id(exchanges: list[ScriptedExchange]) -> bool:
+    instance_ids: dict[str, str | None] = {}
+    for beat, response in _heartbeats(exchanges):
+        if beat["member_epoch"] == -1:
+            instance_ids.pop(response["member_id"], None)
+        elif beat["instance_id"] not in {None, instance_ids.setdefault(response["member_id"], beat["instance_id"])}:
+            return True
+    return False
+
+
+def _joins_without_topics(exchanges: list[ScriptedExchange]) -> bool:
+    requests = [exchange.request.values for exchange in exchanges[1:]]
+    joins = [values for values in requests if not values.get("member_epoch")]
+    return [] in find(joins, "subscribed_topic_names", "topics")
+
+
+def _heartbeats(exchanges: list[ScriptedExchange]) -> Iterator[tuple[Values, Values]]:
+    for exchange in exchanges:
+        if exchange.request.api == "consumer_group_heartbeat" and exchange.expected:
+            yield exchange.request.values, exchange.expected
+
+
+# -- how other assignments show
+
+
+def _affected(case: Case, cause: _Cause) -> Iterator[Values]:
+    """The consumer groups, as the request leaves them, in which this cause can explain the difference."""
+    if case.difference.kind == Kind.MINOR or not _may_show_assignment(case):
+        return
+    for group_id in differing_groups(case):
+        exchanges = memberships(case, group_id)
+        if any(_heartbeats(exchanges)) and cause(exchanges):
+            group = description(case, group_id, after=True)
+            if group and _fits_the_epochs(case, group):
+                yield group
+
+
+def _safe(case: Case, cause: _Cause) -> Iterator[Values]:
+    """Those of them in which the broker's assignment is as good as the reference's."""
+    for group in _affected(case, cause):
+        if case.request.api == "consumer_group_heartbeat":
+            is_safe = _gives_only_free_partitions(case, group)
+        else:
+            is_safe = case.request.api != "consumer_group_describe" or _has_complete_target(case, group)
+        if is_safe:
+            yield group
+
+
+def _may_show_assignment(case: Case) -> bool:
+    difference = case.difference
+    sides = difference.expected, difference.actual
+    match case.request.api:
+        case "consumer_group_heartbeat":
+            return difference.path.startswith("assignment") or difference.path == "member_epoch"
+        case "consumer_group_describe" | "list_groups" if difference.path == "groups.group_state":
+            return all(state in _ASSIGNED_STATES for state in sides)
+        case "consumer_group_describe":
+            return "assignment." in difference.path
+        case "list_groups":
+            states = {state.capitalize() for state in case.request.values["states_filter"]}
+            return difference.how in OF_LISTS and not states.isdisjoint(_ASSIGNED_STATES)
+        case "sync_group":
+            return difference.path == "assignment"
+        case "heartbeat":
+            return all(error in ("NONE", "REBALANCE_IN_PROGRESS") for error in sides)
+        case "offset_commit" | "txn_offset_commit":
+            return all(error in ("NONE", "ILLEGAL_GENERATION", "STALE_MEMBER_EPOCH") for error in sides)
+    return False
+
+
+def _fits_the_epochs(case: Case, group: Values) -> bool:
+    """Whether the member is at a point at which the response depends on its partitions."""
+    values, difference = case.request.values, case.difference
+    if difference.path == "member_epoch":  # it stays in its epoch only while it must revoke
+        before = member_of(description(case, group["group_id"]), case.expected["member_id"])
+        is_revoking = values["member_epoch"] > 0
+        return is_revoking and {difference.expected, difference.actual} == {
+            before["member_epoch"],
+            group["assignment_epoch"],
+        }
+    if case.request.api == "heartbeat":
+        return bool(values["generation_id"] == group["assignment_epoch"])
+    if case.request.api.endswith("offset_commit"):  # only SyncGroup shows the partitions of a classic member
+        member = member_of(group, values["member_id"])
+        is_older = 0 <= values["generation_id_or_member_epoch"] < member["member_epoch"]
+        return is_older and role_of(member["client_id"]) == "classic"
+    return True
+
+
+def _gives_only_free_partitions(case: Case, group: Values) -> bool:
+    """Each partition must exist in a topic of the member, and no other member may have been told that it owns it."""
+    member = member_of(group, case.expected["member_id"])
+    others = [other for other in group["members"] if other is not member and role_of(other["client_id"]) == "consumer"]
+    free = set(partitions_in(find(group, "target_assignment")))
+    free = {partition for partition in free if partition[0].partition("#")[0] in member["subscribed_topic_names"]}
+    free -= set(partitions_in(find(others, "assignment")))
+    given = partitions_in([case.actual["assignment"]])
+    kept = set(partitions_in([case.expected["assignment"]]))  # these can be of a deleted topic
+    return len(given) == len(set(given)) and set(given) <= free | kept
+
+
+def _has_complete_target(case: Case, group: Values) -> bool:
+    """A current target assignment has each partition once."""
+    if group["group_state"] == "Assigning":
+        return True
+    actual = [other for other in case.actual["groups"] if other["group_id"] == group["group_id"]]
+    return partitions_in(find(actual[0], "target_assignment")) == partitions_in(find(group, "target_assignment"))
