@@ -343,6 +343,9 @@ class InFlight:
                 break
             stretch.expect(RecordState.AVAILABLE, "a member acquires only records that are available")
             careful = self._careful(stretch)
+            is_last_delivery = stretch.deliveries + 1 >= self.limits.deliveries
+            if careful and taken and (is_last_delivery or stretch.unit != taken[-1].unit):
+                break  # a record that crashes its consumer would use up the deliveries of the others
             most = min(careful or stretch.size, last - stretch.first + 1)
             if request.strict:
                 most = min(most, request.records - size)

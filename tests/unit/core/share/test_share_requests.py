@@ -145,6 +145,26 @@ def test_record_is_archived_after_its_last_delivery():
     assert shares.stored() == (0, [(0, 0, 4, 5)])
 
 
+def test_record_that_was_delivered_often_does_not_come_with_an_earlier_batch(shares):
+    member = ShareMember(shares, "m1")
+    member.fetch()
+    shares.produce(b"poison")
+    member.fetch()
+    for deliveries in (2, 3):
+        assert member.fetch((3, 3, AcknowledgeType.RELEASE)) == [(3, b"poison", deliveries)]
+    assert member.fetch((2, 3, AcknowledgeType.RELEASE)) == [(2, b"c", 2)]
+    assert member.fetch() == [(3, b"poison", 4)]
+
+
+def test_last_delivery_of_a_record_has_no_other_record(shares):
+    member = ShareMember(shares, "m1")
+    member.fetch()
+    for deliveries in (2, 3, 4):
+        assert member.fetch((1, 1, AcknowledgeType.RELEASE)) == [(1, b"b", deliveries)]
+    assert member.fetch((0, 2, AcknowledgeType.RELEASE)) == [(0, b"a", 2)]
+    assert member.fetch() == [(1, b"b", 5)]
+
+
 def test_changed_start_offset_takes_effect_when_no_member_is_left(shares):
     member = ShareMember(shares, "m1")
     member.fetch()
