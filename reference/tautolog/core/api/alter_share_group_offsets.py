@@ -1,6 +1,6 @@
 """AlterShareGroupOffsets, version 0: change the start offsets of a share group without members (KIP-932).
 
-A group that does not exist is created.
+A group that does not exist is created, if the request names a topic that exists.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         response = AlterShareGroupOffsetsResponse(responses=responses)
         broker.groups.journal.reply([body.group_id], request.token, response)
 
-    error = broker.groups.share_offsets.alter(body.group_id, starts, altered)
+    has_topics = any(topic.topic_name in broker.image.topics for topic in body.topics)
+    error = broker.groups.share_offsets.alter(body.group_id, starts, altered, has_topics=has_topics)
     if error:
         text = "The offsets of this group cannot be changed. It must be a share group without members."
         broker.reply(request.token, AlterShareGroupOffsetsResponse(error_code=error, error_message=text))

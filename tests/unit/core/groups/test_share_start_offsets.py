@@ -147,6 +147,12 @@ def test_each_change_of_a_start_offset_has_a_new_epoch(world):
     assert (described(world).group_epoch, described(world).assignment_epoch) == (before + 1, before + 1)
 
 
+def test_change_in_an_unknown_topic_creates_no_group(world):
+    response = world.ask("alter_share_group_offsets", 0, altered("g", "missing", 7))
+    assert response.responses[0].partitions[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    assert described(world).error_code == ErrorCode.GROUP_ID_NOT_FOUND
+
+
 def test_late_write_does_not_undo_the_change_of_a_start_offset():
     """KAFKA-20910: the member has left the group, but still has its share session."""
     world = WholeBroker(share_coordinator_state_topic_num_partitions=1, offsets_topic_num_partitions=1)

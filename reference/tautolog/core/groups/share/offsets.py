@@ -160,13 +160,18 @@ class ShareOffsets:
             return ErrorCode.GROUP_ID_NOT_FOUND
         return group if group.is_empty() else ErrorCode.NON_EMPTY_GROUP
 
-    def alter(self, group_id: str, starts: Mapping[TopicIdPartition, int], then: Callable[[Errors], None]) -> ErrorCode:
-        """Set start offsets. The group is created if it does not exist."""
+    def alter(
+        self, group_id: str, starts: Mapping[TopicIdPartition, int], then: Callable[[Errors], None], *, has_topics: bool
+    ) -> ErrorCode:
+        """Set start offsets. The group is created if it does not exist, unless none of the request's topics exists."""
         group = self.find_empty(group_id)
         if group is ErrorCode.GROUP_ID_NOT_FOUND:
             group = self._heartbeats.new_group(group_id) or group
         if not isinstance(group, ShareGroup):
             return group
+        if not has_topics:
+            then({})
+            return ErrorCode.NONE
         if self._states.deletes(group_id):
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         return self._heartbeats.initialize(group, starts, then)
