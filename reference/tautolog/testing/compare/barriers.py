@@ -53,8 +53,8 @@ def _reads(
     elif api in {"alter_configs", "incremental_alter_configs"}:
         resources = [resource | {"configuration_keys": list(TOPIC_CONFIGS)} for resource in values["resources"]]
         yield "describe_configs", {"resources": [_without(resource, "configs") for resource in resources]}, True
-    elif api == "share_group_heartbeat" and response.get("member_epoch", 0) > 0:
-        # It may have begun to initialize partitions, which only a later heartbeat can assign.
+    elif api == "alter_share_group_offsets" or (api == "share_group_heartbeat" and response.get("member_epoch", 0) > 0):
+        # The group notes only later that its partitions are initialized, and no heartbeat assigns them before that.
         yield "describe_share_group_offsets", {"groups": [{"group_id": values["group_id"], "topics": None}]}, False
     elif api == "alter_client_quotas":
         for name in find(values, "entity_name"):
