@@ -98,6 +98,8 @@ class FieldDifference:
         request = self.request
         if self.how == EARLY:
             return request.is_change
+        if (self.path, self.expected, self.actual) == ("error_code", "NONE", "UNKNOWN_SERVER_ERROR"):
+            return request.is_change  # any part of the request may have taken effect
         if request.purpose == "barrier" and request.api not in {"metadata", "list_offsets"}:
             return False
         if self.kind == Kind.MINOR or not (request.is_change or request.purpose == "barrier"):
