@@ -1,286 +1,293 @@
-"""The allowed differences of the records and offsets of share groups."""
+"""The allowed differences of ShareFetch and ShareAcknowledge."""
 
 from __future__ import annotations
 
-from itertools import pairwise
-from typing import Final
+from typing import Final, TypeAlias
 
+from tautolog.core.share.fetches import STRICT
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
-from tautolog.testing.compare.allowed.log_history import log_start
+from tautolog.testing.compare.allowed.share_history import Place, ShareHistory, acknowledged, by_place, offsets_of
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
-from tautolog.testing.compare.script import outcome_of
-from tautolog.testing.compare.sides.client import SILENT
+from tautolog.testing.compare.requests import Values, errors_of
 
-_RELEASE: Final = 2
+_Records: TypeAlias = set[tuple[Place, int]]
+"""Each with its partition and its offset."""
 
-
-_MANY: Final = 1000
-"""No example has so many records in one partition."""
-_MAX_SPAN: Final = 10_000
-"""No example has more records, but a wrong response may have any offset."""
-
-
-def _by_id(values: Values) -> dict[tuple[str, int], Values]:
-    """The entry of each partition. A session can have two ids for the name of one topic."""
-    topics = values.get("topics") or values.get("responses") or ()
-    return {(topic["topic_id"], entry["partition_index"]): entry for topic in topics for entry in topic["partitions"]}
+_NOT_HELD: Final = frozenset(["INVALID_RECORD_STATE", "INVALID_REQUEST", "UNKNOWN_TOPIC_OR_PARTITION"])
+_CONTENT: Final = ("key", "value", "headers", "timestamp", "is_control")
+_COMMIT_KEY: Final = "\0\0\0\1"
 
 
 @allow(Status.LEGAL)
 def _idle_share_partition(case: Case) -> bool:
-    """A ShareFetch may list or leave out a partition for which it has no records, no error and no acknowledgement."""
-    if not case.is_at("share_fetch", "", *OF_LISTS) or not case.difference.path.endswith(("responses", "partitions")):
+    """A share session may list or leave out a partition for which it has no records and no acknowledgement."""
+    difference = case.difference
+    if case.request.api not in {"share_fetch", "share_acknowledge"} or not _is_about_partitions(case):
         return False
-    acknowledged = {place for place, entry in _by_id(case.request.values).items() if entry["acknowledgement_batches"]}
-    ours, theirs = _by_id(case.expected), _by_id(case.actual)
+    ours, theirs = by_place(case.expected), by_place(case.actual)
     one_sided = {place: (ours | theirs)[place] for place in ours.keys() ^ theirs.keys()}
-    is_idle = not any(entry["acquired_records"] or errors_of(entry) for entry in one_sided.values())
-    return bool(one_sided) and is_idle and acknowledged.isdisjoint(one_sided)
+    # A ShareAcknowledge does not read the partition, so it need not report its errors either.
+    is_idle = case.request.api == "share_acknowledge" or all(map(_is_idle, one_sided.values()))
+    is_acknowledged = not _acknowledged_places(case).isdisjoint(one_sided)
+    return difference.kind == Kind.WRONG_DATA and bool(one_sided) and is_idle and not is_acknowledged
 
 
 @allow(Status.LEGAL)
-def _nothing_to_acknowledge(case: Case) -> bool:
-    """A ShareAcknowledge may list or leave out a partition for which it has no acknowledgement."""
-    if not case.is_at("share_acknowledge", "", *OF_LISTS):
+def _ranges_of_acquired_records(case: Case) -> bool:
+    """A ShareFetch may split or join the ranges of records that come again, or lie beside aborted ones."""
+    if case.request.api != "share_fetch" or "acquired_records" not in case.difference.path:
         return False
-    acknowledged = {place for place, entry in _by_id(case.request.values).items() if entry["acknowledgement_batches"]}
-    ours, theirs = _by_id(case.expected).keys(), _by_id(case.actual).keys()
-    return ours != theirs and acknowledged.isdisjoint(ours ^ theirs)
+    ours = _acquired(case.expected)
+    if not ours or ours != _acquired(case.actual):
+        return False
+    history = _history(case)
+    # Otherwise `batch_size` decides the ranges.
+    return any(count > 1 or history.skippable(place) for (place, _), count in ours.items())
 
 
 @allow(Status.LEGAL, ends_example=True)
-def _some_share_partitions(case: Case) -> bool:
-    """A ShareFetch may end as soon as one of its partitions has records or an error, while others are still loaded."""
-    if case.request.api != "share_fetch" or case.difference.how not in OF_LISTS:
-        return False
-    ours, theirs = (
-        {place: entry for place, entry in _by_id(side).items() if entry["acquired_records"] or errors_of(entry)}
-        for side in (case.expected, case.actual)
-    )
-    if errors_of(case.expected) and not any(find(case.expected, "acquired_records")):  # the reference has ended so
-        return errors_of(case.expected) == errors_of(case.actual) and any(find(case.actual, "acquired_records"))
-    return bool(theirs) and theirs.keys() < ours.keys() and all(ours[place] == theirs[place] for place in theirs)
-
-
-@allow(Status.LEGAL, ends_example=True)
-def _release_beside_the_fetch(case: Case) -> bool:
-    """A ShareFetch need not acquire the records that it releases itself, because it may do both at once."""
-    if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
-        return False
-    released = {
-        (topic, index, offset)
-        for topic, index, entry in partitions_of(case.request.values)
-        for span in entry["acknowledgement_batches"]
-        if _RELEASE in span["acknowledge_types"]
-        for offset in range(span["first_offset"], span["last_offset"] + 1)
-    }
-    ours, theirs = _acquired(case.expected), _acquired(case.actual)
-    return bool(ours - theirs) and bool(ours & released) and theirs.isdisjoint(released)
-
-
-@allow(Status.LEGAL, ends_example=True)
-def _share_partition_without_state(case: Case) -> bool:
-    """A partition that is deleted, or was never assigned, has no state. A ShareFetch of its session may fail for it."""
-    if case.request.api != "share_fetch":
-        return False
-    ours, theirs = (
-        {place for place, entry in _by_id(side).items() if entry["error_code"] == "UNKNOWN_SERVER_ERROR"}
-        for side in (case.expected, case.actual)
-    )
-    assigned = {
-        (topic["topic_id"], index)
-        for exchange in case.earlier("share_group_heartbeat")
-        if exchange.request.values["group_id"] == case.request.values["group_id"]
-        for topics in find(exchange.expected, "topic_partitions")
-        for topic in topics
-        for index in topic["partitions"]
-    }
-    deleted = {place for place, entry in _by_id(case.expected).items() if entry["error_code"] == "UNKNOWN_TOPIC_ID"}
-    return ours != theirs and (assigned - deleted).isdisjoint(ours ^ theirs)
-
-
-@allow(Status.BEHAVIOUR)
-def _share_start_before_the_first_acknowledgement(case: Case) -> bool:
-    """Apache Kafka stores the start offset of a share group only with its first acknowledgement."""
-    if not case.is_at("describe_share_group_offsets", "") or not case.difference.path.endswith(("start_offset", "lag")):
-        return False
-    index = case.difference.actual_entry["partition_index"]
-    topics = {
-        topic_of(topic)
-        for group in case.actual["groups"]
-        for topic in group["topics"]
-        if any(partition is case.difference.actual_entry for partition in topic["partitions"])
-    }
-    is_acknowledged = any(
-        topic in topics and other == index and entry["acknowledgement_batches"]
-        for exchange in case.earlier("share_fetch", "share_acknowledge")
-        if outcome_of(exchange.expected) == "ok"
-        for topic, other, entry in partitions_of(exchange.request.values)
-    )
-    return case.difference.actual_entry["start_offset"] == -1 and not is_acknowledged
-
-
-@allow(Status.BEHAVIOUR)
-def _share_start_after_a_repeated_acknowledgement(case: Case) -> bool:
-    """Apache Kafka does not store a share group's start offset for an acknowledgement of records that lie before it."""
-    if not case.is_at("describe_share_group_offsets", "start_offset", "is too low"):
-        return False
-    ours, theirs = case.difference.expected_entry, case.difference.actual_entry
-    first_offsets = [
-        entry["acknowledgement_batches"][0]["first_offset"]
-        for exchange in case.earlier("share_fetch", "share_acknowledge")
-        for topic, index, entry in partitions_of(exchange.request.values)
-        if (topic, index) == case.place and entry["acknowledgement_batches"]
-    ]
-    is_repeated = any(
-        offset < ours["start_offset"] and offset <= earlier for earlier, offset in pairwise(first_offsets)
-    )
-    return is_repeated and ours.get("lag") == theirs.get("lag")
-
-
-@allow(Status.BEHAVIOUR)
-def _lag_of_deleted_records(case: Case) -> bool:
-    """In Apache Kafka, the start offset and the lag of a share group follow DeleteRecords only later."""
-    is_behind = case.is_at("describe_share_group_offsets", "start_offset", "is too low")
-    if not is_behind and not case.is_at("describe_share_group_offsets", "lag", "is too high"):
-        return False
-    entry = case.difference.actual_entry
-    places = [place[:2] for group in case.actual["groups"] for place in partitions_of(group) if place[2] is entry]
-    excess = abs(case.difference.actual - case.difference.expected)
-    return any(excess <= log_start(case, *place) - entry["start_offset"] for place in places)
-
-
-@allow(Status.BUG)
-def _share_offset_of_an_unknown_partition(case: Case) -> bool:
-    """DescribeShareGroupOffsets gets no response if it names a partition that its topic does not have."""
-    is_silent = case.is_at("describe_share_group_offsets", "", SILENT)
-    return is_silent and "UNKNOWN_TOPIC_OR_PARTITION" in errors_of(case.expected)
-
-
-@allow(Status.BEHAVIOUR)
-def _negative_share_offset(case: Case) -> bool:
-    """Apache Kafka accepts a start offset below -1 for a share group."""
-    is_accepted = case.is_at("alter_share_group_offsets", "error_code", "NONE instead of INVALID_REQUEST")
-    return is_accepted and any(offset < -1 for offset in find(case.request.values, "start_offset"))
-
-
-@allow(Status.LEGAL, ends_example=True)
-def _empty_fetch_after_a_deletion(case: Case) -> bool:
-    """After DeleteRecords, a ShareFetch may only move the start of the group, and return no records."""
-    if case.request.api != "share_fetch" or case.difference.how != "lacks items" or errors_of(case.actual):
-        return False
-    deleted: set[tuple[str, int]] = set()
-    for exchange in case.earlier("share_fetch", "delete_records"):
-        for topic, index, result in partitions_of(exchange.expected or {}):
-            if result.get("low_watermark", 0) > 0:
-                deleted.add((topic, index))
-            elif result.get("acquired_records") and exchange.request is not case.request:
-                deleted.discard((topic, index))
-    ours, theirs = (
-        {place[:2] for place in partitions_of(side) if place[2]["acquired_records"]}
-        for side in (case.expected, case.actual)
-    )
-    return theirs < ours and ours - theirs <= deleted
+def _choice_of_available_records(case: Case) -> bool:
+    """A ShareFetch may acquire more or fewer of the available records, if it skips none and has a reason to respond."""
+    return _has_other_records(case) and _is_valid_choice(case, _history(case), set())
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
-def _rest_of_an_altered_topic(case: Case) -> bool:
-    """After AlterShareGroupOffsets for some partitions of a topic, Apache Kafka starts its other partitions at 0."""
-    ours, theirs = case.difference.expected_entry, case.difference.actual_entry
-    if not case.is_at("describe_share_group_offsets", "", "a value instead of -1"):
+def _locks_in_a_dropped_partition(case: Case) -> bool:
+    """When a share session ends, Apache Kafka releases records only in the partitions that the session still has."""
+    if case.request.api not in {"share_fetch", "share_acknowledge"}:
         return False
-    topics = {place[0] for group in case.actual["groups"] for place in partitions_of(group) if place[2] is theirs}
-    altered = {
-        topic
-        for exchange in case.earlier("alter_share_group_offsets")
-        for topic, _, result in partitions_of(exchange.expected or {})
-        if not errors_of(result)
-    }
-    return (ours["start_offset"], theirs["start_offset"]) == (-1, 0) and topics <= altered
-
-
-@allow(Status.LEGAL, ends_example=True)
-def _aborted_records_use_up_the_limit(case: Case) -> bool:
-    """A `read_committed` ShareFetch may count the aborted records that it skips towards `max_records`."""
-    if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
-        return False
-    configs = find([other.request.values for other in case.earlier("incremental_alter_configs")], "configs")
-    is_committed = any(config["value"] == "read_committed" for entries in configs for config in entries)
-    batches = find([other.request.values for other in case.earlier("produce")], "records")
-    may_skip = any(batch.get("transactional") for batch in batches) and case.request.values["max_records"] < _MANY
-    ours, theirs = _acquired(case.expected), _acquired(case.actual)
-    return is_committed and may_skip and theirs < ours and sorted(ours)[: len(theirs)] == sorted(theirs)
+    history = _history(case)
+    if _is_about_acknowledgement(case):
+        place = _place(case)
+        partition = history.partitions[place]
+        holders = partition.holders | partition.left_behind
+        named = _acknowledged_offsets(case, place) - partition.finished
+        is_holder = all(holders.get(offset) == case.request.values["member_id"] for offset in named)
+        return case.difference.actual == "NONE" and is_holder and not named.isdisjoint(partition.left_behind)
+    locked = {(place, offset) for place, partition in history.partitions.items() for offset in partition.left_behind}
+    return _has_other_records(case) and _is_valid_choice(case, history, locked)
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _topic_after_its_subscription(case: Case) -> bool:
     """With `latest`, Apache Kafka can skip the first records of a topic created after a subscription to it."""
-    if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
+    if not _has_other_records(case):
         return False
-    configs = find([other.request.values for other in case.earlier("incremental_alter_configs")], "configs")
-    if not any(config["value"] == "latest" for entries in configs for config in entries):
+    history = _history(case)
+    theirs = _acquired(case.actual)
+    skipped = {
+        (place, offset)
+        for place, offset in _acquired(case.expected)
+        if place[0] in history.late_topic_ids
+        and not history.partitions[place].deliveries
+        and not any(other == place and earlier <= offset for other, earlier in theirs)
+    }
+    return history.configs.get("share.auto.offset.reset") == "latest" and _is_valid_choice(case, history, skipped)
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _share_partition_without_state(case: Case) -> bool:
+    """A partition that is deleted, or was never assigned, has no state. A ShareFetch of its session may fail for it."""
+    if case.request.api != "share_fetch" or case.expected["error_code"] != case.actual["error_code"]:
         return False
-    subscribed: set[str] = set()
-    late: set[str] = set()
-    for exchange in case.earlier("share_group_heartbeat", "create_topics"):
-        values = exchange.request.values
-        if exchange.request.api == "create_topics" and not values.get("validate_only"):
-            late |= subscribed & {
-                topic["name"] for topic in (exchange.expected or {})["topics"] if not errors_of(topic)
-            }
-        elif values.get("group_id") == case.request.values["group_id"] and outcome_of(exchange.expected) == "ok":
-            subscribed.update(values["subscribed_topic_names"] or ())
-    ours, theirs = _acquired(case.expected), _acquired(case.actual)
-    skipped = ours - theirs
-    return bool(skipped) and all(
-        topic in late and not any(other[:2] == (topic, index) and other[2] < offset for other in theirs)
-        for topic, index, offset in skipped
-    )
+    ours, theirs = (_failed(side, "UNKNOWN_SERVER_ERROR") for side in (case.expected, case.actual))
+    history = _history(case)
+    failed = theirs - ours - _failed(case.expected, "UNKNOWN_TOPIC_ID")
+    if ours == theirs or any(history.partitions[place].is_assigned for place in failed):
+        return False
+    if case.difference.path.endswith("error_code"):
+        return "UNKNOWN_SERVER_ERROR" in {case.difference.expected, case.difference.actual}
+    return _is_about_records(case)
 
 
 @allow(Status.LEGAL)
-def _ranges_of_acquired_records(case: Case) -> bool:
-    """A ShareFetch may join neighbouring ranges with the same delivery count, or split them."""
-    if case.request.api != "share_fetch" or "acquired_records" not in case.difference.path:
+def _acknowledgement_without_a_lock(case: Case) -> bool:
+    """A broker may refuse the acknowledgement of a record that the member does not hold, or ignore a finished one."""
+    if not _is_about_acknowledgement(case):
         return False
-    ours, theirs = (
-        sorted(
-            (place, offset, span["delivery_count"])
-            for place, entry in _by_id(side).items()
-            for span in entry["acquired_records"]
-            for offset in _offsets_of(span)
-        )
-        for side in (case.expected, case.actual)
-    )
-    is_redelivery = any(count > 1 for _, _, count in ours)  # `batch_size` decides the ranges of a first delivery
-    return is_redelivery and ours == theirs
+    history, place = _history(case), _place(case)
+    partition = history.partitions[place]
+    member_id = case.request.values["member_id"]
+    foreign = {offset for offset in _acknowledged_offsets(case, place) if partition.holders.get(offset) != member_id}
+    ours, theirs = case.difference.expected, case.difference.actual
+    if not foreign or not {ours, theirs} <= {"NONE", *_NOT_HELD}:
+        return False
+    if theirs != "NONE":
+        return True
+    unfinished = foreign - partition.finished - history.skippable(place)
+    if ours == "UNKNOWN_TOPIC_OR_PARTITION" and place in history.fetched:
+        # The reference has unloaded the partition. Records that the group has never got may lie before its start.
+        return unfinished.isdisjoint(partition.deliveries)
+    return ours == "INVALID_RECORD_STATE" and not unfinished
 
 
-@allow(Status.BEHAVIOUR, ends_example=True)
-def _locks_in_a_forgotten_partition(case: Case) -> bool:
-    """When a share session ends, Apache Kafka releases no records of a partition that the session has forgotten."""
+def _history(case: Case) -> ShareHistory:
+    return ShareHistory(case, case.request.values["group_id"])
+
+
+def _place(case: Case) -> Place:
+    places = [place for place, entry in by_place(case.actual).items() if entry is case.difference.actual_entry]
+    return places[0]
+
+
+def _is_about_partitions(case: Case) -> bool:
+    """Two single entries are compared even if they belong to different partitions."""
+    path = case.difference.path
+    is_list = path in {"responses", "responses.partitions"} and case.difference.how in OF_LISTS
+    return is_list or path in {"responses.topic_id", "responses.partitions.partition_index"}
+
+
+def _is_about_records(case: Case) -> bool:
+    path = case.difference.path
+    return _is_about_partitions(case) or path.endswith(".records") or ".acquired_records" in path
+
+
+def _is_about_acknowledgement(case: Case) -> bool:
+    if case.is_at("share_acknowledge", "partitions.error_code"):
+        return True
+    return case.is_at("share_fetch", "acknowledge_error_code")
+
+
+def _is_idle(entry: Values) -> bool:
+    return not entry["acquired_records"] and not errors_of(entry)
+
+
+def _acknowledged_places(case: Case) -> set[Place]:
+    return {place for place, entry in by_place(case.request.values).items() if entry["acknowledgement_batches"]}
+
+
+def _acknowledged_offsets(case: Case, place: Place) -> set[int]:
+    return {offset for offset, _ in acknowledged(by_place(case.request.values)[place])}
+
+
+def _failed(response: Values, error: str) -> set[Place]:
+    return {place for place, entry in by_place(response).items() if entry["error_code"] == error}
+
+
+def _acquired(response: Values) -> dict[tuple[Place, int], int]:
+    """The delivery count of each acquired record."""
+    return {
+        (place, offset): span["delivery_count"]
+        for place, entry in by_place(response).items()
+        for span in entry["acquired_records"]
+        for offset in offsets_of(span)
+    }
+
+
+def _delivered(response: Values) -> dict[tuple[Place, int], Values]:
+    return {
+        (place, record["offset"]): record for place, entry in by_place(response).items() for record in entry["records"]
+    }
+
+
+def _has_other_records(case: Case) -> bool:
+    """Whether the difference comes from which records, or which failed partitions, a ShareFetch has."""
     if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
         return False
-    forgotten = {
-        place[:2]
-        for exchange in case.earlier("share_fetch")
-        for place in partitions_of({"topics": exchange.request.values.get("forgotten_topics_data")})
+    ours, theirs = (
+        {place for place, entry in by_place(side).items() if not _is_idle(entry)}
+        for side in (case.expected, case.actual)
+    )
+    if ours == theirs and _acquired(case.expected).keys() == _acquired(case.actual).keys():
+        return False
+    # The records of two single entries are compared even if they belong to different partitions.
+    has_other_partitions = by_place(case.expected).keys().isdisjoint(by_place(case.actual))
+    return _is_about_records(case) or has_other_partitions
+
+
+def _is_valid_choice(case: Case, history: ShareHistory, withheld: _Records) -> bool:
+    """Whether the broker's ShareFetch keeps its promises, if it need not acquire the `withheld` records."""
+    values = case.request.values
+    results = by_place(case.actual)
+    failed = {place for place, entry in results.items() if errors_of(entry)}
+    if not _acknowledged_places(case) <= results.keys() or not failed <= by_place(case.expected).keys():
+        return False
+    history.acknowledge(values, case.expected)
+    theirs = _acquired(case.actual)
+    # A broker may acquire while it still stores the acknowledgements of the same request.
+    withheld = withheld | {
+        (place, offset)
+        for place, entry in by_place(values).items()
+        for offset, acknowledge_type in acknowledged(entry)
+        if acknowledge_type == AcknowledgeType.RELEASE
     }
-    ours, theirs = _acquired(case.expected), _acquired(case.actual)
-    earlier = [exchange for exchange in case.earlier("share_fetch") if exchange.request is not case.request]
-    locked = {record for exchange in earlier for record in _acquired(exchange.expected or {})}
-    return theirs < ours and all(record in locked and record[:2] in forgotten for record in ours - theirs)
-
-
-def _offsets_of(span: Values) -> range:
-    return range(span["first_offset"], min(span["last_offset"] + 1, span["first_offset"] + _MAX_SPAN))
-
-
-def _acquired(response: Values) -> set[tuple[str, int, int]]:
-    return {
-        (topic, index, offset)
-        for topic, index, entry in partitions_of(response)
-        for span in entry["acquired_records"]
-        for offset in _offsets_of(span)
+    ours = {
+        record: count
+        for record, count in _acquired(case.expected).items()
+        if record in theirs or record not in withheld
     }
+    if not theirs:
+        if bool(errors_of(case.expected)) != bool(failed):
+            return False
+        has_failed = any(results[place]["error_code"] != "NONE" for place in failed)
+        return not ours or has_failed or _may_read_in_vain(case, history)
+    return _skips_nothing(ours, theirs) and _has_right_records(case, history) and _keeps_the_limit(case, history, ours)
+
+
+def _may_read_in_vain(case: Case, history: ShareHistory) -> bool:
+    """Whether the next record of a partition is deleted or aborted. A read that skips it may end the fetch."""
+    ours = _acquired(case.expected)
+    for place in history.fetched | by_place(case.request.values).keys():
+        partition = history.partitions[place]
+        last_delivered = max(partition.deliveries, default=-1)
+        for offset in history.skippable(place) - partition.holders.keys():
+            is_ahead = offset > last_delivered or offset in partition.deliveries
+            if is_ahead and not any(other == place and earlier <= offset for other, earlier in ours):
+                return True
+    return False
+
+
+def _skips_nothing(ours: dict[tuple[Place, int], int], theirs: dict[tuple[Place, int], int]) -> bool:
+    """In each partition, the records of one side must be the first ones of the other."""
+    for place in {place for place, _ in theirs}:
+        lists = [sorted(item for item in side.items() if item[0][0] == place) for side in (ours, theirs)]
+        if any(our_record != their_record for our_record, their_record in zip(*lists, strict=False)):
+            return False
+    return True
+
+
+def _has_right_records(case: Case, history: ShareHistory) -> bool:
+    """Each acquired record must be in the response. One that the reference has left must be available."""
+    known, delivered = _delivered(case.expected), _delivered(case.actual)
+    ours = _acquired(case.expected)
+    for (place, offset), count in _acquired(case.actual).items():
+        record = delivered[place, offset]
+        if (place, offset) in ours:
+            if any(record[field] != known[place, offset][field] for field in _CONTENT):
+                return False
+            continue
+        partition = history.partitions[place]
+        is_taken = offset in partition.holders or offset in partition.finished
+        is_too_old = offset < max(history.log_starts[place], partition.min_start_offset)
+        if is_taken or is_too_old or count != partition.deliveries[offset] + 1:
+            return False
+        if offset in history.skippable(place) and not _is_committed(by_place(case.actual)[place]["records"], record):
+            return False
+    return True
+
+
+def _is_committed(records: list[Values], record: Values) -> bool:
+    markers = [
+        marker["key"]
+        for marker in records
+        if marker["is_control"]
+        and marker["producer_id"] == record["producer_id"]
+        and marker["offset"] > record["offset"]
+    ]
+    return markers[:1] == [_COMMIT_KEY]
+
+
+def _keeps_the_limit(case: Case, history: ShareHistory, ours: dict[tuple[Place, int], int]) -> bool:
+    """Whether the broker had room for the records that the reference has left, and the reference a reason to stop."""
+    values, theirs = case.request.values, _acquired(case.actual)
+    more = theirs.keys() - ours.keys()
+    if not more:
+        return True
+    if not _acquired(case.expected) and not errors_of(case.expected):
+        return False
+    if values.get("share_acquire_mode") == STRICT:
+        return bool(len(theirs) <= values["max_records"])
+    # A broker completes the batch in which it reaches the limit. Those of an earlier fetch are its own choice.
+    has_own_batches = any(history.partitions[place].deliveries or history.skippable(place) for place, _ in more)
+    return len(ours) < values["max_records"] or has_own_batches

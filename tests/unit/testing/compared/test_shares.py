@@ -1,0 +1,277 @@
+"""What the entries about share groups allow, and what they still reject."""
+
+import pytest
+
+from tautolog.core.share.in_flight import AcknowledgeType
+from tautolog.testing.compare.allowed import Case, entry_for
+from tautolog.testing.compare.differences import Kind, differences
+from tautolog.testing.compare.requests import Request
+from tautolog.testing.compare.script import ScriptedExchange
+
+TOPIC_ID = "~a#1"
+ACCEPT, RELEASE = AcknowledgeType.ACCEPT, AcknowledgeType.RELEASE
+
+
+def exchange(api, values, response, client="admin"):
+    return ScriptedExchange(Request(api, 1, client, values), 0, response)
+
+
+def excuses(history, last, actual):
+    """The entries that allow the broker's response to the last exchange. None stands for a failure."""
+    failing = [seen for seen in differences(last.request, last.expected, actual) if seen.kind != Kind.MINOR]
+    assert failing
+    entries = [entry_for(Case(seen, last.expected, actual, [*history, last])) for seen in failing]
+    return {entry and entry.name for entry in entries}
+
+
+def of_topic(*partitions):
+    return [{"topic_id": TOPIC_ID, "topic_name": "~a", "partitions": list(partitions)}] if partitions else []
+
+
+def results(*partitions):
+    return {"error_code": "NONE", "responses": of_topic(*partitions)}
+
+
+def acquired(*offsets, index=0, deliveries=1, value="v", error="NONE"):
+    content = {"key": "k", "value": value, "headers": [], "timestamp": 0, "is_control": False, "producer_id": -1}
+    return {
+        "partition_index": index,
+        "error_code": error,
+        "acknowledge_error_code": "NONE",
+        "records": [content | {"offset": offset, "batch": f"{offset}-{offset}"} for offset in offsets],
+        "acquired_records": [
+            {"first_offset": offset, "last_offset": offset, "delivery_count": deliveries} for offset in offsets
+        ],
+    }
+
+
+def in_session(member, epoch, indexes, acknowledgements):
+    batches = [
+        {"first_offset": offset, "last_offset": offset, "acknowledge_types": [kind]}
+        for offset, kind in acknowledgements
+    ]
+    partitions = [{"partition_index": index, "acknowledgement_batches": batches} for index in indexes]
+    return {"group_id": "~share", "member_id": member, "share_session_epoch": epoch, "topics": of_topic(*partitions)}
+
+
+def fetch(*partitions, member="m1", epoch=1, indexes=(0,), acknowledgements=(), **limits):
+    values = in_session(member, epoch, indexes, acknowledgements) | {"max_records": 2000} | limits
+    return exchange("share_fetch", values, results(*partitions))
+
+
+def outcome(error):
+    return results({"partition_index": 0, "error_code": error})
+
+
+def acknowledge(*acknowledgements, member="m1", epoch=1, error="NONE"):
+    return exchange("share_acknowledge", in_session(member, epoch, [0], acknowledgements), outcome(error))
+
+
+def heartbeat(epoch=2):
+    assignment = {"topic_partitions": of_topic(0, 1)}
+    response = {"error_code": "NONE", "member_epoch": epoch, "assignment": assignment}
+    values = {"group_id": "~share", "member_id": "m1", "member_epoch": 1, "subscribed_topic_names": ["~a"]}
+    return exchange("share_group_heartbeat", values, response, "share-1")
+
+
+def progress(start_offset, lag):
+    partition = {"partition_index": 0, "start_offset": start_offset, "lag": lag, "error_code": "NONE"}
+    return {"groups": [{"group_id": "~share", "topics": of_topic(partition)}]}
+
+
+def describe(start_offset, lag):
+    return exchange("describe_share_group_offsets", {"groups": []}, progress(start_offset, lag))
+
+
+def alter(start_offset, error="NONE"):
+    values = {"group_id": "~share", "topics": of_topic({"partition_index": 0, "start_offset": start_offset})}
+    return exchange("alter_share_group_offsets", values, outcome(error))
+
+
+def config(name, value):
+    resource = {"resource_name": "~share", "configs": [{"name": name, "value": value}]}
+    return exchange("incremental_alter_configs", {"resources": [resource]}, {"responses": []})
+
+
+def delete_records(offset):
+    result = {"partition_index": 0, "low_watermark": offset, "error_code": "NONE"}
+    return exchange("delete_records", {"topics": []}, {"topics": of_topic(result)})
+
+
+CREATION = exchange("metadata", {}, {"topics": [{"name": "~a", "topic_id": TOPIC_ID, "error_code": "NONE"}]})
+TRANSACTION = exchange(
+    "produce",
+    {"topic_data": of_topic({"index": 0, "records": {"transactional": True, "entries": [{}], "copies": 1}})},
+    {"responses": of_topic({"index": 0, "base_offset": 0, "error_code": "NONE"})},
+)
+READ_COMMITTED = config("share.isolation.level", "read_committed")
+CHOICE = {"choice-of-available-records"}
+
+
+@pytest.mark.parametrize(
+    ("actual", "is_allowed"),
+    [
+        (results(acquired(0)), True),
+        (results(acquired(0, index=1)), True),
+        (results(acquired(1)), False),
+        (results(acquired(0, value="other")), False),
+        (results(acquired(0, deliveries=2)), False),
+        (results(acquired(0) | {"records": []}), False),
+        (results(), False),
+    ],
+)
+def test_fetch_may_acquire_fewer_records_if_it_skips_none(actual, is_allowed):
+    last = fetch(acquired(0, 1), acquired(0, index=1), indexes=(0, 1))
+    assert (excuses([], last, actual) == CHOICE) == is_allowed
+
+
+@pytest.mark.parametrize(
+    ("acknowledgement", "deliveries", "limits", "is_allowed"),
+    [
+        ([(1, RELEASE)], 2, {}, True),
+        ([(1, RELEASE)], 2, {"share_acquire_mode": 1}, False),
+        ([(1, RELEASE)], 1, {}, False),
+        ([(1, ACCEPT)], 2, {}, False),
+        ([], 2, {}, False),
+    ],
+)
+def test_fetch_may_acquire_more_records_only_if_they_are_available(acknowledgement, deliveries, limits, is_allowed):
+    history = [fetch(acquired(0, 1)), acknowledge((0, RELEASE), *acknowledgement)]
+    last = fetch(acquired(0, deliveries=2), member="m2", max_records=1, **limits)
+    actual = acquired(0, 1, deliveries=2)
+    actual["acquired_records"][1]["delivery_count"] = deliveries
+    assert (excuses(history, last, results(actual)) == CHOICE) == is_allowed
+
+
+def test_first_delivery_keeps_the_limit_and_the_start():
+    assert excuses([], fetch(acquired(0), max_records=1), results(acquired(0, 1))) == {None}
+    assert excuses([], fetch(), results(acquired(0))) == {None}
+
+
+def test_fetch_need_not_acquire_what_it_releases_itself():
+    history = [fetch(acquired(0))]
+    ours = acquired(0, deliveries=2)
+    assert excuses(history, fetch(ours, acknowledgements=[(0, RELEASE)]), results(acquired())) == CHOICE
+    assert excuses([*history, acknowledge((0, RELEASE))], fetch(ours), results(acquired())) == {None}
+
+
+@pytest.mark.parametrize("before", [[delete_records(1)], [READ_COMMITTED, TRANSACTION]])
+def test_fetch_may_end_at_a_deleted_or_aborted_record_only_once(before):
+    history = [CREATION, *before]
+    assert excuses(history, fetch(acquired(1)), results()) == CHOICE
+    assert excuses([*history, fetch(acquired(1))], fetch(acquired(2)), results()) == {None}
+
+
+def test_committed_record_must_come_and_an_aborted_one_must_not():
+    history = [CREATION, READ_COMMITTED, TRANSACTION]
+    assert excuses(history, fetch(acquired(0)), results()) == {None}
+    last = fetch(acquired(0, index=1), indexes=(0, 1))
+    assert excuses(history, last, results(acquired(0), acquired(0, index=1))) == {None}
+
+
+@pytest.mark.parametrize(("before", "is_allowed"), [([READ_COMMITTED, TRANSACTION], True), ([], False)])
+def test_batch_size_decides_the_ranges_unless_records_are_skipped(before, is_allowed):
+    joined = acquired(1, 2) | {"acquired_records": [{"first_offset": 1, "last_offset": 2, "delivery_count": 1}]}
+    names = excuses([CREATION, *before], fetch(acquired(1, 2)), results(joined))
+    assert names == {"ranges-of-acquired-records" if is_allowed else None}
+
+
+def test_result_of_an_acknowledgement_must_be_listed():
+    assert excuses([], acknowledge(), results()) == {"idle-share-partition"}
+    assert excuses([], acknowledge((0, ACCEPT)), results()) == {None}
+
+
+@pytest.mark.parametrize(("index", "name"), [(1, "locks-in-a-dropped-partition"), (0, None)])
+def test_end_of_a_session_releases_the_records_of_its_partitions(index, name):
+    history = [fetch(acquired(0)), fetch(epoch=0, indexes=[index]), fetch(epoch=-1)]
+    assert excuses(history, fetch(acquired(0, deliveries=2), epoch=0), results()) == {name}
+    late = acknowledge((0, ACCEPT), error="INVALID_RECORD_STATE")
+    assert excuses(history, late, outcome("NONE")) == {name}
+    foreign = acknowledge((0, ACCEPT), member="m2", error="INVALID_RECORD_STATE")
+    assert excuses(history, foreign, outcome("NONE")) == {None}
+
+
+@pytest.mark.parametrize(
+    ("last", "error", "is_allowed"),
+    [
+        (acknowledge((0, ACCEPT)), "INVALID_RECORD_STATE", True),
+        (acknowledge((0, ACCEPT), error="UNKNOWN_TOPIC_OR_PARTITION"), "NONE", True),
+        (acknowledge((1, ACCEPT)), "INVALID_RECORD_STATE", False),
+        (acknowledge((1, ACCEPT), member="m2", error="INVALID_RECORD_STATE"), "NONE", False),
+        (acknowledge((2, ACCEPT), error="INVALID_RECORD_STATE"), "NONE", False),
+        (acknowledge((2, ACCEPT), error="UNKNOWN_TOPIC_OR_PARTITION"), "NONE", False),
+    ],
+)
+def test_only_the_holder_of_an_unfinished_record_can_acknowledge_it(last, error, is_allowed):
+    history = [fetch(acquired(0, 1, 2)), acknowledge((0, ACCEPT), (2, RELEASE))]
+    assert excuses(history, last, outcome(error)) == {"acknowledgement-without-a-lock" if is_allowed else None}
+
+
+def test_latest_skips_only_records_of_a_topic_that_is_newer_than_the_subscription():
+    latest, last = config("share.auto.offset.reset", "latest"), fetch(acquired(0, 1))
+    assert excuses([latest, heartbeat(), CREATION], last, results(acquired(1))) == {"topic-after-its-subscription"}
+    assert excuses([latest, CREATION, heartbeat()], last, results(acquired(1))) == {None}
+
+
+def test_assigned_partition_has_a_state():
+    failure = results(acquired(error="UNKNOWN_SERVER_ERROR"))
+    assert excuses([], fetch(), failure) == {"share-partition-without-state"}
+    assert excuses([heartbeat()], fetch(), failure) == {None}
+    assert excuses([], fetch(acquired(error="UNKNOWN_SERVER_ERROR")), {"failure": "does not respond"}) == {None}
+
+
+@pytest.mark.parametrize(
+    ("actual", "name"),
+    [
+        (progress(1, 1), "start-of-a-share-group"),
+        (progress(2, 1), None),
+        (progress(0, 2), None),
+        (progress(-1, -1), None),
+    ],
+)
+def test_start_offset_passes_no_unfinished_record(actual, name):
+    history = [fetch(acquired(0, 1)), acknowledge((0, ACCEPT))]
+    assert excuses(history, describe(0, 1), actual) == {name}
+
+
+def test_altered_start_offset_must_be_described():
+    assert excuses([fetch()], describe(1, 0), progress(-1, -1)) == {"share-start-before-the-first-acknowledgement"}
+    assert excuses([fetch(), alter(1)], describe(1, 0), progress(-1, -1)) == {None}
+    assert excuses([fetch(), alter(1)], describe(1, 0), progress(0, 0)) == {None}
+
+
+@pytest.mark.parametrize("before", [[delete_records(1)], [READ_COMMITTED, TRANSACTION]])
+def test_lag_may_count_only_the_skipped_records(before):
+    assert excuses([CREATION, *before], describe(0, 1), progress(0, 2)) == {"lag-of-skipped-records"}
+    assert excuses([CREATION, *before], describe(0, 1), progress(0, 3)) == {None}
+
+
+def test_only_an_altered_topic_starts_at_zero():
+    refused = alter(0, error="UNKNOWN_TOPIC_OR_PARTITION")
+    assert excuses([refused], describe(-1, -1), progress(0, 0)) == {"rest-of-an-altered-topic"}
+    assert excuses([], describe(-1, -1), progress(0, 0)) == {None}
+
+
+@pytest.mark.parametrize(("epoch", "name"), [(4, "epoch-after-altered-share-offsets"), (3, None), (6, None)])
+def test_epoch_may_lack_one_step_for_each_change_of_the_offsets(epoch, name):
+    assert excuses([alter(0)], heartbeat(5), heartbeat(epoch).expected) == {name}
+
+
+def test_altered_offsets_count_for_a_partition_that_was_not_in_memory():
+    last = fetch(acquired(0), epoch=0)
+    assert excuses([fetch(), alter(0)], last, results()) == {"share-state-in-memory-after-a-reset"}
+    assert excuses([alter(0)], last, results()) == {None}
+
+
+@pytest.mark.parametrize(
+    ("error", "name"), [("UNKNOWN_TOPIC_OR_PARTITION", "deletion-without-share-offsets"), ("NONE", None)]
+)
+def test_deleted_offsets_must_have_a_result(error, name):
+    response = {"error_code": "NONE", "responses": [{"topic_name": "~a", "error_code": error}]}
+    assert excuses([], exchange("delete_share_group_offsets", {"group_id": "~share"}, response), results()) == {name}
+
+
+def test_unknown_error_of_a_whole_change_ends_the_example():
+    last = acknowledge((0, ACCEPT), error="INVALID_RECORD_STATE")
+    [difference] = differences(last.request, last.expected, {"error_code": "UNKNOWN_SERVER_ERROR", "responses": []})
+    assert difference.parts_states
