@@ -27,6 +27,7 @@ VERSIONS = {
     "init_producer_id": 4,
     "txn_offset_commit": 3,
     "end_txn": 3,
+    "add_offsets_to_txn": 3,
     "describe_transactions": 0,
     "consumer_group_heartbeat": 1,
 }
@@ -219,3 +220,17 @@ def test_commit_of_a_stale_producer_may_name_only_a_real_fault_of_its_member(gen
     producer = {"transactional_id": "~tx-1", "producer_id": "txn-1#1", "producer_epoch": 0}
     stale = commit("txn_offset_commit", member_id="classic-1#1", generation_id_or_member_epoch=generation, **producer)
     assert verdicts([*stable(), init, init, stale], of_partition(error)) == {entry}
+
+
+def test_refused_commit_may_create_a_removed_group_again():
+    init = OFFER.request("init_producer_id", {"transactional_id": "~tx-1", "transaction_timeout_ms": 60_000}, "txn-1")
+    producer = {"transactional_id": "~tx-1", "producer_id": "txn-1#1", "producer_epoch": 0}
+    stale = commit("txn_offset_commit", member_id="classic-1#1", generation_id_or_member_epoch=1, **producer)
+    requests = [*stable(), leave(1), init, request("add_offsets_to_txn", **producer), stale]
+    listed = {"groups": [{"group_id": "~g", "protocol_type": "", "group_state": "Empty"}]}
+    assert verdicts([*requests, OFFER.request("list_groups", {})], listed) == {"unused-group-is-removed"}
+
+
+def test_pending_member_that_has_created_the_group_may_leave_without_a_rebalance():
+    requests = [join(2), OFFER.request("list_groups", {}), *stable(), leave(2), as_member("heartbeat", 1)]
+    assert verdicts(requests, {"error_code": "NONE"}) == {"pending-member-leaves"}

@@ -23,6 +23,9 @@ from tautolog.testing.compare.sides.offer import Offer
 
 Replacements = dict[int, list[Request]]
 """By the index of an exchange: the requests that come in the place of its own."""
+BROKER_ITSELF: Final = "broker-itself"
+"""The client of a request that stands for what the broker may have done on its own."""
+_SESSION_TIMEOUT_MS: Final = 120_000
 _CACHED_HISTORIES: Final = 32
 """A response often has several differences, and a barrier is repeated."""
 
@@ -32,6 +35,17 @@ def follows_from_any(case: Case, alternatives: Iterable[Replacements]) -> bool:
     if case.difference.kind == Kind.MINOR or case.offer is None:
         return False
     return any(_follows_from(case, case.offer, replacements) for replacements in alternatives)
+
+
+def creation(group: str) -> Request:
+    """A JoinGroup without protocols. The reference refuses it, but creates the group if it does not exist."""
+    values = {"group_id": group, "session_timeout_ms": _SESSION_TIMEOUT_MS, "member_id": "", "protocols": []}
+    return Request("join_group", 0, BROKER_ITSELF, values)
+
+
+def deletion(group: str) -> Request:
+    """A DeleteGroups, which the reference refuses if the group has members."""
+    return Request("delete_groups", 0, BROKER_ITSELF, {"groups_names": [group]})
 
 
 def _follows_from(case: Case, offer: Offer, replacements: Replacements) -> bool:

@@ -120,7 +120,7 @@ class _Offsets:
 
     def _delete(self, is_deleted: Callable[[tuple[str, int]], bool]) -> None:
         for places in (self._committed, *self._open.values()):
-            places.difference_update(list(filter(is_deleted, places)))
+            places.difference_update([place for place in places if is_deleted(place)])
 
 
 def _places(response: Values, error: str) -> set[tuple[str, int]]:

@@ -85,7 +85,7 @@ def _wishes(joins: list[tuple[Values, Values]]) -> dict[str, list[str]]:
     generation = joins[-1][1]["generation_id"]
     wishes: dict[str, list[str]] = {}
     for join, joined in takewhile(lambda pair: pair[1]["generation_id"] == generation, reversed(joins)):
-        wishes.setdefault(instance_ids.get(joined["member_id"], joined["member_id"]), _names_of(join))
+        wishes.setdefault(instance_ids.get(joined["member_id"]) or joined["member_id"], _names_of(join))
     return wishes
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 import attrs
 
-from tautolog.testing.compare.allowed.alternatives import Replacements, follows_from_any
+from tautolog.testing.compare.allowed.alternatives import Replacements, creation, follows_from_any
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.group_history import differing_groups, leavers
 from tautolog.testing.compare.requests import errors_of
@@ -71,5 +71,6 @@ def _without_pending_members(case: Case, group: str) -> Iterator[Replacements]:
         replacements[leave] = [attrs.evolve(case.history[leave].request)]  # as a copy, it may get another response
         for index in joins:
             request = case.history[index].request
-            replacements[index] = [attrs.evolve(request, values=request.values | {"group_id": _ELSEWHERE})]
+            redirected = attrs.evolve(request, values=request.values | {"group_id": _ELSEWHERE})
+            replacements[index] = [creation(group), redirected]
         yield dict(replacements)

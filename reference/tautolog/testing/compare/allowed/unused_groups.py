@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final
 
-from tautolog.testing.compare.allowed.alternatives import Replacements, follows_from_any
+from tautolog.testing.compare.allowed.alternatives import (
+    BROKER_ITSELF,
+    Replacements,
+    creation,
+    deletion,
+    follows_from_any,
+)
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.group_history import differing_groups, unused_before
 from tautolog.testing.compare.requests import Request, find
 from tautolog.testing.compare.script import ScriptedExchange, outcome_of
-
-_BROKER: Final = "broker-itself"
-"""The client of a request that stands for what the broker may have done on its own."""
-_SESSION_TIMEOUT_MS: Final = 120_000
 
 
 @allow(Status.LEGAL, ends_example=True)
@@ -49,19 +50,20 @@ def _removals(case: Case, group: str) -> Iterator[Replacements]:
     ]
     unused = unused_before(case, group)
     for index in reversed(naming[1:]):  # before the first one, there was no group
+        exchange = case.history[index]
         if unused[index]:
-            yield {index: [_deletion(group), case.history[index].request]}
+            yield {index: [deletion(group), exchange.request]}
+        if unused[index] and _is_refused_commit(exchange):  # it may have created the group again
+            yield {index: [deletion(group), creation(group), exchange.request]}
 
 
 def _creations(case: Case, group: str) -> Iterator[Replacements]:
-    """A JoinGroup without protocols is refused too, and creates an empty group in the reference."""
     if _has_acted(case, group, "join_group"):
         return
     unused = unused_before(case, group)
     for index, exchange in reversed(list(enumerate(case.history))):
         if _is_refused_commit(exchange) and _names(exchange.request, group) and unused[index]:
-            values = {"group_id": group, "session_timeout_ms": _SESSION_TIMEOUT_MS, "member_id": "", "protocols": []}
-            yield {index: [Request("join_group", 0, _BROKER, values), exchange.request]}
+            yield {index: [creation(group), exchange.request]}
             return
 
 
@@ -75,7 +77,6 @@ def _is_refused_commit(exchange: ScriptedExchange) -> bool:
 
 
 def _losses(case: Case, group: str) -> Iterator[Replacements]:
-    """The reference refuses the deletion if the group has members."""
     if _has_acted(case, group):
         return
     is_consumer_group = False
@@ -88,19 +89,15 @@ def _losses(case: Case, group: str) -> Iterator[Replacements]:
         elif request.api == "join_group" and any(find(exchange.expected, "leader")):
             is_consumer_group = False
         elif request.api == "join_group" and outcome == "UNKNOWN_MEMBER_ID" and is_consumer_group:
-            yield {index: [request, _deletion(group)]}
+            yield {index: [request, deletion(group)]}
             # Reads show the loss only after the coordinator's next write.
             last = len(case.history) - 1
-            yield {last: [_deletion(group), case.history[last].request]}
-
-
-def _deletion(group: str) -> Request:
-    return Request("delete_groups", 0, _BROKER, {"groups_names": [group]})
+            yield {last: [deletion(group), case.history[last].request]}
 
 
 def _has_acted(case: Case, group: str, api: str = "delete_groups") -> bool:
     """Whether the history is already an alternative of this kind. Otherwise the search would never end."""
-    return any(other.request.client == _BROKER and _names(other.request, group) for other in case.earlier(api))
+    return any(other.request.client == BROKER_ITSELF and _names(other.request, group) for other in case.earlier(api))
 
 
 def _names(request: Request, group: str) -> bool:
