@@ -234,3 +234,11 @@ def test_refused_commit_may_create_a_removed_group_again():
 def test_pending_member_that_has_created_the_group_may_leave_without_a_rebalance():
     requests = [join(2), OFFER.request("list_groups", {}), *stable(), leave(2), as_member("heartbeat", 1)]
     assert verdicts(requests, {"error_code": "NONE"}) == {"pending-member-leaves"}
+
+
+@pytest.mark.parametrize(("generation", "entry"), [(2, "members-leave-one-by-one"), (3, None)])
+def test_rebalance_may_end_between_the_members_of_a_leave_with_any_leader(generation, entry):
+    waiting = rejoin(2)
+    requests = [*stable(), join(2), waiting, join(3), rejoin(3), leave(1, 2)]
+    joined = {"error_code": "NONE", "protocol_type": "consumer", "protocol_name": "range", "member_id": "classic-2#1"}
+    assert verdicts(requests, joined | {"generation_id": generation, "leader": "classic-3#1"}, waiting) == {entry}

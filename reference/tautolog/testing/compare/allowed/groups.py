@@ -32,15 +32,17 @@ def _next_leader(case: Case) -> bool:
     leader = case.actual["leader"]
     if not case.expected["leader"] or leader == case.expected["leader"]:
         return False
+    end = next(other.ends_after for other in reversed(case.history) if other.request is case.request)
     joined_now = {
         exchange.expected["member_id"]
         for exchange in case.earlier("join_group")
-        if exchange.expected and outcome_of(exchange.expected) == "ok" and exchange.ends_after == len(case.history) - 1
+        if exchange.expected and outcome_of(exchange.expected) == "ok" and exchange.ends_after == end
     }
     # A consumer group can become a classic one without a rebalance, and then gets a leader.
     was_converted = bool(heartbeats(case)) and any(joined["member_id"] == leader for _, joined in completed_joins(case))
     is_listed = set(find(case.actual["members"], "member_id")) >= joined_now
-    return (leader in joined_now or was_converted) and is_listed == (leader == case.actual["member_id"])
+    has_choice = len(joined_now) > 1 and leader in joined_now
+    return (has_choice or was_converted) and is_listed == (leader == case.actual["member_id"])
 
 
 @allow(Status.LEGAL, ends_example=True)
