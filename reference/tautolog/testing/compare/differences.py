@@ -105,6 +105,12 @@ class FieldDifference:
         if self.kind == Kind.MINOR or not (request.is_change or request.purpose == "barrier"):
             return False
         if self.kind == Kind.WRONG_DATA:
+            if request.api == "share_group_heartbeat" and self.path.startswith("assignment"):
+                return False  # a member may fetch from any partition, and never confirms its assignment
+            if request.api in {"share_fetch", "share_acknowledge"} and self.path == "responses.partitions":
+                one_sided = set(map(identity, self.expected)) ^ set(map(identity, self.actual))
+                entries = [entry for entry in self.expected + self.actual if identity(entry) in one_sided]
+                return any(entry.get("acquired_records") for entry in entries)
             is_about_log = request.purpose == "barrier" and self.path.endswith("epoch")
             return not is_about_log and ".records" not in self.path and _STATE.search(self.path) is not None
         return self.kind != Kind.OTHER_ERROR

@@ -67,10 +67,10 @@ def acknowledge(*acknowledgements, member="m1", epoch=1, error="NONE"):
     return exchange("share_acknowledge", in_session(member, epoch, [0], acknowledgements), outcome(error))
 
 
-def heartbeat(epoch=2):
-    assignment = {"topic_partitions": of_topic(0, 1)}
+def heartbeat(epoch=2, member="m1", indexes=(0, 1)):
+    assignment = {"topic_partitions": of_topic(*indexes)}
     response = {"error_code": "NONE", "member_epoch": epoch, "assignment": assignment}
-    values = {"group_id": "~share", "member_id": "m1", "member_epoch": 1, "subscribed_topic_names": ["~a"]}
+    values = {"group_id": "~share", "member_id": member, "member_epoch": 1, "subscribed_topic_names": ["~a"]}
     return exchange("share_group_heartbeat", values, response, "share-1")
 
 
@@ -275,3 +275,26 @@ def test_unknown_error_of_a_whole_change_ends_the_example():
     last = acknowledge((0, ACCEPT), error="INVALID_RECORD_STATE")
     [difference] = differences(last.request, last.expected, {"error_code": "UNKNOWN_SERVER_ERROR", "responses": []})
     assert difference.parts_states
+
+
+@pytest.mark.parametrize(
+    ("other", "topics", "is_allowed"),
+    [
+        ("m2", of_topic(1), True),
+        ("m1", of_topic(1), False),
+        ("m2", [], False),
+        ("m2", [{"topic_id": "~b#1", "partitions": [0]}], False),
+    ],
+)
+def test_each_of_several_members_gets_partitions_of_its_topics(other, topics, is_allowed):
+    last = heartbeat(indexes=[0])
+    actual = last.expected | {"assignment": {"topic_partitions": topics}}
+    assert excuses([heartbeat(member=other)], last, actual) == {"choice-of-the-share-assignor" if is_allowed else None}
+    assert not any(difference.parts_states for difference in differences(last.request, last.expected, actual))
+
+
+@pytest.mark.parametrize(("extra", "parts"), [(acquired(index=1), False), (acquired(0, index=1), True)])
+def test_idle_partition_does_not_end_the_example(extra, parts):
+    last = fetch(acquired(0))
+    [difference] = differences(last.request, last.expected, results(acquired(0), extra))
+    assert difference.parts_states == parts

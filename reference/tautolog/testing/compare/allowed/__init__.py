@@ -19,6 +19,7 @@ from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their e
     pending_offsets,
     producers,
     reads,
+    share_assignments,
     share_offsets,
     shares,
     transactions,

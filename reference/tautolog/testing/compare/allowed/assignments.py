@@ -43,12 +43,6 @@ def _repeated_assignment(case: Case) -> bool:
 @allow(Status.LEGAL, ends_example=True)
 def _choice_of_the_assignor(case: Case) -> bool:
     """Only the assignor `range` defines which of several members gets a partition, by the ids that they have chosen."""
-    if case.request.api in {"share_group_heartbeat", "share_group_describe"}:
-        members = {
-            (beat.request.client, beat.request.values["member_id"]) for beat in case.earlier("share_group_heartbeat")
-        }
-        is_about_assignment = "assignment" in case.difference.path.split(".")
-        return is_about_assignment and case.difference.kind == Kind.WRONG_DATA and len(members) > 1
     return any(
         len(group["members"]) > 1 or case.request.api != "consumer_group_heartbeat"
         for group in _safe(case, _has_choice)

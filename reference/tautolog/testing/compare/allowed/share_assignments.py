@@ -1,0 +1,52 @@
+"""The allowed differences in the assignments of share groups."""
+
+from __future__ import annotations
+
+from tautolog.testing.compare.allowed.entries import Case, Status, allow
+from tautolog.testing.compare.allowed.share_history import Place, by_place
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.requests import Values
+from tautolog.testing.compare.script import outcome_of
+
+
+@allow(Status.LEGAL)
+def _choice_of_the_share_assignor(case: Case) -> bool:
+    """A share group's assignor chooses which of several members get a partition. Each gets some of its own topics."""
+    if case.difference.kind != Kind.WRONG_DATA or "assignment" not in case.difference.path.split("."):
+        return False
+    if case.request.api == "share_group_describe":
+        groups = [group for group in case.actual["groups"] if group["members"]]
+        return any(len(_subscriptions(case, group["group_id"])) > 1 for group in groups) and all(
+            _is_subscribed(member["assignment"], member["subscribed_topic_names"])
+            for group in groups
+            for member in group["members"]
+        )
+    if case.request.api != "share_group_heartbeat":
+        return False
+    values = case.request.values
+    subscriptions = _subscriptions(case, values["group_id"])
+    ours, theirs = case.expected["assignment"], case.actual["assignment"]
+    if len(subscriptions) < 2:
+        return False
+    if theirs is None:  # the broker's choice has not changed
+        return values["member_epoch"] > 0 and values["subscribed_topic_names"] is None
+    has_nothing = ours is not None and bool(_places(ours)) and not _places(theirs)
+    return not has_nothing and _is_subscribed(theirs, subscriptions[values["member_id"]])
+
+
+def _subscriptions(case: Case, group_id: str) -> dict[str, list[str]]:
+    """The last topics of each member that the group has had."""
+    return {
+        beat.request.values["member_id"]: beat.request.values["subscribed_topic_names"]
+        for beat in case.earlier("share_group_heartbeat")
+        if beat.request.values["group_id"] == group_id and outcome_of(beat.expected) == "ok"
+        if beat.request.values["member_epoch"] >= 0 and beat.request.values["subscribed_topic_names"] is not None
+    }
+
+
+def _places(assignment: Values) -> set[Place]:
+    return set(by_place(assignment, "topic_partitions"))
+
+
+def _is_subscribed(assignment: Values, topics: list[str]) -> bool:
+    return all(topic_id.partition("#")[0] in topics for topic_id, _ in _places(assignment))
