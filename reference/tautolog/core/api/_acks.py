@@ -109,9 +109,9 @@ class DelayedAnswer:
     def _answer_first(self) -> None:
         """Answer the requests of a bundle that come before its first missing batch."""
         self._progress = None
-        missing = {id(answer) for _, _, answer in self._missing.values()}  # two refusals can be equal
+        missing = {_key(answer) for _, _, answer in self._missing.values()}
         parts = self._response.responses[0].partition_responses
-        first = next((at for at, part in enumerate(parts) if id(part) in missing), 0)
+        first = next((at for at, part in enumerate(parts) if _key(part) in missing), 0)
         count = bisect_right(list(accumulate(self._bundle)), first)
         if count > self._answered:
             self._answered = count
@@ -122,6 +122,11 @@ class DelayedAnswer:
             refuse(answer, ErrorCode.REQUEST_TIMED_OUT)
         self._missing.clear()
         self._broker.reply(self._token, self._response)
+
+
+def _key(result: PartitionProduceResponse) -> tuple[int, int, int]:
+    """What tells the batches of a bundle apart. Refused ones have no offset."""
+    return result.index, result.base_offset, result.error_code
 
 
 def refuse(answer: PartitionProduceResponse, error: ErrorCode) -> None:
