@@ -82,7 +82,10 @@ PARTS: dict[str, dict[str, Section]] = {
         "moved-record": Section(
             "Violation: the retry of an idempotent producer stores a duplicate.",
             ("replication.commits_agree", "replication-cleanup.replicas_agree", "idempotence.no_duplicate"),
-            exceptions="New records can get the offsets of [lost ones](#lost-record).",
+            exceptions=(
+                "New records can get the offsets of [lost ones](#lost-record). If a producer gives up a batch and sends "
+                "the next one again in a new epoch (KIP-360), its delayed first attempts can still be stored."
+            ),
         ),
         "changed-record": Section(),
         "reordered-record": Section(properties=("idempotence.in_order", "idempotence.no_gap")),
