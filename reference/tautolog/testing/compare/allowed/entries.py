@@ -38,11 +38,6 @@ class Case(NamedTuple):
         return self.difference.request
 
     @property
-    def eventual(self) -> Values:
-        """The reference's response, also if it comes later than the broker's. It is empty if none comes."""
-        return next(other.expected for other in reversed(self.history) if other.request is self.request) or {}
-
-    @property
     def last_step(self) -> Request:
         """The last request that is no barrier."""
         steps = [other.request for other in self.history if other.request.purpose != "barrier"]

@@ -10,7 +10,7 @@ from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
 from tautolog.testing.compare.allowed.log_history import log_start, topics_with_config, written_batches
 from tautolog.testing.compare.differences import reactions_to
-from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of
+from tautolog.testing.compare.requests import Request, Values, errors_of, find, partitions_of
 from tautolog.testing.compare.sides.client import SILENT
 
 _OF_DELETED_TOPICS: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"])
@@ -110,11 +110,10 @@ def _fetch_ends_during_a_change(case: Case) -> bool:
     if not any(find(case.actual, "records")) and not errors_of(case.actual):
         return False  # nothing has ended the wait
     *earlier, change = case.later_requests
-    read = attrs.evolve(case.request, values=case.request.values | {"max_wait_ms": 0})
     end = "last_stable_offset" if case.request.values["isolation_level"] else "high_watermark"
     theirs = difference.actual_entry
     for requests in (earlier, [*earlier, change]):
-        ours = {place[:2]: place[2] for place in partitions_of(case.response_to(*requests, read))}[case.place]
+        ours = {place[:2]: place[2] for place in partitions_of(_without_waiting(case, requests))}[case.place]
         if field == "error_code" and reactions_to(errors_of(ours)) != reactions_to(errors_of(theirs)):
             continue
         if all(ours[name] == theirs[name] for name in (field, end) if name != "error_code"):
@@ -131,7 +130,7 @@ def _deleted_position_of_a_waiting_fetch(case: Case) -> bool:
     passed = {(topic, index) for topic, index, entry in asked if entry["fetch_offset"] < log_start(case, topic, index)}
     ended = case.expected if case.difference.how == SILENT else case.actual
     failed = {place[:2] for place in partitions_of(ended) if place[2]["error_code"] == "OFFSET_OUT_OF_RANGE"}
-    has_other_errors = errors_of(ended) - {"OFFSET_OUT_OF_RANGE"} - (errors_of(case.eventual) & _OF_DELETED_TOPICS)
+    has_other_errors = errors_of(ended) - {"OFFSET_OUT_OF_RANGE"} - _OF_DELETED_TOPICS
     return bool(passed) and failed == passed and not has_other_errors
 
 
@@ -140,7 +139,7 @@ def _early_fetch_with_its_errors(case: Case) -> bool:
     """A fetch need not wait if one of its partitions is unknown."""
     errors = errors_of(case.actual)
     is_early = case.request.api == "fetch" and not case.expected
-    return is_early and bool(errors) and errors <= _OF_DELETED_TOPICS and errors == errors_of(case.eventual)
+    return is_early and bool(errors) and errors <= _OF_DELETED_TOPICS and errors == _current_errors(case)
 
 
 @allow(Status.BEHAVIOUR)
@@ -185,4 +184,14 @@ def _zstd_topic_in_an_old_fetch(case: Case) -> bool:
     if case.expected:
         return case.is_at("fetch", "error_code") and case.difference.actual == error and case.place[0] in topics
     refused = {topic for topic, _, entry in partitions_of(case.actual) if error in errors_of(entry)}
-    return errors_of(case.actual) - errors_of(case.eventual) == {error} and refused <= topics
+    return errors_of(case.actual) - _current_errors(case) == {error} and refused <= topics
+
+
+def _without_waiting(case: Case, requests: list[Request]) -> Values:
+    """What the reference would respond to the fetch at once, after these requests."""
+    return case.response_to(*requests, attrs.evolve(case.request, values=case.request.values | {"max_wait_ms": 0}))
+
+
+def _current_errors(case: Case) -> set[str]:
+    """The errors that the reference has for the partitions of a fetch which still waits."""
+    return errors_of(_without_waiting(case, case.later_requests))
