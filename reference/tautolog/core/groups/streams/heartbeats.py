@@ -155,11 +155,11 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
             answer.partitions_by_user_endpoint = _endpoints(group) or None
         return answer
 
-    def remove(self, group: StreamsGroup, member_id: str) -> ErrorCode:
-        """See `HeartbeatSteps.remove`. The others must stop sending queries to the endpoint of this member."""
-        endpoint = group.members[member_id].process.endpoint
-        error = super().remove(group, member_id)
-        if endpoint is not None and group.members and not error:
+    def remove(self, group: StreamsGroup, *member_ids: str) -> ErrorCode:
+        """See `HeartbeatSteps.remove`. The others must stop sending queries to the endpoints of these members."""
+        has_endpoint = any(group.members[member_id].process.endpoint is not None for member_id in member_ids)
+        error = super().remove(group, *member_ids)
+        if has_endpoint and group.members and not error:
             group.endpoints_epoch += 1
         return error
 
