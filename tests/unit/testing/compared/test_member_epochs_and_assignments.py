@@ -223,3 +223,18 @@ def test_old_epoch_may_commit_only_for_a_static_member_that_was_away(leaving_epo
 @pytest.mark.parametrize(("indexes", "entry"), [((0, 1), "repeated-assignment"), ((0,), None)])
 def test_heartbeat_may_repeat_only_the_last_assignment(indexes, entry):
     assert entries([join(1), beat(1, 2)], {"assignment": assignment(*indexes)}) == {entry}
+
+
+def test_description_must_have_the_partitions_that_a_member_was_told():
+    def change(response):
+        response["groups"][0]["members"][0]["assignment"]["topic_partitions"].clear()
+
+    assert entries([join(1), join(2), OFFER.request("consumer_group_describe", {"group_ids": ["~g"]})], change) == {
+        None
+    }
+
+
+def test_empty_group_must_have_a_current_assignment_epoch():
+    requests = [join(1), join(2), beat(1, -1), beat(2, -1)]
+    requests.append(OFFER.request("consumer_group_describe", {"group_ids": ["~g"]}))
+    assert entries(requests, lambda response: response["groups"][0].update(assignment_epoch=3)) == {None}

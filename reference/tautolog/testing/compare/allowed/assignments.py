@@ -43,10 +43,7 @@ def _repeated_assignment(case: Case) -> bool:
 @allow(Status.LEGAL, ends_example=True)
 def _choice_of_the_assignor(case: Case) -> bool:
     """Only the assignor `range` defines which of several members gets a partition, by the ids that they have chosen."""
-    return any(
-        len(group["members"]) > 1 or case.request.api != "consumer_group_heartbeat"
-        for group in _safe(case, _has_choice)
-    )
+    return any(_can_show_choice(case, group) for group in _safe(case, _has_choice))
 
 
 @allow(Status.LEGAL, ends_example=True)
@@ -161,6 +158,14 @@ def _may_show_assignment(case: Case) -> bool:
         case "offset_commit" | "txn_offset_commit":
             return all(error in ("NONE", "ILLEGAL_GENERATION", "STALE_MEMBER_EPOCH") for error in sides)
     return False
+
+
+def _can_show_choice(case: Case, group: Values) -> bool:
+    if case.request.api == "consumer_group_heartbeat":
+        return len(group["members"]) > 1
+    if case.difference.path.startswith("groups.members.assignment"):  # heartbeats have shown those of the others
+        return "classic" in map(role_of, find(group, "client_id"))
+    return True
 
 
 def _fits_the_epochs(case: Case, group: Values) -> bool:

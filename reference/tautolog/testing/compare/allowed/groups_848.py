@@ -25,7 +25,7 @@ _OF_A_REBALANCE: Final = {
 
 @allow(Status.LEGAL, ends_example=True)
 def _epoch_of_a_join(case: Case) -> bool:
-    """A join that replaces a member or converts its group may begin a new epoch or not. The epoch only must not fall."""
+    """A join that replaces a member or converts its group may begin a new epoch or not, but no epoch may fall."""
     values = case.request.values
     if not case.is_at("consumer_group_heartbeat", "member_epoch") or values["member_epoch"] != 0:
         return False
@@ -139,4 +139,5 @@ def _static_member_repeats_its_join(case: Case) -> bool:
         if exchange.expected and exchange.expected is not case.expected
         if values["instance_id"] and _instance_id(exchange.request.values) == values["instance_id"]
     ]
-    return values["member_epoch"] == 0 and uses[-1]["member_id"] == values["member_id"] and uses[-1]["member_epoch"] > 0
+    is_holder = uses[-1]["member_id"] == values["member_id"] and uses[-1]["member_epoch"] > 0
+    return bool(is_holder and values["member_epoch"] == 0)

@@ -17,7 +17,7 @@ _COMMITS: Final = ("offset_commit", "txn_offset_commit")
 
 @allow(Status.BEHAVIOUR, ends_example=True)
 def _commit_of_a_foreign_partition(case: Case) -> bool:
-    """Apache Kafka stores what a member of a consumer group commits, with its current epoch, for another's partition."""
+    """Apache Kafka stores what a member of a consumer group commits with its current epoch for another's partition."""
     if case.request.api == "offset_fetch":
         return _shows_commit_that_is_not_stored(case)
     if case.request.api not in _COMMITS or case.difference.expected not in ("UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"):
