@@ -76,9 +76,9 @@ def _leaving_members(draw: Draw) -> list[Values]:
 
 
 def _committed_topics(draw: Draw) -> list[Values] | None:
-    """A member of a consumer group usually commits what it owns."""
+    """A member of a consumer group usually commits what it owns, even if that is nothing."""
     owned = _speaker(draw).owned
-    if not owned or not owned[-1] or not draw(True, unusual=[False], weight=4):  # noqa: FBT003  # a value
+    if not owned or not draw(True, unusual=[False], weight=4):  # noqa: FBT003  # a value
         return topics.topics(draw)
     return [
         {"TOPIC": topic_of(topic), "partitions": [{"PARTITION": index} for index in topic["partitions"]]}
