@@ -298,3 +298,26 @@ def test_idle_partition_does_not_end_the_example(extra, parts):
     last = fetch(acquired(0))
     [difference] = differences(last.request, last.expected, results(acquired(0), extra))
     assert difference.parts_states == parts
+
+
+def test_fetch_need_not_wait_for_the_records_of_an_ended_session_if_it_has_others():
+    history = [fetch(acquired(0)), fetch(epoch=-1)]
+    last = fetch(acquired(0, deliveries=2), member="m2", max_records=1)
+    assert excuses(history, last, results(acquired(1))) == CHOICE
+    assert excuses(history, last, results()) == {None}
+    assert excuses([*history, fetch(member="m2", indexes=[1])], last, results(acquired(1))) == {None}
+
+
+@pytest.mark.parametrize(("start_offset", "name"), [(1, "share-start-inside-an-aborted-batch"), (0, None)])
+def test_fetch_must_skip_a_whole_aborted_batch(start_offset, name):
+    batch = {"index": 0, "records": {"transactional": True, "entries": [{}, {}], "copies": 1}}
+    transaction = exchange("produce", {"topic_data": of_topic(batch)}, TRANSACTION.expected)
+    history = [CREATION, READ_COMMITTED, transaction, alter(start_offset), heartbeat()]
+    assert excuses(history, fetch(acquired(2)), results(acquired(error="UNKNOWN_SERVER_ERROR"))) == {name}
+
+
+def test_offsets_must_be_described_unless_a_topic_was_just_deleted():
+    deletion = exchange("delete_topics", {}, {"responses": [{"name": "~a", "error_code": "NONE"}]})
+    silence = {"failure": "does not respond"}
+    assert excuses([deletion], describe(-1, -1), silence) == {"share-offset-of-an-unknown-partition"}
+    assert excuses([deletion, alter(0)], describe(0, 0), silence) == {None}

@@ -73,6 +73,8 @@ class ShareHistory:
         self.reset: set[Place] = set()
         """The partitions whose offsets were altered or deleted after a fetch."""
         self.used_after_reset: set[Place] = set()
+        self.just_freed: set[tuple[Place, int]] = set()
+        """The records of the sessions that have ended since the last fetch."""
         self.late_topic_ids: set[str] = set()
         """The topics that were created after the group had named them."""
         self.altered_topic_ids: set[str] = set()
@@ -180,6 +182,7 @@ class ShareHistory:
             return
         if api != "share_fetch":
             return
+        self.just_freed.clear()
         session = set() if epoch == INITIAL_EPOCH else self._sessions.get(member_id, set())
         session |= by_place(values).keys()
         session -= by_place(values, "forgotten_topics_data").keys()
@@ -198,5 +201,7 @@ class ShareHistory:
         for place, partition in self.partitions.items():
             for offset in [offset for offset, holder in partition.holders.items() if holder == member_id]:
                 del partition.holders[offset]
-                if place not in session:
+                if place in session:
+                    self.just_freed.add((place, offset))
+                else:
                     partition.left_behind[offset] = member_id

@@ -48,9 +48,15 @@ def _lag_of_skipped_records(case: Case) -> bool:
 
 @allow(Status.BUG)
 def _share_offset_of_an_unknown_partition(case: Case) -> bool:
-    """DescribeShareGroupOffsets gets no response if it names a partition that its topic does not have."""
-    is_silent = case.is_at("describe_share_group_offsets", "", SILENT)
-    return is_silent and "UNKNOWN_TOPIC_OR_PARTITION" in errors_of(case.expected)
+    """DescribeShareGroupOffsets gets no response if it names a partition that its topic lacks, or has just lost."""
+    if not case.is_at("describe_share_group_offsets", "", SILENT):
+        return False
+    if "UNKNOWN_TOPIC_OR_PARTITION" in errors_of(case.expected):
+        return True
+    # The coordinators learn of a deletion one after the other.
+    change = [other for other in case.history if other.request.purpose == "step" and other.request.is_change][-1]
+    results = (change.expected or {})["responses"]
+    return change.request.api == "delete_topics" and any(not errors_of(topic) for topic in results)
 
 
 @allow(Status.BEHAVIOUR)

@@ -101,6 +101,20 @@ def _share_partition_without_state(case: Case) -> bool:
     return _is_about_records(case)
 
 
+@allow(Status.BUG, ends_example=True)
+def _share_start_inside_an_aborted_batch(case: Case) -> bool:
+    """A `read_committed` ShareFetch gets UNKNOWN_SERVER_ERROR if its group starts inside an aborted batch."""
+    if case.request.api != "share_fetch" or not case.difference.path.startswith("responses"):
+        return False
+    history = _history(case)
+    for place in _failed(case.actual, "UNKNOWN_SERVER_ERROR"):
+        start_offset = max(history.partitions[place].min_start_offset, history.log_starts[place])
+        is_inside = {start_offset - 1, start_offset} <= history.transactional[place]
+        if history.reads_committed and is_inside and (place, start_offset) not in _acquired(case.expected):
+            return True
+    return False
+
+
 @allow(Status.LEGAL)
 def _acknowledgement_without_a_lock(case: Case) -> bool:
     """A broker may refuse the acknowledgement of a record that the member does not hold, or ignore a finished one."""
@@ -212,6 +226,8 @@ def _is_valid_choice(case: Case, history: ShareHistory, withheld: _Records) -> b
         for offset, acknowledge_type in acknowledged(entry)
         if acknowledge_type == AcknowledgeType.RELEASE
     }
+    if theirs:  # nor need it wait for the release of a session's records, if it has others
+        withheld |= history.just_freed
     ours = {
         record: count
         for record, count in _acquired(case.expected).items()
