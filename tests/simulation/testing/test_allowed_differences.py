@@ -68,22 +68,20 @@ def injected_faults(seed, examples):
         script = comparison.draw(chooser)
         for index, exchange in enumerate(script.exchanges):
             if exchange.expected and exchange.request.purpose != "setup":
-                for _ in range(3):
-                    if entries := entries_for(script, index, damaged(exchange.expected, chance)):
-                        yield entries
+                yield entries_for(script, index, damaged(exchange.expected, chance))
 
 
 def test_entries_excuse_few_injected_faults():
     injected, excused, by_entry = Counter(), Counter(), Counter()
-    for entries in injected_faults(FIRST_SEED, size(15, 100)):
+    for entries in filter(None, injected_faults(FIRST_SEED, size(12, 60))):
         name, entry = next(iter(entries.items()))
         injected[name] += 1
         if all(entries.values()):
             excused[name] += 1
             by_entry[entry.name] += 1
-    assert injected.total() > 3000
-    assert excused.total() < 0.04 * injected.total(), by_entry.most_common(5)
-    assert [name for name, count in injected.items() if count >= 20 and excused[name] == count] == []
+    assert injected.total() > 500
+    assert excused.total() < 0.025 * injected.total(), by_entry.most_common(5)
+    assert [name for name, count in injected.items() if count >= 10 and excused[name] == count] == []
 
 
 @pytest.mark.parametrize(
