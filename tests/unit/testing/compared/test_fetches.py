@@ -60,6 +60,18 @@ def test_fetch_may_end_elsewhere_only_at_a_limit_and_without_a_gap(request_, act
     assert is_excused(request_, expected, response(*actual)) == is_allowed
 
 
+@pytest.mark.parametrize(("timestamp", "is_allowed"), [(0, True), ("t+10", False)])
+def test_fetch_may_end_with_a_segment_only_after_a_distant_timestamp(timestamp, is_allowed):
+    batch = {"entries": [{"timestamp": timestamp}]}
+    write = Request(
+        "produce", 9, "plain", {"topic_data": [{"name": "~a", "partition_data": [{"index": 0, "records": batch}]}]}
+    )
+    expected, actual = response(partition(0, [0, 1])), response(partition(0, [0]))
+    [difference] = differences(request := fetch(), expected, actual)
+    history = [ScriptedExchange(write, 0, {}), ScriptedExchange(request, 1, expected)]
+    assert (entry_for(Case(difference, expected, actual, history)) is not None) == is_allowed
+
+
 @pytest.mark.parametrize(("index", "is_allowed"), [(0, True), (1, False)])
 @pytest.mark.parametrize("is_reference_first", [False, True])
 def test_waiting_fetch_may_fail_early_or_late_only_for_a_deleted_offset(index, is_allowed, is_reference_first):

@@ -10,6 +10,7 @@ from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
 from tautolog.testing.compare.allowed.log_history import log_start, topics_with_config, written_batches
 from tautolog.testing.compare.differences import reactions_to
+from tautolog.testing.compare.drawing.meanings.records import FUTURE
 from tautolog.testing.compare.requests import Request, Values, errors_of, find, partitions_of
 from tautolog.testing.compare.sides.client import SILENT
 
@@ -62,7 +63,7 @@ def _records_within_the_limits(case: Case) -> bool:
     """A fetch that makes progress may end at another batch, if a size limit leaves that open.
 
     What fits depends on the compressor, on how a broker counts a batch that does not fit, and on the order in which a
-    session reads its partitions.
+    session reads its partitions. A read may also end with a segment.
     """
     path = case.difference.path
     if not case.is_at("fetch", "", *OF_LISTS) or not path.endswith(("responses", "partitions", "records")):
@@ -94,10 +95,19 @@ def _may_end_elsewhere(case: Case, ours: Values | None, theirs: Values | None) -
         extra = theirs["records"][len(shorter) :] if theirs else []
         has_overflowed = bool(shorter) and limit <= _MEGABYTE and f"{_MEGABYTE} bytes" in str(extra)
         return not has_overflowed
+    if shorter and _has_distant_timestamp(case):
+        return True
     is_shared = values["max_bytes"] < _MEGABYTE and len(places) > 1
     is_compressed = any(record["codec"] for record in longer)
     depends_on_order = is_incremental and not shorter  # only the first batch of a response may exceed a limit
     return is_shared or (limit < _MEGABYTE and (is_compressed or depends_on_order))
+
+
+def _has_distant_timestamp(case: Case) -> bool:
+    """A batch days apart from the others rolls a segment. Apache Kafka rolls it even if it then refuses the batch."""
+    writes = [place for exchange in case.earlier("produce") for place in partitions_of(exchange.request.values)]
+    batches = [entry["records"] for topic, index, entry in writes if (topic, index) == case.place]
+    return not {0, FUTURE}.isdisjoint(find(batches, "timestamp"))
 
 
 @allow(Status.LEGAL)

@@ -64,6 +64,9 @@ def _creations(case: Case, group: str) -> Iterator[Replacements]:
     for index, exchange in reversed(list(enumerate(case.history))):
         if _is_refused_commit(exchange) and _names(exchange.request, group) and unused[index]:
             yield {index: [creation(group), exchange.request]}
+            # Reads show the group only after the coordinator's next write, so the earlier ones may have missed it.
+            last = len(case.history) - 1
+            yield {last: [creation(group), case.history[last].request]}
             return
 
 

@@ -11,7 +11,7 @@ from tautolog.testing.compare.requests import Values
 
 _MEGABYTE: Final = 2**20
 _TIMES: Final = tuple(f"t+{ms}" for ms in range(0, 100, 10))
-_FUTURE: Final = "t+1000000000"
+FUTURE: Final = "t+1000000000"
 _DAMAGES: Final = (
     *("wrong checksum", "two batches", "cut", "no batch", "base offset 7", "leader epoch 7", "control batch"),
     *("count too low", "unknown format"),
@@ -37,7 +37,7 @@ def offset(draw: Draw) -> int:
 def _record(draw: Draw, number: int) -> Values:
     value = f"v{number}"
     return {
-        "timestamp": draw(*_TIMES, unusual=[-1, 0, _FUTURE]),
+        "timestamp": draw(*_TIMES, unusual=[-1, 0, FUTURE]),
         "key": draw("k", "k", "k", "j", "j", "\xff\0", "", None, unusual=[300]),
         "value": draw(*[value] * 8, None, "", 130, 1200, unusual=[20_000, _MEGABYTE]),
         "headers": draw([], [], [], [], *_HEADERS),
@@ -81,7 +81,7 @@ def _timestamp(draw: Draw) -> Any:
     special = [lookup for lookup, version in _FIRST_WITH_LOOKUP.items() if draw.version >= version]
     if draw.rarely(2):
         times = [f"t+{ms}" for ms in range(0, 100, 5)]
-        return draw(*times, 0, "t-5", "t+200", unusual=[_FUTURE, 2**62])
+        return draw(*times, 0, "t-5", "t+200", unusual=[FUTURE, 2**62])
     return int(draw(-1, -1, -1, -2, -2, *special[:1] * 2, *special, unusual=[*_FIRST_WITH_LOOKUP, -9]))
 
 
