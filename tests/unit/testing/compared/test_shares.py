@@ -321,3 +321,16 @@ def test_offsets_must_be_described_unless_a_topic_was_just_deleted():
     silence = {"failure": "does not respond"}
     assert excuses([deletion], describe(-1, -1), silence) == {"share-offset-of-an-unknown-partition"}
     assert excuses([deletion, alter(0)], describe(0, 0), silence) == {None}
+
+
+def test_latest_is_fixed_when_a_fetch_has_waited_for_the_partition():
+    history = [config("share.auto.offset.reset", "latest"), fetch(acquired(0, index=1), indexes=(0, 1))]
+    last = fetch(acquired(0, 1))
+    assert excuses(history, last, results(acquired(1))) == {"latest-while-a-partition-loads"}
+    assert excuses([*history, fetch()], last, results(acquired(1))) == {None}
+
+
+def test_fetch_may_end_with_records_before_another_partition_fails():
+    last = fetch(acquired(index=1, error="UNKNOWN_TOPIC_ID"), indexes=(0, 1))
+    assert excuses([], last, results(acquired(0))) == CHOICE
+    assert None in excuses([], last, results(acquired(0, index=1)))

@@ -70,6 +70,8 @@ class ShareHistory:
         """The offsets of the records of transactions."""
         self.configs: dict[str, str] = {}
         self.fetched: set[Place] = set()
+        self.loading: set[Place] = set()
+        """The partitions whose fetches have all ended early, with the records or the errors of others."""
         self.reset: set[Place] = set()
         """The partitions whose offsets were altered or deleted after a fetch."""
         self.used_after_reset: set[Place] = set()
@@ -187,6 +189,10 @@ class ShareHistory:
         session |= by_place(values).keys()
         session -= by_place(values, "forgotten_topics_data").keys()
         self._sessions[member_id] = session
+        if errors_of(response) or any(find(response, "acquired_records")):
+            self.loading |= session - self.fetched
+        else:
+            self.loading -= session
         self.fetched |= session
         for place, result in by_place(response).items():
             partition = self.partitions[place]

@@ -38,12 +38,9 @@ def _lag_of_skipped_records(case: Case) -> bool:
     history, place = _described(case)
     difference = case.difference
     start_offset = min(difference.expected_entry["start_offset"], difference.actual_entry["start_offset"])
-    skippable = [offset for offset in history.skippable(place) if offset >= start_offset]
-    # The reference does not know which of the deleted records were finished, so its own lag can be too high.
-    finished = [offset for offset in history.partitions[place].finished if offset >= start_offset]
-    if difference.how == "is too low" and history.log_starts[place] > start_offset:
-        skippable += finished
-    return bool(abs(difference.actual - difference.expected) <= len(skippable))
+    # A deleted record can count even if it is finished, because its acknowledgement need not be stored.
+    skipped = history.skippable(place).union(range(history.log_starts[place]))
+    return bool(abs(difference.actual - difference.expected) <= sum(offset >= start_offset for offset in skipped))
 
 
 @allow(Status.BUG)

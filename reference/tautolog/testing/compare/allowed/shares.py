@@ -75,15 +75,17 @@ def _topic_after_its_subscription(case: Case) -> bool:
     if not _has_other_records(case):
         return False
     history = _history(case)
-    theirs = _acquired(case.actual)
-    skipped = {
-        (place, offset)
-        for place, offset in _acquired(case.expected)
-        if place[0] in history.late_topic_ids
-        and not history.partitions[place].deliveries
-        and not any(other == place and earlier <= offset for other, earlier in theirs)
-    }
-    return history.configs.get("share.auto.offset.reset") == "latest" and _is_valid_choice(case, history, skipped)
+    late = {place for place in by_place(case.expected) if place[0] in history.late_topic_ids}
+    return _starts_later(case, history, late)
+
+
+@allow(Status.LEGAL, ends_example=True)
+def _latest_while_a_partition_loads(case: Case) -> bool:
+    """With `latest`, a group starts where the log ends when its state is loaded. Its first fetch may end before."""
+    if not _has_other_records(case):
+        return False
+    history = _history(case)
+    return _starts_later(case, history, history.loading)
 
 
 @allow(Status.LEGAL, ends_example=True)
@@ -197,7 +199,7 @@ def _delivered(response: Values) -> dict[tuple[Place, int], Values]:
 
 def _has_other_records(case: Case) -> bool:
     """Whether the difference comes from which records, or which failed partitions, a ShareFetch has."""
-    if case.request.api != "share_fetch" or case.difference.kind != Kind.WRONG_DATA:
+    if case.request.api != "share_fetch" or not case.difference.path.startswith("responses"):
         return False
     ours, theirs = (
         {place for place, entry in by_place(side).items() if not _is_idle(entry)}
@@ -205,9 +207,22 @@ def _has_other_records(case: Case) -> bool:
     )
     if ours == theirs and _acquired(case.expected).keys() == _acquired(case.actual).keys():
         return False
-    # The records of two single entries are compared even if they belong to different partitions.
+    # The fields of two single entries are compared even if they belong to different partitions.
     has_other_partitions = by_place(case.expected).keys().isdisjoint(by_place(case.actual))
-    return _is_about_records(case) or has_other_partitions
+    return has_other_partitions or (_is_about_records(case) and case.difference.kind == Kind.WRONG_DATA)
+
+
+def _starts_later(case: Case, history: ShareHistory, places: set[Place]) -> bool:
+    """Whether the broker's ShareFetch is valid if `latest` has chosen a later start offset in these partitions."""
+    theirs = _acquired(case.actual)
+    skipped = {
+        (place, offset)
+        for place, offset in _acquired(case.expected)
+        if place in places
+        and not history.partitions[place].deliveries
+        and not any(other == place and earlier <= offset for other, earlier in theirs)
+    }
+    return history.configs.get("share.auto.offset.reset") == "latest" and _is_valid_choice(case, history, skipped)
 
 
 def _is_valid_choice(case: Case, history: ShareHistory, withheld: _Records) -> bool:
