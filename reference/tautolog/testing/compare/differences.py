@@ -100,6 +100,10 @@ class FieldDifference:
             return request.is_change
         if (self.path, self.expected, self.actual) == ("error_code", "NONE", "UNKNOWN_SERVER_ERROR"):
             return request.is_change  # any part of the request may have taken effect
+        if self.path.endswith("acknowledge_error_code"):
+            ours, theirs = (entry["acquired_records"] for entry in (self.expected_entry, self.actual_entry))
+            if ours != theirs:  # the other fields of a partition are not compared after an error
+                return True
         if request.purpose == "barrier" and request.api not in {"metadata", "list_offsets"}:
             return False
         if self.kind == Kind.MINOR or not (request.is_change or request.purpose == "barrier"):

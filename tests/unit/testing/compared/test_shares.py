@@ -334,3 +334,11 @@ def test_fetch_may_end_with_records_before_another_partition_fails():
     last = fetch(acquired(index=1, error="UNKNOWN_TOPIC_ID"), indexes=(0, 1))
     assert excuses([], last, results(acquired(0))) == CHOICE
     assert None in excuses([], last, results(acquired(0, index=1)))
+
+
+@pytest.mark.parametrize(("offsets", "parts"), [([], False), ([0], True)])
+def test_other_records_beside_another_error_of_an_acknowledgement_end_the_example(offsets, parts):
+    last = fetch(acquired() | {"acknowledge_error_code": "UNKNOWN_TOPIC_OR_PARTITION"})
+    actual = results(acquired(*offsets) | {"acknowledge_error_code": "INVALID_RECORD_STATE"})
+    [difference] = differences(last.request, last.expected, actual)
+    assert difference.parts_states == parts
