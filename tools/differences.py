@@ -326,7 +326,7 @@ OTHERS: dict[str, list[Other]] = {
             Why.RELEASE,
         ),
         Other(
-            "ShareFetch names an unknown topic id",
+            "A share session has the old id of a recreated topic",
             "UNKNOWN_TOPIC_ID for this topic",
             "UNKNOWN_SERVER_ERROR for this request and all later ones in the session",
             Why.HANG,
