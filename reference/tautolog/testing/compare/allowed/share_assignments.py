@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tautolog.testing.compare.allowed.consumer_state import partitions_in
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.share_history import Place, by_place
 from tautolog.testing.compare.differences import Kind
@@ -49,4 +50,6 @@ def _places(assignment: Values) -> set[Place]:
 
 
 def _is_subscribed(assignment: Values, topics: list[str]) -> bool:
-    return all(topic_id.partition("#")[0] in topics for topic_id, _ in _places(assignment))
+    """Whether each partition is of one of these topics, and stands once."""
+    places = partitions_in([assignment])
+    return len(places) == len(set(places)) and all(topic_id.partition("#")[0] in topics for topic_id, _ in places)
