@@ -19,6 +19,7 @@ from tautolog.testing.compare.comparison import REPEATS, BrokerComparison
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import Chooser, by_site
 from tautolog.testing.compare.drawing.draw import DrawnStep
+from tautolog.testing.compare.drawing.knowledge import JANITOR
 from tautolog.testing.compare.drawing.meanings import APIS_LEFT_OUT, FIELDS_LEFT_OUT, MEANINGS, key_of
 from tautolog.testing.compare.drawing.themes import APIS
 from tautolog.testing.compare.findings import RepeatedDifference, causes
@@ -175,6 +176,19 @@ def test_part_of_a_script_can_end_before_a_waiting_request():
     waiter = next(index for index, exchange in enumerate(script.exchanges) if exchange.request.client == "waiter")
     assert script.until(waiter).steps == steps
     assert script.until(waiter + 1).until(waiter).steps == steps[:3]
+
+
+def test_member_that_waits_with_a_late_copy_of_its_join_is_not_abandoned():
+    joins = [DrawnStep("join_group", f"classic-{number}", {}) for number in (1, 1, 2, 2, 1)]
+    steps = [
+        *joins,
+        DrawnStep("sync_group", "classic-1", {}),
+        DrawnStep("leave_group", "classic-1", {"members#0": -1}),
+        DrawnStep("again", "classic-1", {"distance#0": -2}),
+        DrawnStep("leave_group", JANITOR, {}),
+    ]
+    *_, copy, removal = drawing()[0].rehearse([FOUNDER, *steps]).requests()
+    assert (copy.api, removal.values["members"]) == ("join_group", [])
 
 
 def test_examples_share_transactional_ids():

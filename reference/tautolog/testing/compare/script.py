@@ -142,7 +142,7 @@ class _Rehearsal:
         ended = []
         if raw is None:
             self._waiting.append((exchange, pending))
-            self._state.knowledge.actors[request.client].is_waiting = True
+            self._state.knowledge.actors[request.client].waiting = request
         else:
             ended.append((exchange, self._client.settle(pending, raw, _RETRY_SECONDS)))
         if request.api == "share_group_heartbeat" and request.values["member_epoch"] == 0:

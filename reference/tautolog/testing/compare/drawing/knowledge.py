@@ -32,7 +32,8 @@ class Actor:
     ids: list[str] = attrs.field(factory=list)
     epochs: list[int] = attrs.field(factory=list)
     has_left: bool = False
-    is_waiting: bool = False
+    waiting: Request | None = None
+    """The request whose response has not come. It can be a copy of any earlier one."""
     sequences: dict[tuple[str, int], int] = attrs.field(factory=dict)
     added: set[object] = attrs.field(factory=set)
     """The partitions and groups of its open transaction."""
@@ -84,7 +85,7 @@ class Knowledge:
         abandoned = []
         for name, actor in sorted(self.actors.items()):
             if role_of(name) == "classic":
-                is_current = not actor.has_left and (not actor.is_waiting or actor.sent[-1].values["member_id"])
+                is_current = not actor.has_left and (not actor.waiting or actor.waiting.values.get("member_id"))
                 abandoned += actor.ids[:-1] if is_current else actor.ids
         removed = set(find([request.values for request in self.actors[JANITOR].sent], "member_id"))
         return [member_id for member_id in abandoned if member_id not in removed]
@@ -93,7 +94,7 @@ class Knowledge:
         """Take note of a response."""
         actor = self.actors[request.client]
         errors = errors_of(response)
-        actor.is_waiting = False
+        actor.waiting = None
         if request.purpose == "step":
             actor.outcome = " ".join([request.api, *sorted(errors)])
             if request.is_change:

@@ -146,7 +146,7 @@ def steps(state: ExampleState) -> Iterator[DrawnStep]:
             yield helper
             continue
         actor = state.knowledge.actors[client]
-        if actor.is_waiting:
+        if actor.waiting:
             continue
         if role_of(client) in _FIRST and not actor.epochs and chance.random() < 0.95:
             api = _FIRST[role_of(client)]
@@ -167,12 +167,12 @@ def _end_of_rebalance(state: ExampleState) -> DrawnStep | None:
     """If a member of the classic group waits, the next step that brings it nearer to its response."""
     assert state.chooser is not None
     members = {name: actor for name, actor in state.knowledge.actors.items() if role_of(name) == "classic"}
-    if not any(actor.is_waiting for actor in members.values()):
+    if not any(actor.waiting for actor in members.values()):
         return None
     awaited = [
         DrawnStep(actor.due or "heartbeat", name)
         for name, actor in members.items()
-        if actor.ids and not actor.is_waiting and not actor.has_left
+        if actor.ids and not actor.waiting and not actor.has_left
     ]
     if state.knowledge.abandoned_member_ids() and state.offer.versions.get("leave_group", [0])[-1] >= 3:
         awaited.append(DrawnStep("leave_group", JANITOR))
