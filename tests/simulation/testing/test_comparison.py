@@ -183,7 +183,7 @@ def test_member_that_waits_with_a_late_copy_of_its_join_is_not_abandoned():
     steps = [
         *joins,
         DrawnStep("sync_group", "classic-1", {}),
-        DrawnStep("leave_group", "classic-1", {"members#0": -1}),
+        DrawnStep("leave_group", "classic-1", {"members.0.member_id#0": -3}),
         DrawnStep("again", "classic-1", {"distance#0": -2}),
         DrawnStep("leave_group", JANITOR, {}),
     ]
