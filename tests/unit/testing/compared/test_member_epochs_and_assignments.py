@@ -4,6 +4,7 @@ from copy import deepcopy
 
 import pytest
 
+from tautolog.core.groups.classic.subscription import write_assignment
 from tautolog.testing.compare.allowed import Case, entry_for
 from tautolog.testing.compare.differences import differences
 from tautolog.testing.compare.script import rehearse
@@ -64,12 +65,15 @@ def classic_beat(generation):
     return request("heartbeat", "classic-1", member_id="classic-1#1", generation_id=generation)
 
 
-def commit(index, epoch, metadata=""):
+def classic_sync(generation, *indexes):
+    given = {"member_id": "classic-1#1", "assignment": {"topics": [{"name": "~a", "partitions": list(indexes)}]}}
+    return request("sync_group", "classic-1", member_id="classic-1#1", generation_id=generation, assignments=[given])
+
+
+def commit(index, epoch, metadata="", client="consumer-1"):
     partition = {"partition_index": index, "committed_offset": 5, "committed_metadata": metadata}
     topics = [{"name": "~a", "partitions": [partition]}]
-    return request(
-        "offset_commit", "consumer-1", member_id="consumer-1#1", generation_id_or_member_epoch=epoch, topics=topics
-    )
+    return request("offset_commit", client, member_id=f"{client}#1", generation_id_or_member_epoch=epoch, topics=topics)
 
 
 def entries(requests, change, *, position=-1):
@@ -238,3 +242,23 @@ def test_empty_group_must_have_a_current_assignment_epoch():
     requests = [join(1), join(2), beat(1, -1), beat(2, -1)]
     requests.append(OFFER.request("consumer_group_describe", {"group_ids": ["~g"]}))
     assert entries(requests, lambda response: response["groups"][0].update(assignment_epoch=3)) == {None}
+
+
+@pytest.mark.parametrize(("indexes", "entry"), [([], "choice-of-the-assignor"), ([0, 1], None)])
+def test_member_must_not_get_a_partition_that_a_classic_member_reads(indexes, entry):
+    requests = [classic_join(1, "s1"), classic_sync(1, 0), join(1)]
+    assert entries(requests, {"assignment": assignment(*indexes)}) == {entry}
+
+
+@pytest.mark.parametrize(("indexes", "entry"), [([], "choice-of-the-assignor"), ([0, 1], None), (None, None)])
+def test_classic_member_must_not_get_a_partition_that_another_member_reads(indexes, entry):
+    prefix = "~" * OFFER.prefix_length
+    data = b"odd" if indexes is None else write_assignment(0, [(f"{prefix}a", index) for index in indexes])
+    requests = [join(1), classic_join(1, "s1"), beat(1, 2, [0, 1]), beat(1, 2, [0]), classic_join(1, "s1")]
+    sync = request("sync_group", "classic-1", member_id="classic-1#2", generation_id=3)
+    assert entries([*requests, sync], {"assignment": data.decode("latin-1").replace(prefix, "~")}) == {entry}
+
+
+def test_old_generation_must_not_commit_for_a_partition_that_another_member_reads():
+    requests = [join(1), classic_join(1, "s1"), commit(0, 2, client="classic-1")]
+    assert entries(requests, in_partition(error_code="NONE")) == {None}

@@ -342,3 +342,29 @@ def test_other_records_beside_another_error_of_an_acknowledgement_end_the_exampl
     actual = results(acquired(*offsets) | {"acknowledge_error_code": "INVALID_RECORD_STATE"})
     [difference] = differences(last.request, last.expected, actual)
     assert difference.parts_states == parts
+
+
+@pytest.mark.parametrize(("spans", "name"), [([(0, 1)], "ranges-of-acquired-records"), ([(0, 1), (1, 1)], None)])
+def test_ranges_must_not_have_a_record_twice(spans, name):
+    ours = acquired(0, 1, deliveries=2)
+    ranges = [{"first_offset": first, "last_offset": last, "delivery_count": 2} for first, last in spans]
+    assert excuses([], fetch(ours), results(ours | {"acquired_records": ranges})) == {name}
+
+
+@pytest.mark.parametrize(("indexes", "epoch", "is_allowed"), [((1, 0), 3, True), ((0, 0), 3, False), ((0, 0), 2, True)])
+def test_settled_members_must_read_each_partition(indexes, epoch, is_allowed):
+    def described(*own):
+        members = [
+            {
+                "member_id": member,
+                "member_epoch": member_epoch,
+                "subscribed_topic_names": ["~a"],
+                "assignment": {"topic_partitions": of_topic(index)},
+            }
+            for member, member_epoch, index in zip(("m1", "m2"), (epoch, 3), own, strict=True)
+        ]
+        return {"groups": [{"group_id": "~share", "group_epoch": 3, "assignment_epoch": 3, "members": members}]}
+
+    last = exchange("share_group_describe", {"group_ids": ["~share"]}, described(0, 1))
+    names = excuses([heartbeat(), heartbeat(member="m2")], last, described(*indexes))
+    assert names == {"choice-of-the-share-assignor" if is_allowed else None}

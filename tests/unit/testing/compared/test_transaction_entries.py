@@ -8,7 +8,7 @@ import pytest
 from tautolog.testing.compare.allowed import Case, entry_for
 from tautolog.testing.compare.comparison import BrokerComparison
 from tautolog.testing.compare.differences import differences
-from tautolog.testing.compare.requests import Request, partitions_of
+from tautolog.testing.compare.requests import Request, find, partitions_of
 from tautolog.testing.compare.script import rehearse
 from tautolog.testing.compare.sides.reference import Reference
 
@@ -35,8 +35,8 @@ def add(epoch=0):
     return Request("add_partitions_to_txn", 3, CLIENT, values)
 
 
-def add_group(group):
-    return Request("add_offsets_to_txn", 3, CLIENT, PRODUCER | {"group_id": group})
+def add_group(group, epoch=0):
+    return Request("add_offsets_to_txn", 3, CLIENT, PRODUCER | {"producer_epoch": epoch, "group_id": group})
 
 
 def produce(sequence=0, epoch=0, *, index=0, key="k", value="v", **fields):
@@ -55,14 +55,14 @@ def produce(sequence=0, epoch=0, *, index=0, key="k", value="v", **fields):
     return Request("produce", 11, CLIENT, values)
 
 
-def commit(group="~g", epoch=0, index=0, client=CLIENT, **fields):
-    topics = [{"name": "~a", "partitions": [{"partition_index": index, "committed_offset": 5}]}]
+def commit(group="~g", epoch=0, index=0, client=CLIENT, *, offset=5, **fields):
+    topics = [{"name": "~a", "partitions": [{"partition_index": index, "committed_offset": offset}]}]
     values = PRODUCER | {"producer_epoch": epoch, "group_id": group, "topics": topics}
     return Request("txn_offset_commit", 3, client, values | fields)
 
 
-def end(epoch=0):
-    return Request("end_txn", 3, CLIENT, PRODUCER | {"producer_epoch": epoch, "committed": True})
+def end(epoch=0, *, committed=True):
+    return Request("end_txn", 3, CLIENT, PRODUCER | {"producer_epoch": epoch, "committed": committed})
 
 
 def fetch_offset():
@@ -174,3 +174,24 @@ def test_size_may_be_judged_otherwise_only_near_the_limit_after_compression(code
 def test_offset_may_be_lost_only_after_a_stale_commit_of_its_producer(later, is_allowed):
     requests = [create(), init(), add_group("~g"), commit(), *later, end(), fetch_offset()]
     assert entry_if(requests, committed_offset=-1) == ("stale-commit-drops-a-pending-offset" if is_allowed else None)
+
+
+@pytest.mark.parametrize(("offset", "entry"), [(3, "stale-commit-drops-a-pending-offset"), (9, None)])
+def test_lost_offset_may_uncover_an_older_one_but_not_the_refused_one(offset, entry):
+    older = [add_group("~g"), commit(offset=3), end(), init()]
+    newer = [add_group("~g", epoch=1), commit(epoch=1), commit(epoch=0, offset=9), end(1)]
+    assert entry_if([create(), init(), *older, *newer, fetch_offset()], committed_offset=offset) == entry
+
+
+@pytest.mark.parametrize(
+    ("ending", "lost", "is_allowed"),
+    [([end()], 0, True), ([end(committed=False)], 1, True), ([end(committed=False)], 0, False), ([], 0, False)],
+)
+def test_only_a_committed_record_may_replace_another_in_a_compacted_topic(ending, lost, is_allowed):
+    plain = produce(-1, -1, producer_id=-1, transactional=False)
+    partitions = [{"partition": 0, "fetch_offset": 0, "partition_max_bytes": 2**20}]
+    fetch = Request("fetch", 11, "reader", {"topics": [{"topic": "~a", "partitions": partitions}]})
+    requests = [create(cleanup_policy="compact"), init(), plain, add(), produce(), *ending, fetch]
+    [records] = find(rehearse(offer(), requests).exchanges[-1].expected, "records")
+    entry = entry_if(requests, records=[record for record in records if record["offset"] != lost])
+    assert entry == ("compaction-has-run" if is_allowed else None)

@@ -10,7 +10,10 @@ from tautolog.testing.compare.allowed.consumer_state import (
     description,
     member_of,
     memberships,
+    owned_by_others,
     partitions_in,
+    places_in,
+    synced_places,
 )
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
 from tautolog.testing.compare.allowed.group_history import differing_groups
@@ -134,7 +137,7 @@ def _safe(case: Case, cause: _Cause) -> Iterator[Values]:
             is_safe = _gives_only_free_partitions(case, group)
         else:
             is_safe = case.request.api != "consumer_group_describe" or _has_complete_target(case, group)
-        if is_safe:
+        if is_safe and not _has_second_owner(case, group):
             yield group
 
 
@@ -197,6 +200,22 @@ def _gives_only_free_partitions(case: Case, group: Values) -> bool:
     given = partitions_in([case.actual["assignment"]])
     kept = set(partitions_in([case.expected["assignment"]]))  # these can be of a deleted topic
     return len(given) == len(set(given)) and set(given) <= free | kept
+
+
+def _has_second_owner(case: Case, group: Values) -> bool:
+    """Whether only the broker lets the member read, or commit for, a partition that another member still reads."""
+    member_id = case.request.values.get("member_id", "")
+    match case.request.api:
+        case "consumer_group_heartbeat":
+            member_id = case.expected["member_id"]
+            granted = places_in([case.actual["assignment"]]) - places_in([case.expected["assignment"]])
+        case "sync_group":
+            granted = synced_places(case, case.actual) - synced_places(case, case.expected)
+        case "offset_commit" | "txn_offset_commit" if case.difference.actual == "NONE":
+            granted = {case.place}
+        case _:
+            return False
+    return not granted.isdisjoint(owned_by_others(case, group, member_id))
 
 
 def _has_complete_target(case: Case, group: Values) -> bool:

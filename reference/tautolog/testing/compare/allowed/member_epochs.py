@@ -6,10 +6,10 @@ from typing import Final
 
 import attrs
 
-from tautolog.testing.compare.allowed.consumer_state import description, member_of, memberships, partitions_in
+from tautolog.testing.compare.allowed.consumer_state import description, member_of, memberships, places_in
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.group_history import differing_groups
-from tautolog.testing.compare.requests import Request, Values, partitions_of
+from tautolog.testing.compare.requests import Request, partitions_of
 from tautolog.testing.compare.script import ScriptedExchange
 
 _COMMITS: Final = ("offset_commit", "txn_offset_commit")
@@ -39,7 +39,7 @@ def _foreign_partitions(case: Case) -> set[tuple[str, int]]:
     member = member_of(description(case, values["group_id"]), values.get("member_id"))
     if not member or member["member_epoch"] != values["generation_id_or_member_epoch"]:
         return set()
-    return {place[:2] for place in partitions_of(values)} - _places(member["assignment"])
+    return {place[:2] for place in partitions_of(values)} - places_in([member["assignment"]])
 
 
 def _shows_commit_that_is_not_stored(case: Case) -> bool:
@@ -87,8 +87,4 @@ def _old_epoch_of_a_returning_member(case: Case) -> bool:
     away = {beat["instance_id"] for beat in beats if beat.get("member_epoch") == -2}
     member = member_of(description(case, values["group_id"]), values["member_id"]) if away else {}
     is_older = 0 <= values["generation_id_or_member_epoch"] < member["member_epoch"]
-    return is_older and member["instance_id"] in away and case.place in _places(member["assignment"])
-
-
-def _places(assignment: Values) -> set[tuple[str, int]]:
-    return {(topic_id.partition("#")[0], index) for topic_id, index in partitions_in([assignment])}
+    return is_older and member["instance_id"] in away and case.place in places_in([member["assignment"]])

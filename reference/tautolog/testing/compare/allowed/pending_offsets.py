@@ -21,7 +21,9 @@ def _stale_commit_drops_a_pending_offset(case: Case) -> bool:
     if case.request.api != "offset_fetch":
         return False
     lost: set[_Place] = set()
+    accepted: set[tuple[_Place, int]] = set()
     for exchange, pending in _with_pending(case):
+        accepted.update(_accepted(exchange))
         for place, errors in _results(exchange):
             if exchange.request.api == "offset_commit" and not errors:
                 lost.discard(place)
@@ -29,7 +31,9 @@ def _stale_commit_drops_a_pending_offset(case: Case) -> bool:
                 lost.add(place)
     ours, theirs = _offsets(case, case.expected), _offsets(case, case.actual)
     differing = {place for place in ours.keys() | theirs.keys() if ours.get(place) != theirs.get(place)}
-    return bool(differing) and differing <= lost
+    shown = {(place, theirs[place]["committed_offset"]) for place in differing & theirs.keys()}
+    is_invented = any(offset != -1 for _, offset in shown - accepted)  # such as the offset of the refused request
+    return bool(differing) and differing <= lost and not is_invented
 
 
 @allow(Status.BEHAVIOUR)
@@ -64,6 +68,14 @@ def _owner(exchange: ScriptedExchange) -> str:
 def _results(exchange: ScriptedExchange) -> Iterator[tuple[_Place, set[str]]]:
     for topic, index, result in partitions_of(exchange.expected or {}):
         yield (exchange.request.values["group_id"], topic, index), errors_of(result)
+
+
+def _accepted(exchange: ScriptedExchange) -> Iterator[tuple[_Place, int]]:
+    """The offsets that the reference has accepted in a commit."""
+    places = {place for place, errors in _results(exchange) if not errors}
+    for topic, index, entry in partitions_of(exchange.request.values):
+        if (place := (exchange.request.values["group_id"], topic, index)) in places:
+            yield place, entry["committed_offset"]
 
 
 def _offsets(case: Case, response: Values) -> dict[_Place, Values]:

@@ -3,29 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import inf
+from typing import Final
 
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.log_history import log_start, topics_with_config, written_batches
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.requests import find, partitions_of
+from tautolog.testing.compare.requests import Values, find, partitions_of
 from tautolog.testing.compare.sides.batches import TOO_HIGH_MS
+
+_ABORT_KEY: Final = "\0\0\0\0"
 
 
 @allow(Status.LEGAL, ends_example=True)
 def _compaction_has_run(case: Case) -> bool:
-    """A compacted topic may at any time lose a record that has a later one with its key."""
+    """A compacted topic may at any time lose a record that is aborted, or has a later, committed one with its key."""
     if not case.difference.path.endswith("partitions.records") or case.difference.how != "lacks items":
         return False
     if case.place[0] not in topics_with_config(case, "compact"):
         return False
     ours, theirs = case.difference.expected, case.difference.actual
     returned = {record["offset"] for record in theirs}
-    latest = {record["key"]: record["offset"] for record in ours if not record["is_control"]}
+    stable_offset = case.difference.expected_entry.get("last_stable_offset", inf)
+    latest = {
+        record["key"]: record["offset"]
+        for record in ours
+        if not record["is_control"] and record["offset"] < stable_offset and not _is_aborted(record, ours)
+    }
     return all(
-        latest.get(record["key"], -1) > record["offset"] and not record["is_control"]
+        not record["is_control"] and (latest.get(record["key"], -1) > record["offset"] or _is_aborted(record, ours))
         for record in ours
         if record["offset"] not in returned
     )
+
+
+def _is_aborted(record: Values, records: list[Values]) -> bool:
+    later = [other for other in records if other["offset"] > record["offset"]]
+    markers = [other["key"] for other in later if other["is_control"] and other["producer_id"] == record["producer_id"]]
+    return bool(record["is_transactional"]) and markers[:1] == [_ABORT_KEY]
 
 
 @allow(Status.BEHAVIOUR, ends_example=True)

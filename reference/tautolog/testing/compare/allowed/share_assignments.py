@@ -6,7 +6,7 @@ from tautolog.testing.compare.allowed.consumer_state import partitions_in
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
 from tautolog.testing.compare.allowed.share_history import Place, by_place
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.requests import Values
+from tautolog.testing.compare.requests import Values, find
 from tautolog.testing.compare.script import outcome_of
 
 
@@ -17,6 +17,8 @@ def _choice_of_the_share_assignor(case: Case) -> bool:
         return False
     if case.request.api == "share_group_describe":
         groups = [group for group in case.actual["groups"] if group["members"]]
+        if any(_leaves_out_a_partition(case, group) for group in groups):
+            return False
         return any(len(_subscriptions(case, group["group_id"])) > 1 for group in groups) and all(
             _is_subscribed(member["assignment"], member["subscribed_topic_names"])
             for group in groups
@@ -33,6 +35,14 @@ def _choice_of_the_share_assignor(case: Case) -> bool:
         return values["member_epoch"] > 0 and values["subscribed_topic_names"] is None
     has_nothing = ours is not None and bool(_places(ours)) and not _places(theirs)
     return not has_nothing and _is_subscribed(theirs, subscriptions[values["member_id"]])
+
+
+def _leaves_out_a_partition(case: Case, group: Values) -> bool:
+    """Whether all members have their target assignment, and nobody reads a partition that the reference assigns."""
+    ours: Values = next((other for other in case.expected["groups"] if other["group_id"] == group["group_id"]), {})
+    if len(set(find([ours, group], "group_epoch", "assignment_epoch", "member_epoch"))) > 1:
+        return False
+    return not set(partitions_in(find(ours, "assignment"))) <= set(partitions_in(find(group, "assignment")))
 
 
 def _subscriptions(case: Case, group_id: str) -> dict[str, list[str]]:

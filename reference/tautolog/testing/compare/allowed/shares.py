@@ -41,6 +41,9 @@ def _ranges_of_acquired_records(case: Case) -> bool:
     ours = _acquired(case.expected)
     if not ours or ours != _acquired(case.actual):
         return False
+    spans = [span for entry in by_place(case.actual).values() for span in entry["acquired_records"]]
+    if sum(len(offsets_of(span)) for span in spans) > len(ours):  # they overlap
+        return False
     history = _history(case)
     # Otherwise `batch_size` decides the ranges.
     return any(count > 1 or history.skippable(place) for (place, _), count in ours.items())
