@@ -96,6 +96,7 @@ def test_batch_gets_the_error_of_its_defect_or_is_stored_unchanged(oddity, draws
     # No record has a wrong time, because the header of many records is believed if it fits the last one.
     stated = draws.choose("time in its header", [newest, newest, -1, NOW_MS + 1, NOW_MS + 99, 2 * NOW_MS])
     is_marked = config.message_timestamp_type == "CreateTime" and draws.below(8) == 7
+    is_marked &= stated != -1  # that is refused, which a test of Produce shows
     stamp(data, parse(data), stated, log_append_time=is_marked)
     if oddity in {"header", "padded"}:
         error = ErrorCode.INVALID_RECORD
