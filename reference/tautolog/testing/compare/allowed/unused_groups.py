@@ -65,8 +65,9 @@ def _creations(case: Case, group: str) -> Iterator[Replacements]:
         if _is_refused_commit(exchange) and _names(exchange.request, group) and unused[index]:
             yield {index: [creation(group), exchange.request]}
             # Reads show the group only after the coordinator's next write, so the earlier ones may have missed it.
-            last = len(case.history) - 1
-            yield {last: [creation(group), case.history[last].request]}
+            *between, last = case.history[index + 1 :] or [exchange]
+            if not any(other.request.is_change and _names(other.request, group) for other in between):
+                yield {len(case.history) - 1: [creation(group), last.request]}
             return
 
 
