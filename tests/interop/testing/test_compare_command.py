@@ -78,6 +78,14 @@ def test_defect_is_shrunk_and_can_be_repeated_and_listed_as_known(broker, other)
     assert topics(broker) == ["foreign-orders"]
 
 
+def test_keep_topics_leaves_only_those_of_a_failure(broker, other):
+    other.on_response = defects.response(keys.CREATE_TOPICS, "topics", num_partitions=77)["on_response"]
+    code, _ = command("test-broker", other.bootstrap, *OPTIONS, "--keep-topics")
+    [report] = Path("out").glob("*num_partitions*.txt")
+    prefix = re.search(r"~ stands for (\S+)", report.read_text(encoding="utf-8"))[1]
+    assert (code, topics(broker)) == (1, ["foreign-orders", f"{prefix}a"])
+
+
 def test_update_known_says_that_it_writes_no_difference(other):
     other.on_response = defects.response(keys.CREATE_TOPICS, "topics", num_partitions=77)["on_response"]
     options = ["--compare", "--test", "seek", "--seed", 0, "--out", "out", "--known", "known.txt", "--update-known"]

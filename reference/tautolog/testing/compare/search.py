@@ -92,11 +92,21 @@ class Search:
             for finding, shrinker in self._shrinkers.items():
                 finding.played = shrinker.best
 
-    def keep_topics(self) -> None:
-        """Play each new failure once more, and leave its topics and groups for a look."""
-        for finding in self.findings.values():
-            if finding.kind != Kind.MINOR and not self._is_known(finding.name):
-                finding.keep(self.comparison)
+    def keep_topics(self, on_turn: Callable[[], None]) -> None:
+        """Play each new failure once more, and leave its topics and groups for a look. `on_turn` is as for `run`."""
+        self.phase = "keeping the topics of the failures"
+        failures = [finding for finding in self.findings.values() if finding.kind != Kind.MINOR]
+        pool = ThreadPoolExecutor(AT_ONCE, "tautolog-compare")
+        tasks = [pool.submit(finding.keep, self.comparison) for finding in failures if not self._is_known(finding.name)]
+        try:
+            while wait(tasks, _TURN_SECONDS).not_done:
+                on_turn()
+        finally:
+            self.comparison.stopping.set()
+            pool.shutdown(cancel_futures=True)
+            self.comparison.stopping.clear()
+        for task in tasks:
+            task.result()
 
     def _submit(self, task: Callable[[], Any], then: Callable[[Any], None]) -> None:
         self._tasks[self._pool.submit(task)] = then

@@ -308,7 +308,7 @@ class Run:
             printing.above_status(f"no verdict; the examples that were running are in {self._out}/last-requests-*.json")
             raise
         if self._target.keep_topics:
-            search.keep_topics()
+            search.keep_topics(on_turn)
         if apis := [api for api in search.not_permitted if api in _ESSENTIAL_APIS]:
             raise UnusableKafkaError(
                 f"the login may not use {', '.join(apis)}, so the comparison has tested too little"
