@@ -389,11 +389,18 @@ class Offsets:
         group_id, topic = key
 
         def orphans(group: Group, positions: list[TopicPartition]) -> list[TopicPartition]:
-            return [position for position in positions if self._is_orphan(group.offsets[topic][position[1]])]
+            found = [position for position in positions if self._is_orphan(group.offsets[topic][position[1]])]
+            chosen = [position for position in found if not has_valid_pending(OffsetKey(group_id, *position))]
+            if len(chosen) < len(found):  # the transaction may be aborted
+                self._orphans.add_later(key)
+            return chosen
+
+        def has_valid_pending(pending: OffsetKey) -> bool:
+            """Whether a tombstone would also delete an offset of a new topic with the same name."""
+            return not all(map(self._is_orphan, self.open.values_of(pending)))
 
         def is_open_orphan(pending: OffsetKey) -> bool:
-            values = self.open.values_of(pending) if pending.topic == topic else []
-            return bool(values) and all(map(self._is_orphan, values))
+            return pending.topic == topic and pending in self.open and not has_valid_pending(pending)
 
         error = yield from self.remove(group_id, orphans, topic)
         group = self._groups.get(group_id)

@@ -3,6 +3,7 @@
 import pytest
 
 from support.broker.whole_broker import WholeBroker
+from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -51,6 +52,33 @@ def test_deletion_of_a_topic_drops_its_pending_offsets(broker, restarts):
     assert [fetch(broker, "t"), fetch(broker, "u")] == [(0, -1), (ErrorCode.UNSTABLE_OFFSET_COMMIT, -1)]
     assert broker.ask(EndTxnRequest("payments", 0, 0, committed=True), 5).error_code == 0
     assert [fetch(broker, "t"), fetch(broker, "u")] == [(0, -1), (0, 9)]
+
+
+def wait_for_a_retry(broker: WholeBroker) -> None:
+    broker.monotonic_ms += RETRY_MS
+    broker.broker.wake(broker.now())
+    broker.settle()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("committed", [False, True])
+def test_late_removal_of_an_old_offset_keeps_the_pending_one_of_a_new_topic(
+    broker: WholeBroker, monkeypatch: pytest.MonkeyPatch, *, restarts: bool, committed: bool
+) -> None:
+    assert commit(broker, "t") == 0
+    assert broker.ask(EndTxnRequest("payments", 0, 0, committed=True), 4).error_code == 0
+    with monkeypatch.context() as patch:  # as with too few in-sync replicas
+        patch.setattr(broker.broker.groups.journal, "write", lambda *_: ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        assert broker.controller.delete_topic("t") == 0
+    broker.controller.create_topic("t", 1, {})
+    if restarts:
+        broker.restart()
+    assert commit(broker, "t") == 0
+    wait_for_a_retry(broker)
+    assert broker.ask(EndTxnRequest("payments", 0, 0, committed=committed), 5).error_code == 0
+    wait_for_a_retry(broker)
+    assert fetch(broker, "t") == (0, 9 if committed else -1)
+    assert ("t" in broker.broker.groups.groups["g"].offsets) == committed
 
 
 def test_instance_id_alone_names_a_member(broker):
