@@ -142,6 +142,7 @@ def test_tautolog_equals_the_reference_and_keeps_no_topic_or_group(brokers, exam
             assert seen.allowed.status == Status.LEGAL
     assert compared > 40 * examples
     assert comparison.left == []
+    target.pause(1)  # the other brokers hear of the last deletion a moment later
     listings = [Request("metadata", 4, "admin", {"topics": None}), Request("list_groups", 4, "admin", {})]
     names = [name for listing in listings for node_id in target.up for name in listed(target, node_id, listing)]
     assert [name for name in names if not name.startswith("__")] == []
