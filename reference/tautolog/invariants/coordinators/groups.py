@@ -176,7 +176,12 @@ class Members(Rule):
             self._too_early(node, group, member.member_id, silent_ms)
         remove(group, member, *error)
 
-    def _remove(self, node: Node, remove: Callable[..., ErrorCode], group: EpochGroup, member_id: str) -> ErrorCode:
+    def _remove(self, node: Node, remove: Callable[..., ErrorCode], group: EpochGroup, *member_ids: str) -> ErrorCode:
+        for member_id in member_ids:
+            self._check_removal(node, group, member_id)
+        return remove(group, *member_ids)
+
+    def _check_removal(self, node: Node, group: EpochGroup, member_id: str) -> None:
         silent_ms, member = self._silent_ms(node, group, member_id), group.members[member_id]
         if silent_ms is not None and member.classic is None:
             overrides = node.broker.image.configs.get((Resource.GROUP, group.group_id), {})
@@ -187,7 +192,6 @@ class Members(Rule):
             late = revokes and node.now_ms - since_ms >= member.rebalance_timeout_ms
             if isinstance(timeout_ms, int) and silent_ms < timeout_ms and not late and not overrides.get(name):
                 self._too_early(node, group, member_id, silent_ms)
-        return remove(group, member_id)
 
     @staticmethod
     def _too_early(node: Node, group: Group, member_id: str, silent_ms: int) -> None:
