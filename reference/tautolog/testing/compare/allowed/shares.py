@@ -9,13 +9,14 @@ from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
 from tautolog.testing.compare.allowed.share_history import Place, ShareHistory, acknowledged, by_place, offsets_of
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.requests import Values, errors_of
+from tautolog.testing.compare.requests import Values, errors_of, find
 
 _Records: TypeAlias = set[tuple[Place, int]]
 """Each with its partition and its offset."""
 
 _NOT_HELD: Final = frozenset(["INVALID_RECORD_STATE", "INVALID_REQUEST", "UNKNOWN_TOPIC_OR_PARTITION"])
 _CONTENT: Final = ("key", "value", "headers", "timestamp", "is_control")
+_ALL_BYTES: Final = 2**23
 _COMMIT_KEY: Final = "\0\0\0\1"
 
 
@@ -296,12 +297,24 @@ def _has_right_records(case: Case, history: ShareHistory) -> bool:
         is_too_old = offset < max(history.log_starts[place], partition.min_start_offset)
         if is_taken or is_too_old or count != partition.deliveries[offset] + 1:
             return False
-        if offset in history.skippable(place) and not _is_committed(by_place(case.actual)[place]["records"], record):
+        if offset in history.skippable(place) and not _is_committed(case, place, record):
             return False
     return True
 
 
-def _is_committed(records: list[Values], record: Values) -> bool:
+def _is_committed(case: Case, place: Place, record: Values) -> bool:
+    """The marker can lie behind an open transaction. Then only the reference's log has it, and not the response."""
+    if _has_commit_marker(by_place(case.actual)[place]["records"], record):
+        return True
+    if case.offer is None:
+        return False
+    partition = {"partition": place[1], "fetch_offset": record["offset"], "partition_max_bytes": _ALL_BYTES}
+    topic = {"topic": place[0].partition("#")[0], "topic_id": place[0], "partitions": [partition]}
+    [log] = find(case.response_to(case.offer.request("fetch", {"topics": [topic]})), "records")
+    return _has_commit_marker(log, record)
+
+
+def _has_commit_marker(records: list[Values], record: Values) -> bool:
     markers = [
         marker["key"]
         for marker in records
