@@ -133,11 +133,13 @@ def _static_member_repeats_its_join(case: Case) -> bool:
     if not case.is_at("consumer_group_heartbeat", "error_code") or case.difference.actual != "UNRELEASED_INSTANCE_ID":
         return False
     values = case.request.values
-    uses = [
-        exchange.expected
+    earlier = [
+        (_instance_id(exchange.request.values), exchange.expected)
         for exchange in memberships(case, values["group_id"])
         if exchange.expected and exchange.expected is not case.expected
-        if values["instance_id"] and _instance_id(exchange.request.values) == values["instance_id"]
     ]
-    is_holder = uses[-1]["member_id"] == values["member_id"] and uses[-1]["member_epoch"] > 0
+    holders = [response["member_id"] for instance_id, response in earlier if instance_id == values["instance_id"]]
+    # A member keeps its instance id in a heartbeat that leaves it out.
+    own = [response for _, response in earlier if response["member_id"] == values["member_id"]]
+    is_holder = values["instance_id"] and holders[-1] == values["member_id"] and own[-1]["member_epoch"] > 0
     return bool(is_holder and values["member_epoch"] == 0)
