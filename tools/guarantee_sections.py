@@ -83,8 +83,8 @@ PARTS: dict[str, dict[str, Section]] = {
             "Violation: the retry of an idempotent producer stores a duplicate.",
             ("replication.commits_agree", "replication-cleanup.replicas_agree", "idempotence.no_duplicate"),
             exceptions=(
-                "New records can get the offsets of [lost ones](#lost-record). If a producer gives up a batch and sends "
-                "the next one again in a new epoch (KIP-360), its delayed first attempts can still be stored."
+                "New records can get the offsets of [lost ones](#lost-record). If a producer gives up a batch and "
+                "sends the next one again in a new epoch (KIP-360), its delayed first attempts can still be stored."
             ),
         ),
         "changed-record": Section(),

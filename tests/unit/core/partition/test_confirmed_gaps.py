@@ -1,4 +1,4 @@
-"""While a leader confirms that it leads, the response for a gap waits. That must harm neither its producer nor others."""
+"""While a leader confirms that it leads, the response for a gap waits. That must harm no producer."""
 
 import pytest
 

@@ -1,7 +1,8 @@
 """JoinGroup, SyncGroup and Heartbeat of members that use the classic protocol in a consumer group.
 
-Such a member rebalances on its own, like all others in the group. When it must revoke partitions or can get the rest, its heartbeat is answered
-with REBALANCE_IN_PROGRESS, and it joins again. The answer to JoinGroup comes at once, and SyncGroup returns its partitions. Its member epoch
+Such a member rebalances on its own, like all others in the group. When it must revoke partitions or can get the
+rest, its heartbeat is answered with REBALANCE_IN_PROGRESS, and it joins again.
+The answer to JoinGroup comes at once, and SyncGroup returns its partitions. Its member epoch
 is its generation.
 """
 
@@ -100,7 +101,7 @@ class ClassicMembers:
         return SyncGroupResponse(protocol_type=CONSUMER, protocol_name=name, assignment=assignment)
 
     def heartbeat(self, group: ConsumerGroup, body: HeartbeatRequest) -> ErrorCode:
-        """Restart the session timeout. Tell the member to join again if it must revoke partitions or can get the rest."""
+        """Restart the session timeout. Ask for a JoinGroup if the member must revoke or can get the rest."""
         error = self._check(group, body.member_id, body.group_instance_id, body.generation_id)
         if error:
             return error

@@ -62,5 +62,5 @@ def _first_offset_fetch_at_another_broker(case: Case) -> bool:
 
 @allow(Status.BEHAVIOUR)
 def _commit_for_an_unknown_group(case: Case) -> bool:
-    """If a member commits for a group that does not exist, Apache Kafka 3 returns ILLEGAL_GENERATION in all versions."""
+    """If a member commits for an unknown group, Apache Kafka 3 returns ILLEGAL_GENERATION in all versions."""
     return case.is_at("offset_commit", "error_code", "ILLEGAL_GENERATION instead of GROUP_ID_NOT_FOUND")

@@ -69,7 +69,7 @@ def _future_epoch_in_a_transaction(case: Case) -> bool:
 
 @allow(Status.LEGAL, ends_example=True)
 def _verification_of_each_commit(case: Case) -> bool:
-    """A broker may verify each TxnOffsetCommit, or only the first one in a partition, which several groups can share."""
+    """A broker may verify each TxnOffsetCommit, or only the first in a partition, which several groups can share."""
     values, difference = case.request.values, case.difference
     if not case.is_at("txn_offset_commit", "error_code"):
         return False
