@@ -92,7 +92,12 @@ class HeartbeatSteps(ABC, Generic[G]):
         self.check_topics(group, changed=changed)
         self._assign(group)
 
-    def _needs_assignment(self, group: G, before: Subscription, member: Subscription) -> bool:  # noqa: ARG002  # subclasses use it
+    def _needs_assignment(
+        self,
+        group: G,  # noqa: ARG002  # subclasses use it
+        before: Subscription,
+        member: Subscription,
+    ) -> bool:
         """Return whether a change of a member, which the group already has, needs another target assignment."""
         return member.wants() != before.wants()
 
