@@ -26,6 +26,7 @@ COMMITS = (
     "a15bc0be",
     "7b44fdc4",
     "c78e5711",
+    "48a32a90",
 )
 """The releases, from the first to the last."""
 FOLDERS = ("reference", "spec", "checkers", "files")
