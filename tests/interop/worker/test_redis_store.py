@@ -121,6 +121,23 @@ def test_message_is_rejected_if_redis_refuses_a_command(store, client, run):
     assert known(store, run) == [range(1)]
 
 
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("refuses", [False, True])
+def test_replies_that_redis_py_cannot_convert_hide_no_result(empty_redis, client, run, caplog, protocol, refuses):
+    def handler(pipe):
+        pipe.decr("apples").lpush("newest", b"\x96\xe9").rpop("newest").zadd("ranking", {"Ada": 0.07}, incr=True)
+        if refuses:
+            pipe.lpush("apples", 1)
+
+    async def scenario():
+        async with open_store(f"{empty_redis.url}?protocol={protocol}", "shop") as store:
+            await sell(store, handler)
+
+    with pytest.raises(Reject, match="WRONGTYPE") if refuses else contextlib.nullcontext():
+        run(scenario())
+    assert (client.get("apples"), caplog.text) == ("9", "")
+
+
 class Proxy:
     """A proxy that breaks the connection at the next `EXEC`: before Redis gets it, or before the answer comes back."""
 

@@ -67,7 +67,10 @@ NAMES = {
             "self.scripts",
             "def pipeline_execute_command",
             "def reset",
+            "def parse_response",
+            "self.explicit_transaction",
         ],
+        "redis.client": ["NEVER_DECODE ="],
         "redis.asyncio.client:Redis": ["self.response_callbacks", "self.connection_pool"],
         "redis.asyncio.connection:ConnectionPool": [
             "def make_connection",

@@ -243,8 +243,7 @@ class EffectsInStore(Effects):
         except StoreUnavailable as error:  # the transaction may have been committed: check that
             is_outage = not called or not await self._store.takes_writes()
             await self._store.wait(error)
-            known = await self._store.load([partition.log])
-            if not known[partition.log].is_finished(progress.finished[partition.log][0].start):
+            if not await self._is_committed(partition, progress):
                 await self._cleanups.note(partition, restored(claim.messages), journal)
                 raise (NotCommitted() if is_outage else RolledBack(error)) from None
         except JobLost:
@@ -254,10 +253,13 @@ class EffectsInStore(Effects):
         except PartlyRefused as refusal:
             raise PartlyCommitted(claim, progress, refusal) from None
         except Exception as error:
-            await self._cleanups.note(partition, restored(claim.messages), journal)
-            if called and not isinstance(error, LeaseLost | RolledBack):
-                raise AttemptFailed(error) from None  # the store refuses what the handler has written
-            raise
+            is_in_doubt = called and not isinstance(error, LeaseLost | RolledBack)
+            if not is_in_doubt or not await self._is_committed(partition, progress):
+                await self._cleanups.note(partition, restored(claim.messages), journal)
+                if is_in_doubt:
+                    raise AttemptFailed(error) from None  # the store refuses what the handler has written
+                raise
+            log.warning("%s is committed, although its commit has raised %s", job, reason(error))
         finally:
             if journal.finalizers:
                 await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._threads, journal.finalize))
@@ -265,6 +267,10 @@ class EffectsInStore(Effects):
             await self._follow_commit(job, progress, journal)
         if skipped:
             raise PartlyCommitted(claim, progress, skipped)
+
+    async def _is_committed(self, partition: Assigned, progress: Progress) -> bool:
+        """Ask the store, because an exception may also come after the commit, as from a response that cannot be read."""
+        return await self._store.is_finished(partition.log, progress.finished[partition.log][0].start)
 
     async def _follow_commit(self, job: Job, progress: Progress, journal: Journal) -> None:
         _warn_of_records(job, journal)

@@ -377,6 +377,10 @@ class Store(ABC):
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
         """Return the state of each of these partitions, for their new owner."""
 
+    async def is_finished(self, partition: Partition, offset: int) -> bool:
+        """Whether the message at this offset is finished."""
+        return (await self.load([partition]))[partition].is_finished(offset)
+
     @abstractmethod
     async def forget(self, partition: Partition) -> None:
         """Delete the state of a partition, because an operator has set its committed offset to process messages again."""
@@ -399,6 +403,9 @@ class Store(ABC):
         The block gets the transaction of the store (a connection, or a Redis `MULTI` pipeline) and writes its effects in
         it. When the block ends, the progress is added and the transaction is committed. If another worker has taken over one of the
         leases, nothing is written and `LeaseLost` is raised. After the block, the transaction refuses every write.
+
+        An exception after the end of the block does not prove that the commit has failed, unless it is `LeaseLost` or
+        `RolledBack`. But the commit is no longer under way then, so `is_finished` has the result.
         """
 
     @abstractmethod
@@ -427,6 +434,13 @@ class Store(ABC):
     @abstractmethod
     async def workers(self) -> list[WorkerStatus]:
         """Return the latest reports of the group's workers, in the order of their names."""
+
+    async def _has_transaction(self, progress: Progress) -> bool:
+        """Whether the transaction with this progress is committed. It is atomic, so one of its offsets tells."""
+        for partition, finished in progress.finished.items():
+            for offsets in finished:
+                return await self.is_finished(partition, offsets.start)
+        return True
 
     async def __aenter__(self) -> Self:
         await self.open()

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, NoReturn
 from attrs import Factory, define
 from redis.asyncio import Redis
 from redis.asyncio.client import Pipeline
+from redis.client import NEVER_DECODE
 
 from tautolog.worker.store.base import OF_ANOTHER_ATTEMPT, REVOKED, RUNNING, Revocable, StoreError
 from tautolog.worker.store.outbox import Journal
@@ -86,3 +87,18 @@ class Commands(Pipeline, Revocable):  # type: ignore[misc]  # the base classes o
     def pipeline(self, *_: Any, **__: Any) -> Commands:
         """Return this pipeline, because another one would write outside of the transaction."""
         return self
+
+
+class RawPipeline(Pipeline):  # type: ignore[misc]  # the base classes of redis-py disagree
+    """Sends the store's transaction, and neither decodes nor converts the replies to it.
+
+    They may have any bytes. An error in reading them would hide which commands Redis has refused.
+    """
+
+    def __init__(self, client: Redis) -> None:
+        super().__init__(client.connection_pool, {}, transaction=True, shard_hint=None)
+
+    async def parse_response(self, connection: Any, command_name: str | bytes, **options: Any) -> Any:
+        if self.explicit_transaction and command_name != "SCRIPT LOAD":  # the handler's `Script` keeps that reply
+            options[NEVER_DECODE] = True
+        return await super().parse_response(connection, command_name, **options)

@@ -40,9 +40,8 @@ from tautolog.worker.store.base import (
     WorkerStatus,
     hash_of,
     refuse_later_version,
-    union,
 )
-from tautolog.worker.store.commands import Commands, Queue
+from tautolog.worker.store.commands import Commands, Queue, RawPipeline
 from tautolog.worker.store.redis_errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
 from tautolog.worker.store.redis_outbox import RedisOutbox, member
 from tautolog.worker.store.redis_primary import primary_of
@@ -143,7 +142,8 @@ class RedisStore(Store):
         """
         ticket = self._key("transaction", uuid4().hex)
         client = await self._client()
-        pipe, queue = client.pipeline(), Queue()
+        pipe = RawPipeline(client)
+        queue = Queue()
         now = asyncio.get_running_loop().time
 
         async def watch() -> None:
@@ -170,14 +170,7 @@ class RedisStore(Store):
             hold = ticket if progress.sent and queue.commands else None
             expected = self._expected(held)
             pipe.eval(SAVE, 1, self._prefix, *_arguments(progress, {}, expected, hold))
-            try:
-                async with self._server(client):
-                    answers = await pipe.execute(raise_on_error=False)
-                    if all(isinstance(one, Exception) and code_of(one) in PASSING for one in answers):
-                        raise answers[-1]  # Redis refuses scripts only when they try to write
-            except (StoreUnavailable, exceptions.WatchError):
-                await self._find_out(ticket, progress, held)
-                answers = []
+            answers = await self._execute(client, pipe, ticket, progress, held)
             if answers and not isinstance(answers[-1], Exception):
                 self._compare(expected, answers[-1], progress)
         finally:
@@ -196,8 +189,30 @@ class RedisStore(Store):
         with suppress(StoreError):  # the hold expires, and the caller must get the result of the transaction
             await self._run(self._outbox, "end hold", ticket, *sorted(delete_from))
 
-    async def _find_out(self, ticket: str, progress: Progress, held: Mapping[str, int]) -> None:
-        """Find out whether Redis executed a transaction that got no answer. Raise an exception if it did not.
+    async def _execute(
+        self, client: Redis, pipe: Pipeline, ticket: str, progress: Progress, held: Mapping[str, int]
+    ) -> list[Any]:
+        """Return the replies to a transaction that Redis has executed, or none if they are lost."""
+        try:
+            async with self._server(client):
+                replies: list[Any] = await pipe.execute(raise_on_error=False)
+                if all(isinstance(reply, Exception) and code_of(reply) in PASSING for reply in replies):
+                    raise replies[-1]  # Redis refuses scripts only when they try to write
+                return replies
+        except (StoreUnavailable, exceptions.WatchError):
+            if not await self._was_executed(ticket, progress, held):
+                await self._check(held)
+                raise StoreUnavailable(f"{self._name} did not execute a transaction") from None
+        except StoreError:  # Redis has responded, so the transaction is no longer under way
+            raise
+        except Exception as error:
+            if not await self._was_executed(ticket, progress, held):
+                raise
+            log.warning("%s has executed a transaction, but its response cannot be read: %r", self._name, error)
+        return []
+
+    async def _was_executed(self, ticket: str, progress: Progress, held: Mapping[str, int]) -> bool:
+        """Find out the result of a transaction without a response.
 
         Redis may still receive the transaction later. The transaction watches the ticket, so it does nothing after the ticket is
         written here.
@@ -207,17 +222,11 @@ class RedisStore(Store):
                 async with self._server() as client:
                     await client.set(ticket, "void", ex=3600)
                 await self._with_lost_writes(held)  # it learns the count, which may include this transaction
-                known = await self.load(progress.finished)
-                break
+                return await self._has_transaction(progress)
             except StoreUnavailable:
                 if (task := asyncio.current_task()) and task.cancelling():  # redis-py can swallow a cancellation
                     raise asyncio.CancelledError from None
                 await asyncio.sleep(RETRY_SECONDS)
-        if any(
-            union(known[one].finished, offsets) != known[one].finished for one, offsets in progress.finished.items()
-        ):
-            await self._check(held)
-            raise StoreUnavailable(f"{self._name} did not execute a transaction")
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
         """Take or renew the leases in one script.

@@ -42,6 +42,10 @@ class RetryingStore:
         """Return the state of each of these partitions."""
         return await self._repeat(lambda: self._store.load(partitions))
 
+    async def is_finished(self, partition: Partition, offset: int) -> bool:
+        """Whether the message at this offset is finished."""
+        return await self._repeat(lambda: self._store.is_finished(partition, offset))
+
     async def forget(self, partition: Partition) -> None:
         """Delete the state of a partition."""
         await self._repeat(lambda: self._store.forget(partition))
