@@ -100,7 +100,7 @@ def _machine(runs: Runs, seed: int, without: Sequence[str]) -> Finding:
     target = SimulatedKafka(without=without, check_invariants=runs.check_invariants, check_models=runs.check_invariants)
     try:
         with patch.object(failures, "report", lambda findings, _: "\n".join(failures.message(findings))):
-            KafkaMachine.search(target, seconds=1e-9, seed=seed)
+            KafkaMachine.search(target, examples=1, seed=seed)
     except AssertionError as failure:
         return Finding(Outcome.VIOLATED, str(failure).splitlines()[:2][-1])
     return Finding(Outcome.HOLDS)

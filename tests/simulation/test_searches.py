@@ -22,7 +22,7 @@ def test_example_of_the_machine_holds(seed):
         group_protocol = chance.choice(["classic", "consumer"])
         example_kinds = (chance.choice(["busy", "busy", "narrow", "quiet", "misbehaving"]),)
 
-    assert Machine.search(seconds=1e-9, steps=size(3, 50), seed=seed)["examples"] == 1
+    assert Machine.search(examples=1, steps=size(3, 50), seed=seed)["examples"] == 1
 
 
 @nightly_search("seeds of swarm")

@@ -148,7 +148,7 @@ def test_fetch_may_end_within_a_batch(other):
 def test_machine_names_and_leaves_out_what_a_broker_lacks(other, hidden, lacks, idle):
     other.highest = dict.fromkeys(hidden)
     with pytest.warns(UserWarning, match=f"lacks these features.*: {lacks}"):
-        counts = Quick.search(ExternalKafka(other.bootstrap), seconds=1e-9, steps=40, seed=0)
+        counts = Quick.search(ExternalKafka(other.bootstrap), examples=1, steps=40, seed=0)
     assert (counts["examples"], counts[idle]) == (1, 0)
 
 

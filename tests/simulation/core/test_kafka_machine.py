@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
 from hypothesis.stateful import initialize, rule, run_state_machine_as_test
 
-from support.sizes import seeds, size
+from support.sizes import FIRST_SEED, seeds, size
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
 from tautolog.testing.stateful.model.violations import Violation
@@ -18,18 +18,18 @@ from tautolog.testing.stateful.scenarios import IDLE_MS
 from tautolog.testing.stateful.subsystems import RECREATE, SUBSYSTEMS
 
 
-def run_machine(brokers, protocol, examples, steps):
+def checked_machine(brokers, protocol):
     class Machine(KafkaMachine):
         target = SimulatedKafka(brokers, check_invariants=True, check_models=True)
         group_protocol = protocol
 
-    options = settings(max_examples=examples, stateful_step_count=steps, suppress_health_check=list(HealthCheck))
-    run_state_machine_as_test(Machine, settings=options)
+    return Machine
 
 
 def test_short_examples_hold():
     """`make test-installs` runs this with only the libraries of the README."""
-    run_machine(1, "classic", examples=2, steps=3)
+    options = settings(max_examples=2, stateful_step_count=3, suppress_health_check=list(HealthCheck))
+    run_state_machine_as_test(checked_machine(1, "classic"), settings=options)
 
 
 @pytest.mark.slow
@@ -38,7 +38,8 @@ def test_short_examples_hold():
     size([(3, "classic"), (1, "consumer")], [(3, "classic"), (3, "consumer"), (1, "classic"), (5, "consumer")]),
 )
 def test_simulated_brokers_keep_the_guarantees_of_the_model(brokers, protocol):
-    run_machine(brokers, protocol, examples=size(3, 9), steps=size(20, 50))
+    counts = checked_machine(brokers, protocol).search(examples=size(2, 8), steps=size(20, 50), seed=FIRST_SEED)
+    assert counts["faults"]
 
 
 @pytest.mark.slow
@@ -49,7 +50,7 @@ def test_drawn_examples_of_the_other_kinds_hold(kind):
         example_kinds = (kind,)
 
     for seed in seeds(1, 8):
-        assert Machine.search(seconds=1e-9, steps=size(3, 40), seed=seed)["sends"]
+        assert Machine.search(examples=1, steps=size(3, 40), seed=seed)["sends"]
 
 
 @pytest.mark.slow
@@ -124,7 +125,7 @@ def test_no_rule_follows_a_violation_but_the_last_read_does(monkeypatch, tmp_pat
             self.cluster._session.model.violations.append(Violation("lost-record", "a record is missing"))
 
     with pytest.raises(AssertionError, match="a new consumer reads") as failure:
-        Mine.search(seconds=1e-9, seed=0)
+        Mine.search(examples=1, seed=0)
     assert str(failure.value).count("wait(ms=7)") == 1
 
 
@@ -164,7 +165,8 @@ class PowerCuts(only("power_off", "kill", "fail_over_and_inspect", "heal", "tran
 @pytest.mark.slow
 @pytest.mark.parametrize("brokers", size([3], [1, 3]))
 def test_power_cuts_with_the_shipped_syncs_tear_no_transaction_and_let_no_group_skip(brokers):
-    run(lambda: PowerCuts(SimulatedKafka(brokers, fsync="interval", check_invariants=True)), size(4, 9), size(10, 30))
+    target = SimulatedKafka(brokers, fsync="interval", check_invariants=True)
+    assert PowerCuts.search(target, examples=size(3, 8), steps=size(10, 30), seed=FIRST_SEED)["faults"]
 
 
 @pytest.mark.slow
@@ -203,7 +205,7 @@ def test_subclass_gets_no_fault_that_it_has_removed_and_no_workload_that_it_has_
             super().teardown()
 
     for seed in range(1, 50):
-        Mine.search(seconds=1e-9, steps=4, seed=seed)
+        Mine.search(examples=1, steps=4, seed=seed)
         if seed > 3 and any(step.call == "inspect" for step in steps):
             break
     faults = [step.arguments for step in steps if step.call == "fault"]
@@ -243,7 +245,7 @@ def test_example_has_at_most_two_lasting_faults(monkeypatch):
         background_workload = None
 
     for seed in range(6):
-        Mine.search(seconds=1e-9, steps=20, seed=seed)
+        Mine.search(examples=1, steps=20, seed=seed)
     assert max(faults.values()) == 2
 
 

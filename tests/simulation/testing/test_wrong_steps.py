@@ -50,7 +50,7 @@ def test_only_the_stock_machine_has_the_checks_by_default(monkeypatch):
     assert not Mine().target.check_invariants
     assert not KafkaMachine(SimulatedKafka()).target.check_invariants
 
-    def target_of_search(kind, arguments, *_):
+    def target_of_search(kind, arguments, **_):
         return type("Searching", (kind,), {})(*arguments).target
 
     monkeypatch.setattr(machine, "search", target_of_search)

@@ -65,6 +65,7 @@ STEPS: Final[set[str]] = set()
 """The names of the methods that are steps."""
 LEFT_OUT: Final = "the test has left it out"
 _LARGEST: Final = 2**31 - 1
+_FAULT_STEPS: Final = ("fault", "outlast", "hold", "disturb")
 
 
 def _step(method: Callable[Concatenate[Cluster, P], CallResult]) -> Callable[Concatenate[Cluster, P], CallResult]:
@@ -179,7 +180,7 @@ class Cluster:
         self._progress: progress.ProgressCheck | None = None
         self._shrinks_alone = False
         """Whether a broken guarantee of a busy cluster ends a test of Hypothesis, which would take minutes to remove no rule."""
-        self._ended = self._took_wrong_step = False
+        self._ended = self._took_wrong_step = self._is_cut_off = False
         self._model_reports: dict[str, ModelReport] = {}
         self._earlier_error = sys.exception()
 
@@ -778,14 +779,29 @@ class Cluster:
         everything, each kind of work must succeed once more, and the followers are read, too. A failure leaves its steps, its history and
         its picture in `tautolog-simulation/`. So does an exception that the test is raising, as in the `teardown` of a state machine.
         A bug of the simulator or of a check ends the run at once, with an exception that is no `AssertionError`.
+        A run with a fault gets these checks even if Hypothesis cuts its example off, but not after a failed `assume`.
         """
         __tracebackhide__ = True
         if self._ended:
             return
         error = None if sys.exception() is self._earlier_error else sys.exception()
-        if error is not None and not failures.is_failure(error):
+        if error is None or failures.is_failure(error):
+            self._judge(error)
+        elif under_hypothesis.may_hide_a_failure(error) and self._has_had_a_fault():
+            self._is_cut_off = True
+            try:
+                self._judge(None)
+            except SimulatorError as bug:
+                raise under_hypothesis.ending_the_search(bug) from bug.__cause__
+        else:
             self._close()
-            return
+
+    def _has_had_a_fault(self) -> bool:
+        return self._session.has_failed() or any(step.call in _FAULT_STEPS for step in self._steps)
+
+    def _judge(self, error: BaseException | None) -> None:
+        """Run the final checks. `error` is the failure that the test itself is raising."""
+        __tracebackhide__ = True
         if isinstance(error, UnusableKafkaError):
             self._session.unusable = error
         try:
@@ -800,6 +816,7 @@ class Cluster:
         if findings.is_violated:
             raise self._failure(findings)
         if error is not None:
+            under_hypothesis.note_failure()
             error.add_note(self._report(findings))
         elif findings.known_flaw is not None:
             under_hypothesis.warn_of_known_flaw(findings.known_flaw)
@@ -847,10 +864,13 @@ class Cluster:
         raise self._failure(self._finish(None))
 
     def _failure(self, findings: failures.Findings) -> AssertionError:
+        under_hypothesis.note_failure()
         failure = AssertionError(self._report(findings))
         return under_hypothesis.ending_the_search(failure) if self._ends_the_search(findings) else failure
 
     def _ends_the_search(self, findings: failures.Findings) -> bool:
+        if self._is_cut_off:  # Hypothesis would ignore an ordinary failure
+            return True
         is_busy = self._simulated is not None and self._work is not None
         return findings.is_violated and is_busy and self._shrinks_alone and under_hypothesis.will_run_again()
 
@@ -858,7 +878,7 @@ class Cluster:
         runs_again = under_hypothesis.will_run_again() and not self._ends_the_search(findings)
         if (simulated := self._simulated) is None or runs_again:
             return failures.report(findings, None)
-        if findings.is_violated and self._work is not None and under_hypothesis.shrinks():
+        if findings.is_violated and (self._work is not None or self._is_cut_off) and under_hypothesis.shrinks():
             findings = shrinking.fewer_steps(findings, lambda plan: Replay(simulated[0], plan, None).run())
         return failures.report(findings, lambda watch: Replay(simulated[0], findings.plan, watch).run())
 

@@ -94,6 +94,7 @@ class KafkaMachine(RuleBasedStateMachine):
     background_workload: Workload | None = Workload()
     fail_on_known_flaws = False
     _left_out: frozenset[str] = frozenset()
+    _is_searching = False
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
@@ -153,18 +154,28 @@ class KafkaMachine(RuleBasedStateMachine):
         cls,
         target: SimulatedKafka | Kafka | ExternalKafka | None = None,
         *,
-        seconds: float,
+        examples: int | None = None,
+        seconds: float | None = None,
         steps: int = 40,
         seed: int | None = None,
+        shrink: bool = False,
     ) -> dict[str, int]:
-        """Begin fresh examples of `steps` rules for this time, and raise the first failure without shrinking it. This suits real brokers.
+        """Run fresh examples of `steps` rules, each with its final checks, and raise the first failure.
 
+        It ends after this many `examples`, and begins none after these `seconds`; pass at least one of the two.
         Return the number of `examples`, and the sums of `Cluster.counts`. The same `seed` draws the same rules.
+        `shrink` [shrinks the failure](../how-to/run-property-tests-in-ci.md#shrinking), and needs the simulator.
         """
         __tracebackhide__ = True
+        if shrink and isinstance(cls.target if target is None else target, Kafka | ExternalKafka):
+            raise ValueError(
+                "shrink=True needs a SimulatedKafka, because real brokers do not repeat a run; "
+                "`tautolog test-broker HOST:PORT --replay FILE` shrinks the saved steps of their failure"
+            )
         if target is None and cls is KafkaMachine:
             target = cls.target  # the search runs a subclass
-        return search(cls, [] if target is None else [target], seconds, steps, seed)
+        arguments = [] if target is None else [target]
+        return search(cls, arguments, seconds=seconds, examples=examples, steps=steps, seed=seed, shrink=shrink)
 
     def teardown(self) -> None:
         """Check the run with `Cluster.assert_holds`."""
@@ -600,7 +611,8 @@ class KafkaMachine(RuleBasedStateMachine):
     def _cluster_before_set_up(self) -> Cluster:
         if self._started_cluster is None:
             self._started_cluster = self._new_cluster()
-            self._started_cluster._shrinks_alone = not self._of_subclass.has_own_rules  # noqa: SLF001  # not for users
+            shrinks_alone = self._is_searching or not self._of_subclass.has_own_rules
+            self._started_cluster._shrinks_alone = shrinks_alone  # noqa: SLF001  # not for users
             if self._left_out:
                 self._started_cluster.leave_out(sorted(self._left_out))
         return self._started_cluster

@@ -15,6 +15,8 @@ from tautolog.testing.stateful.model.late_requests import FLAW
 _Error = TypeVar("_Error", bound=Exception)
 _DEFAULT_DEADLINE: Final = timedelta(milliseconds=200)
 _ADVICE: Final = "; fail_on_known_flaws=True makes it a failure with its steps"
+_failed_tests: Final[list[object]] = []
+"""The running test of Hypothesis, from its first failure until its last run."""
 
 
 def _running_hypothesis() -> Any:
@@ -42,6 +44,27 @@ def will_run_again() -> bool:
     return shrinks() and not _running_hypothesis().control.current_build_context().is_final
 
 
+def note_failure() -> None:
+    """Remember that the running test has failed, for `may_hide_a_failure`."""
+    _failed_tests[:] = [_running_test()] if will_run_again() else []
+
+
+def may_hide_a_failure(error: BaseException) -> bool:
+    """Whether Hypothesis cuts an example off with this error, and the test could still pass.
+
+    After a failure, it cuts off many attempts to shrink. A finding in one of those would only end the shrinking.
+    """
+    hypothesis = _running_hypothesis()
+    is_cut_off = hypothesis is not None and isinstance(error, hypothesis.errors.StopTest)
+    return is_cut_off and not any(test is _running_test() for test in _failed_tests)
+
+
+def _running_test() -> object:
+    """Older versions of Hypothesis do not name the test, so its settings stand for it."""
+    hypothesis = _running_hypothesis()
+    return getattr(hypothesis.control.current_build_context(), "wrapped_test", hypothesis.settings.default)
+
+
 def stop_tracing() -> None:
     """End the line tracing of `Phase.explain` for this example, because it makes each attempt to shrink several times slower.
 
@@ -57,12 +80,19 @@ def stop_tracing() -> None:
 
 
 def ending_the_search(error: _Error) -> _Error:
-    """The error without the frames of the event loop. Under Hypothesis it is also a failed health check, which is not shrunk."""
+    """The error without the frames of the event loop. Under Hypothesis it is also a failed health check.
+
+    Hypothesis does not shrink that, and reports it even from an example that it has cut off.
+    """
+    _failed_tests.clear()
     if (hypothesis := _running_hypothesis()) is None or isinstance(error, hypothesis.errors.FailedHealthCheck):
         return error.with_traceback(None)
     kind = type(error)
     both = type(kind.__name__, (kind, hypothesis.errors.FailedHealthCheck), {"__module__": kind.__module__})
-    return cast("_Error", both(*error.args))
+    fatal = both(*error.args)
+    for note in getattr(error, "__notes__", ()):
+        fatal.add_note(note)
+    return cast("_Error", fatal)
 
 
 def record_statistics(counts: Mapping[str, int], known_flaw: str | None, models: Mapping[str, ModelReport]) -> None:
