@@ -577,6 +577,12 @@ class SimDisk:
         file = self._find(path, durable=True)
         return b"" if file is None else self._intact(file, file.durable, position, length)
 
+    def watch_sync(self, folder: str, suffix: str) -> Callable[[], bool]:
+        """Return a function that says whether the writes so far to these files no longer wait for a sync."""
+        last = self.system.changes
+        files = [file for path, file in self._files(folder) if file.pending and path.endswith(suffix)]
+        return lambda: not any(file.pending and file.folder and file.pending[0][0] <= last for file in files)
+
     def copy(self, folder: str = "", *, durable: bool = False) -> SimDisk:
         """Return an independent disk without faults, with all files or with those of one top-level folder.
 

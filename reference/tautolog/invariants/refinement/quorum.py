@@ -3,9 +3,14 @@
 `QuorumTrace.observe` looks at a voter after each of its steps and notes the changes: its epoch, its vote, its role, its log and its
 high watermark. The voter does not know that it is observed.
 
-A voter syncs its epoch, its vote and its log before it tells others about them. So the trace leaves out what is no longer on the disk
-when the voter starts again: nobody has heard of it. There is one exception: a follower can fetch a record that the leader has not
-synced. So the trace keeps the records that a leader has lost, and the leader restarts after the last one.
+A voter syncs its vote and its log before it tells others about them. So the trace leaves out what is no longer on the
+disk when the voter starts again: nobody has heard of it. There are two exceptions. A follower can fetch a record that
+the leader has not synced, so the trace keeps the records that a leader has lost, and the leader restarts after the last
+one. And a refusal or a pre-vote may name an epoch that is not durable. In the model a voter never returns to an earlier
+epoch, so the trace ends at the first step of another voter that needs such a lost epoch.
+
+A follower acknowledges its records when the disk has synced them. If it first leaves its epoch or truncates its log,
+the trace has the acknowledgement right before that step, because its fetch may still reach the old leader.
 
 A fetched snapshot replaces the log only when it is durable. By then the voter may be in a later epoch, whose leader it
 does not know. The model fetches from the leader of the voter's epoch, so the trace has that fetch in the earlier epoch.
@@ -17,7 +22,7 @@ logs that an election compares, the first record of each epoch, the first record
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Any, Final
 
@@ -43,6 +48,7 @@ SAMPLE: Final = 10
 
 MOST_EPOCHS: Final = 64
 """A trace with more epochs is shortened, because the states of the model would be too large for a check."""
+LOST_EPOCH: Final = "a power cut or a failed sync has taken an epoch from a voter, and another voter has relied on it"
 _VOTER_REQUESTS: Final = AddRaftVoterRequest, RemoveRaftVoterRequest
 
 
@@ -76,6 +82,8 @@ class Voter:
     """The last epoch in which it had no contact with a leader."""
     fetched: tuple[int, int] = (-1, 0)
     """The epoch and the offset of its last fetch."""
+    unsynced: list[tuple[Change, Callable[[], bool]]] = attrs.field(factory=list)
+    """The acknowledgements that the trace does not have yet, each with a function that says whether it is synced."""
 
 
 class QuorumTrace:
@@ -86,16 +94,23 @@ class QuorumTrace:
     def __init__(self) -> None:
         self._voters: dict[int, Voter] = {}
         self._changes: list[Change] = []
+        self._forgotten: list[Change] = []
+        """The changes in the epochs that their voters have lost."""
 
     # observing
 
-    def observe(self, quorum: Quorum, time_ns: int) -> None:
-        """Note what a step of this voter has changed."""
+    def observe(self, quorum: Quorum, time_ns: int, disk: SimDisk | None = None) -> None:
+        """Note what a step of this voter has changed. Without a `disk`, each fetched record counts as synced."""
         known = self._voters.setdefault(quorum.node_id, Voter())
+        self._acknowledge_synced(time_ns)
         if known.incarnation is not quorum:
             known.incarnation = quorum
+            known.unsynced.clear()
             self._forget_election(quorum, known)
             self._forget_records(quorum, known)
+        if quorum.epoch > known.election.epoch or self._unchanged(quorum, known) < len(known.log):
+            self._changes += [attrs.evolve(change, time_ns=time_ns) for change, _ in known.unsynced]
+            known.unsynced.clear()
         self._observe_own_records(quorum, known, time_ns)
 
         def note(action: str, epoch: int = quorum.epoch, **details: Any) -> None:
@@ -122,10 +137,36 @@ class QuorumTrace:
             known.led = quorum.epoch
             note("become_leader")
         self._observe_log(quorum, known, note)
+        if self._has_new_position(quorum, known):
+            change = Change(time_ns, quorum.node_id, quorum.epoch, "acknowledge", known.fetched[1])
+            if disk is None or isinstance(role, Leader):  # the position of a leader is its durable end
+                self._changes.append(change)
+            else:
+                known.unsynced.append((change, disk.watch_sync(METADATA_FOLDER, ".log")))
+        committed, known.high_watermark = known.high_watermark, quorum.high_watermark
+        if isinstance(role, Leader) and quorum.high_watermark > committed:
+            note("advance_high_watermark", offset=quorum.high_watermark)
+
+    def _acknowledge_synced(self, time_ns: int) -> None:
+        """Look at the disks of all voters, because the end of a sync is no step of a follower."""
+        for voter in self._voters.values():
+            while voter.unsynced:
+                change, is_synced = voter.unsynced[0]
+                if not is_synced():
+                    break
+                del voter.unsynced[0]
+                self._changes.append(attrs.evolve(change, time_ns=time_ns))
+
+    def _has_new_position(self, quorum: Quorum, known: Voter) -> bool:
+        before = known.fetched
+        if isinstance(quorum.role, Leader):
+            known.fetched = quorum.epoch, quorum.role.durable_end
+        elif _has_leader(quorum):
+            known.fetched = quorum.epoch, quorum.log.end_offset
+        return known.fetched != before
 
     def _observe_log(self, quorum: Quorum, known: Voter, note: Any) -> None:
         log, role = quorum.log, quorum.role
-        has_leader = isinstance(role, Leader) or (isinstance(role, Follower) and role.leader_id != NOBODY)
         noted, old_position = len(self._changes), _position(known.log, len(known.log))
         start = self._unchanged(quorum, known)
         if start < len(known.log):
@@ -135,18 +176,8 @@ class QuorumTrace:
             epochs = self._epochs(quorum, start)
             note("append" if isinstance(role, Leader) else "fetch", offset=start, epochs=tuple(epochs))
             known.log += epochs
-        if not has_leader and log.snapshot.offset == log.end_offset and len(self._changes) > noted:
+        if not _has_leader(quorum) and log.snapshot.offset == log.end_offset and len(self._changes) > noted:
             self._backdate_snapshot(quorum.node_id, noted, old_position)
-        fetched = known.fetched
-        if isinstance(role, Leader):
-            known.fetched = quorum.epoch, role.durable_end
-        elif has_leader:
-            known.fetched = quorum.epoch, log.end_offset
-        if fetched != known.fetched:
-            note("acknowledge", offset=known.fetched[1])
-        committed, known.high_watermark = known.high_watermark, quorum.high_watermark
-        if isinstance(role, Leader) and quorum.high_watermark > committed:
-            note("advance_high_watermark", offset=quorum.high_watermark)
 
     def _backdate_snapshot(self, node_id: int, noted: int, old_position: tuple[int, int]) -> None:
         """Move the changes from `noted` on, which install a snapshot, to the last epoch in which the voter has fetched.
@@ -206,20 +237,37 @@ class QuorumTrace:
 
     # restarts
 
-    def has_lost_known_epoch(self, quorum: Quorum) -> bool:
-        """Whether this voter has started without a candidacy whose epoch others have learned, but without voting.
+    def first_use_of_lost_epoch(self, voters: Collection[int], excused: Collection[int]) -> Change | None:
+        """Return the first change that the model allows only with an epoch which an `excused` voter has lost."""
+        forgotten = [change for change in self._forgotten if change.voter in excused]
+        lost_candidacies = {(change.epoch, change.voter) for change in forgotten if change.action == "become_candidate"}
+        lost_epochs = {epoch for epoch, _ in lost_candidacies} - self._epochs_of_early_votes(lost_candidacies)
+        begun: set[int] = set()
+        gave_up: dict[int, int] = {}
+        for change in self._changes if forgotten else ():
+            if change.action == "grant_pre_vote":
+                gave_up[change.voter] = change.epoch
+            elif change.action == "learn_epoch" and change.epoch in lost_epochs and change.epoch not in begun:
+                return change
+            elif change.action == "become_candidate":
+                begun.add(change.epoch)
+                granted = {voter for voter, epoch in gave_up.items() if epoch >= change.epoch - 1}
+                lost = {grant.voter for grant in forgotten if _is_pre_vote_for(grant, change)}
+                if len(granted) <= len(voters) // 2 < len(granted | lost):
+                    return change
+        return None
 
-        A response may name an epoch before it is durable. That promises nothing, but the model has no such step.
-        """
-        if quorum.node_id not in self._voters or self._voters[quorum.node_id].incarnation is quorum:
-            return False
-        later = [change for change in self._changes if change.epoch > quorum.epoch]
-        if any(change.action == "grant_vote" and change.candidate == quorum.node_id for change in later):
-            return False
-        own = {
-            change.epoch for change in later if (change.voter, change.action) == (quorum.node_id, "become_candidate")
-        }
-        return any(change.action == "learn_epoch" and change.epoch in own for change in later)
+    def _epochs_of_early_votes(self, lost_candidacies: Collection[tuple[int, int]]) -> set[int]:
+        """The epochs in which a lost candidacy has got a vote. Its request has left before the sync, which is a bug."""
+        early: set[int] = set()
+        repeated: set[tuple[int, int]] = set()
+        for change in self._changes:
+            candidacy = change.epoch, change.candidate
+            if change.action == "become_candidate":
+                repeated.add((change.epoch, change.voter))
+            elif change.action == "grant_vote" and candidacy in lost_candidacies and candidacy not in repeated:
+                early.add(change.epoch)
+        return early
 
     def _observe_own_records(self, quorum: Quorum, known: Voter, time_ns: int) -> None:
         """Note what a leader has appended, before any change of its role. The same step may have ended its leadership.
@@ -261,9 +309,11 @@ class QuorumTrace:
                 return False
             return change.action != "grant_vote" or change.candidate == saved.voted_id
 
+        self._forgotten += [change for change in self._changes if not kept(change)]
         self._changes = [change for change in self._changes if kept(change)]
         known.election = ElectionState(min(saved.epoch, known.election.epoch), NOBODY, saved.voted_id)
-        known.gave_up = min(known.gave_up, saved.epoch)
+        grants = (change for change in self._changes if change.action == "grant_pre_vote")
+        known.gave_up = max((change.epoch for change in grants if change.voter == quorum.node_id), default=-1)
 
     def _last_lasting_epoch(self, quorum: Quorum, known: Voter) -> int:
         """The last epoch that counts of a single voter, which has just elected itself again.
@@ -284,6 +334,7 @@ class QuorumTrace:
         known.fetched = -1, 0
         for place in reversed(range(len(self._changes))):
             if known.log == saved[: len(known.log)]:
+                self._vote_with(quorum.node_id, known.log, place + 1)
                 return
             change = self._changes[place]
             if change.voter != quorum.node_id:
@@ -302,20 +353,34 @@ class QuorumTrace:
                 del known.log[max(same, change.offset) :]
                 self._changes[place] = attrs.evolve(change, epochs=tuple(known.log[change.offset :]))
 
+    def _vote_with(self, node_id: int, log: Sequence[int], first: int) -> None:
+        """Give this log to the votes and candidacies of a voter from the change `first` on.
+
+        A power cut may keep a vote, and take the records that it has compared. The vote has not left before, because
+        it waits for their sync. So only a repeated one can count, which the voter gives with the remaining records.
+        """
+        for place in range(first, len(self._changes)):
+            change = self._changes[place]
+            if change.voter == node_id and change.action == "grant_vote":
+                self._changes[place] = attrs.evolve(change, offset=len(log))
+            elif change.voter == node_id and change.action == "become_candidate":
+                self._changes[place] = attrs.evolve(change, offset=len(log), epochs=tuple(log[-1:]))
+
     # writing
 
-    def document(self, voters: Sequence[int] = ()) -> list[dict[str, Any]]:
+    def document(self, voters: Sequence[int] = (), before: Change | None = None) -> list[dict[str, Any]]:
         """Return the lines of the trace (`docs/reference/traces.md`). By default, each observed node is a voter."""
+        changes = list(takewhile(lambda change: change is not before, self._changes))
         numbers = {node_id: number for number, node_id in enumerate(sorted(voters or self._voters))}
-        written = _QuorumWriter(_selected(self._changes), numbers)
+        written = _QuorumWriter(_selected(changes), numbers)
         events = [
             {"action": action, "values": values, "node": f"broker-{change.voter}", "time": change.time_ns}
-            for change in self._changes
+            for change in changes
             for action, values in written.events(change)
         ]
         bounds = {
             "Replica": len(numbers),
-            "Epoch": 1 + max((change.epoch for change in self._changes), default=0),
+            "Epoch": 1 + max((change.epoch for change in changes), default=0),
             "Offset": max(len(written.selected), 1),
         }
         return [{"model": self.model, "bounds": bounds}, *events]
@@ -333,12 +398,18 @@ class WatchedQuorum:
         self._before_step: dict[int, Callable[[], None]] = {}
         self._ended = ""
         self._unknown: UnknownStep | None = None
-        self._checked = self._unchecked = 0
+        self._excused: set[int] = set()
+        """The voters whose saved epoch a power cut or a failed sync has changed."""
+        self._checked: list[int] = []
+        """The time of each observed step."""
+        self._unchecked = 0
 
     def watch(self, broker: Broker, disk: SimDisk) -> Callable[[Broker, Any, int], None]:
         """Observe a process that has not started yet. Return the function to call after each of its steps."""
         if self._disks.setdefault(broker.node_id, disk.number) != disk.number and broker.node_id in self._voters:
             self._ended = self._ended or f"the disk of broker {broker.node_id} is replaced"
+        if disk.losses.changed(Cause.POWER_CUT, state.PATH):
+            self._excused.add(broker.node_id)
         last: tuple[object, ...] = ()
 
         def before_step(*_: object) -> None:
@@ -372,8 +443,8 @@ class WatchedQuorum:
         if self._ended or self._unknown is not None:
             self._unchecked += 1
         elif quorum.node_id in self._voters:
-            self._checked += 1
-            self._trace.observe(quorum, time_ns)
+            self._checked.append(time_ns)
+            self._trace.observe(quorum, time_ns, disk)
 
     def _check_limits(self, quorum: Quorum, disk: SimDisk, time_ns: int) -> None:
         """End the trace if the model cannot have this state."""
@@ -382,8 +453,6 @@ class WatchedQuorum:
             self._ended = f"the quorum has reached epoch {MOST_EPOCHS}"
         elif disk.losses.ever(Cause.OF_SYNCED_DATA | Cause.WRONG_READ | Cause.SPOILING, METADATA_FOLDER):
             self._ended = f"the metadata log of broker {quorum.node_id} is damaged"
-        elif self._trace.has_lost_known_epoch(quorum) and disk.losses.changed(Cause.POWER_CUT, state.PATH):
-            self._ended = f"a power cut has taken an epoch from broker {quorum.node_id} that others have learned"
         elif has_other_voters and self._has_voter_request:
             self._ended = "the voters change"
         elif has_other_voters:
@@ -397,9 +466,25 @@ class WatchedQuorum:
         """Return the trace so far, if a voter has started."""
         if not self._voters:
             return []
-        unchecked = {self._ended or AFTER_UNKNOWN_STEP: self._unchecked} if self._unchecked else {}
-        parts = [self._trace.document(self._voters)]
-        return [SubjectTrace(QuorumTrace.model, "", parts, self._checked, unchecked, self._ended, self._unknown)]
+        use = self._trace.first_use_of_lost_epoch(self._voters, self._excused)
+        ended, checked = self._ended, len(self._checked)
+        if use is not None:
+            ended = LOST_EPOCH
+            checked = bisect_left(self._checked, use.time_ns)
+        count = self._unchecked + len(self._checked) - checked
+        unchecked = {ended or AFTER_UNKNOWN_STEP: count} if count else {}
+        parts = [self._trace.document(self._voters, before=use)]
+        return [SubjectTrace(QuorumTrace.model, "", parts, checked, unchecked, ended, self._unknown)]
+
+
+def _has_leader(quorum: Quorum) -> bool:
+    role = quorum.role
+    return isinstance(role, Leader) or (isinstance(role, Follower) and role.leader_id != NOBODY)
+
+
+def _is_pre_vote_for(change: Change, candidacy: Change) -> bool:
+    is_in_time = change.epoch == candidacy.epoch - 1 and change.time_ns <= candidacy.time_ns
+    return change.action == "grant_pre_vote" and is_in_time
 
 
 def _position(epochs: Sequence[int], end: int) -> tuple[int, int]:

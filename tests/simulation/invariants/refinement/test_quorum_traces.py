@@ -1,4 +1,4 @@
-"""A fetched snapshot replaces the log when it is durable. By then the voter may be in an epoch without a leader."""
+"""The trace of the quorum at steps that are not durable at once: snapshots, fetched records, epochs and votes."""
 
 from __future__ import annotations
 
@@ -8,13 +8,16 @@ from unittest.mock import Mock
 
 import pytest
 
-from support.clusters.traces import validated
+from support.clusters import sim_lab
+from support.clusters.traces import rejection, traced_brokers, validated
+from tautolog.core.metadata.records import ProducerIdsRecord
 from tautolog.core.quorum.election import Election
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.snapshots import SnapshotId
 from tautolog.core.quorum.state import NOBODY, ElectionState
-from tautolog.invariants.refinement.quorum import QuorumTrace
+from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.refinement.quorum import LOST_EPOCH, QuorumTrace
 
 
 class Script:
@@ -49,8 +52,11 @@ class Script:
     def restart(self, node_id):
         self._voters[node_id] = SimpleNamespace(node_id=node_id)
 
-    def check(self):
-        return validated(map(json.dumps, self._trace.document()))
+    def use_of_lost_epoch(self, *excused):
+        return self._trace.first_use_of_lost_epoch(self._voters, excused)
+
+    def check(self, *excused):
+        return validated(map(json.dumps, self._trace.document(before=self.use_of_lost_epoch(*excused))))
 
 
 def after_vote(own, candidates):
@@ -92,3 +98,100 @@ def test_records_of_a_former_leader_must_not_be_appended_late():
     script = after_vote(own=1, candidates=3)
     script.show(5, 2, 3, vote=4)
     assert script.check().reason.startswith("fetch(")
+
+
+def with_candidate():
+    """All voters have three records. Voter 2 is a candidate in epoch 2, and the others still follow voter 1."""
+    script = Script({4: 3, 5: 3})
+    script.show(2, 2, 3, vote=2)
+    return script
+
+
+def lose_epoch(script, node_id):
+    script.restart(node_id)
+    script.show(node_id, 1, 3, vote=1 if node_id == 2 else NOBODY, leader=1)
+
+
+@pytest.mark.parametrize("restarts_first", [False, True])
+def test_trace_ends_where_a_candidate_needs_a_lost_pre_vote(restarts_first):
+    script = with_candidate()
+    script.show(4, 2, 3)
+    script.show(5, 2, 3)
+    if restarts_first:  # its pre-vote is still on the way
+        lose_epoch(script, 5)
+    script.show(2, 3, 3, vote=2)
+    if not restarts_first:
+        script.show(5, 3, 3, vote=2)
+        lose_epoch(script, 5)
+    use = script.use_of_lost_epoch(5)
+    assert (use.action, use.epoch) == ("become_candidate", 3)
+    assert script.check(5).verdict == "holds"
+    assert script.check(4).reason.startswith("become_candidate("), "no fault has taken the epoch of voter 5"
+
+
+@pytest.mark.parametrize(("others", "verdict"), [((3, 4), "holds"), ((), "violated")])
+def test_lost_pre_vote_that_decides_no_majority_ends_no_trace(others, verdict):
+    script = with_candidate()
+    for node_id in *others, 5:
+        script.show(node_id, 2, 3)
+    script.show(2, 3, 3, vote=2)
+    lose_epoch(script, 5)
+    assert (script.use_of_lost_epoch(5), script.check(5).verdict) == (None, verdict)
+
+
+@pytest.mark.parametrize(("vote", "rejected"), [(NOBODY, ""), (2, "learn_epoch")])
+@pytest.mark.parametrize("restarts_first", [False, True])
+def test_voter_may_learn_the_epoch_of_a_lost_candidacy_but_not_vote_for_it(restarts_first, vote, rejected):
+    script = with_candidate()
+    if restarts_first:
+        lose_epoch(script, 2)
+    script.show(4, 2, 3, vote=vote)
+    if not restarts_first:
+        lose_epoch(script, 2)
+    assert script.check(2).reason.partition("(")[0] == rejected
+
+
+@pytest.mark.parametrize("vote", [2, 5])
+def test_power_cut_may_keep_a_vote_and_take_the_records_that_it_has_compared(vote):
+    script = Script({4: 3, 5: 3})
+    script.show(2, 2, 3, vote=2)
+    script.show(5, 2, 3, vote=vote)
+    script.restart(5)
+    script.show(5, 2, 1, vote=vote)
+    assert script.check().verdict == "holds"
+
+
+def traced_lab(monkeypatch, without=()):
+    traces = traced_brokers(monkeypatch, sim_lab, "Broker", "quorum")
+    lab = sim_lab.Lab(3, without=without)
+    return lab, traces, [process for process in lab.brokers if process is not lab.controller]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("without", [(), (Protection.QUORUM_FLUSH_BEFORE_FETCH,)], ids=["correct", "bug"])
+def test_commit_before_the_sync_of_a_follower_is_rejected_without_a_crash(monkeypatch, without):
+    lab, traces, followers = traced_lab(monkeypatch, without)
+    for follower in followers:
+        lab.fault("disk-stall", follower.name, for_ms=300)
+    lab.controller.node.controller.write([ProducerIdsRecord(1, 0, 1_000_000)])
+    lab.run(600)
+    (trace,) = traces.traces()
+    assert rejection(trace).partition("(")[0] == ("advance_high_watermark" if without else "")
+
+
+@pytest.mark.slow
+def test_power_cut_that_takes_a_learned_epoch_is_a_listed_cause(monkeypatch):
+    lab, traces, followers = traced_lab(monkeypatch)
+    epoch = lab.controller.node.quorum.epoch
+    for follower in followers:
+        lab.fault("disk-stall", follower.name, for_ms=60_000)
+    lab.controller.kill()
+    assert lab.until(lambda: min(follower.node.quorum.epoch for follower in followers) > epoch + 1)
+    for follower in followers:
+        follower.kill()
+        follower.machine.disk.power_cut()
+    followers[0].start()
+    lab.run(100)
+    (trace,) = traces.traces()
+    assert (rejection(trace), trace.ended) == ("", LOST_EPOCH)
+    assert trace.checked > 0 < trace.unchecked[LOST_EPOCH]
