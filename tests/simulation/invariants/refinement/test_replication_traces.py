@@ -197,6 +197,56 @@ def test_new_part_is_checked(change):
     assert story.rejection().startswith("advance_high_watermark(")
 
 
+def after_reassignment():
+    """Broker 3 has lost its replica, and a second part has begun. It has a third committed record."""
+    story = Story()
+    story.decide(replicas={1, 2}, isr={1, 2}, active={1, 2}, leader=1)
+    story.hear(1, 2)
+    story.append(1, 1)
+    story.fetch(2)
+    story.change(1, high_watermark=3)
+    return story
+
+
+@pytest.mark.parametrize("end", [2, 0])
+@pytest.mark.parametrize("is_elected", [False, True])
+@pytest.mark.parametrize("node", [1, 2])
+def test_truncation_of_a_committed_record_of_the_part_is_rejected(node, is_elected, end):
+    story = after_reassignment()
+    if is_elected:
+        story.decide(leader=2)
+        story.hear(2, 1)
+    assert (story.rejection(), len(story.trace().parts)) == ("", 2)
+    story.change(node, end=end, high_watermark=0)
+    assert story.rejection().startswith(("become_follower_with_empty_log(", "the leader has removed its record"))
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_interrupted_truncation_excuses_no_loss_of_a_committed_record(is_committed):
+    story = Story()
+    story.append(1, 1)
+    story.fetch(2, 3)
+    story.change(1, high_watermark=3 if is_committed else 2)
+    story.decide(leader=-1, isr={2, 3}, active={2, 3})
+    story.hear(3)
+    story.change(3, end=2)
+    story.decide(leader=2)
+    story.hear(2, 3)
+    story.fetch(3)
+    if is_committed:
+        assert story.rejection() == "the replica has truncated the committed record at offset 2"
+    else:
+        assert (story.rejection(), story.trace().ended) == ("", End.TRUNCATION_INTERRUPTED)
+
+
+def test_part_forgets_the_records_of_earlier_parts():
+    story = Story()
+    story.decide(replicas={1, 2}, isr={1, 2}, active={1, 2}, leader=1)
+    story.hear(1, 2)
+    story.change(2, end=1)
+    assert story.rejection() == "", "the model now sees this truncation, so the docs can drop that limit"
+
+
 def with_uninformed_leader(change):
     """Broker 2 is elected, and has not heard of it when a new part begins. Only broker 1 has a third record."""
     story = Story()

@@ -99,8 +99,10 @@ class _Writer:
         self._replicas = {node_id: _ReplicaInModel(number) for node_id, number in self._controller.numbers.items()}
         self._leading: dict[int, ReplicaView] = {}
         """The last state of the leader of each epoch so far."""
-        self._committed = self._deleted = 0
-        """How many records any leader has committed, and deleted."""
+        self._committed_log: list[int] = []
+        """The records that any leader has committed."""
+        self._deleted = 0
+        """How many records any leader has deleted."""
         self._starts = {
             (change.view.node_id, change.view.process): change
             for change in part.changes
@@ -164,8 +166,8 @@ class _Writer:
             self._as_leader(replica, view)
         elif view.leader != NO_LEADER and before is not None:
             self._as_follower(replica, view, before, has_shrunk=has_shrunk)
-        elif has_shrunk:
-            replica.is_truncating = True
+        elif has_shrunk and before is not None:
+            self._begin_truncation(replica, view, before)
 
     # restarts
 
@@ -236,7 +238,8 @@ class _Writer:
                 self._count(view, node_id, broker_epoch)
         committed = self._part.count_below(view.high_watermark)
         # A new leader has its high watermark from earlier ones, and the model may have forgotten a part of that.
-        if committed > self._committed or (before is not None and view.high_watermark > before.high_watermark):
+        has_advanced = before is not None and view.high_watermark > before.high_watermark
+        if committed > len(self._committed_log) or has_advanced:
             self._commit(replica, view, committed)
         request = self._controller.accepted.get(view.partition_epoch)
         is_new = view.partition_epoch not in self._controller.requested
@@ -281,7 +284,7 @@ class _Writer:
             written = self._epoch(view, replica.log[offset])
             self._write(view, "advance_high_watermark", **values, offset=offset, written=written)
             replica.committed = offset + 1
-        self._committed = max(self._committed, replica.committed)
+        self._committed_log += replica.log[len(self._committed_log) : replica.committed]
 
     def _ask(self, replica: _ReplicaInModel, view: ReplicaView, request: Request) -> None:
         values = {"replica": replica.number, "epoch": self._epoch(view, view.epoch), "base": replica.learned}
@@ -310,7 +313,7 @@ class _Writer:
         has_heard = view.epoch == before.epoch and view.high_watermark > max(before.high_watermark, view.start)
         is_truncated = has_shrunk and log == source.log[: len(log)]
         if has_shrunk and not is_truncated:
-            replica.is_truncating = True
+            self._begin_truncation(replica, view, before)
         if has_fetched or has_heard or is_truncated:
             self._restarted(view)
             if replica.epoch != view.epoch or self._kept(replica, view, before) < len(replica.log):
@@ -319,6 +322,17 @@ class _Writer:
             self._fetch(replica, view)
             if has_heard:
                 self._hear_watermark(replica, view)
+
+    def _begin_truncation(self, replica: _ReplicaInModel, view: ReplicaView, before: ReplicaView) -> None:
+        """An election may interrupt a truncation, which ends the part. That must not excuse a committed record."""
+        old = self._part.log_of(before)
+        first = _common(old, self._part.log_of(view))
+        if first < len(self._committed_log) and old[first] == self._committed_log[first]:
+            self._epoch(view, view.epoch)  # an unclean election ends the part first
+            self._unknown(
+                view, f"the replica has truncated the committed record at offset {self._part.selected[first]}"
+            )
+        replica.is_truncating = True
 
     def _kept(self, replica: _ReplicaInModel, view: ReplicaView, before: ReplicaView) -> int:
         """Return how many of its records a follower has kept. Nobody can tell that for deleted ones."""
@@ -354,7 +368,8 @@ class _Writer:
     def _hear_watermark(self, replica: _ReplicaInModel, view: ReplicaView) -> None:
         source = self._replicas[view.leader]
         heard = min(self._part.count_below(view.high_watermark), len(replica.log))
-        if heard > self._committed and not (self._part.is_capped and view.epoch == self._part.decisions[-1].epoch):
+        is_behind_part = self._part.is_capped and view.epoch == self._part.decisions[-1].epoch
+        if heard > len(self._committed_log) and not is_behind_part:
             self._unknown(view, f"the follower has the high watermark {view.high_watermark}, which no leader has had")
         if replica.committed < min(heard, source.committed):
             values = {"follower": replica.number, "source": source.number, "epoch": self._epoch(view, view.epoch)}
