@@ -295,6 +295,7 @@ timeouts_of = Field(TransactionCoordinator, lambda it: it._timeouts)
 markers_of = Field(TransactionCoordinator, lambda it: it._markers)
 MARKERS_SEND = Probe(Markers, Markers._send)
 channel_of = Field(Verification, lambda it: it._channel)
+PRODUCER_IDS_TAKE = Probe(ProducerIds, ProducerIds.take)
 waiting_producers_of = Field(ProducerIds, lambda it: it._waiting)
 
 # share-partitions

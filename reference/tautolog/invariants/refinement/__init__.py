@@ -5,12 +5,13 @@ causes below, which a config, a request or a fault of the run must confirm. A di
 other unknown step is a violation. Where it can, a trace then begins a new *part*, in which the model starts again.
 
 * `quorum`: the quorum reaches epoch 64, a disk is replaced, a fault damages the metadata log, somebody has asked for
-  other voters, or a power cut takes an epoch from a candidate after others have learned it. There is no new part.
+  other voters, or a voter relies on a candidacy or a pre-vote whose epoch a power cut or a failed sync takes. There is
+  no new part.
 * `replication-elr`: the causes are listed in `replication.parts.End`. Most are elections of a replica that is not
   eligible. A new part also begins with other replicas, with another minimum ISR, and after 40 changes of the partition.
 * `transactions`: a request has version 1 of the protocol, an operator writes a marker, a client commits although none
-  of its batches is stored, or a partition loses committed records or is replaced. A new part begins when no transaction
-  is open, also after eight epochs and with a new producer id.
+  of its batches is stored or acknowledged, or a partition loses committed records or is replaced. A new part begins
+  when no transaction is open, also after eight epochs and with a new producer id.
 * `groups-848`: a static member leaves while it must revoke partitions. A new part also begins when the group is new or
   converted, and after 32 epochs.
 * `groups`: there are more than 32 generations.
@@ -26,7 +27,9 @@ What each trace follows, and what it does not show:
 * `replication-elr`: each partition, with all its elections and changes of the ISR. It has the records around each
   change of a role, and about six others in each part. It does not show refused AlterPartition requests, the decision
   at which a part begins, or what happens later to the records of an earlier part.
-* `transactions`: each transactional id, with the first batch and the marker of each transaction in each partition.
+* `transactions`: each transactional id, with the first batch and the marker of each transaction in each partition,
+  and the first fetch with `read_committed` that reaches this batch within its part. It does not show the later batches,
+  or the list of aborted transactions in a response.
 * `groups-848`: each group of KIP-848, with all its partitions and eight committed offsets of each. It does not show a
   partition that the assignor has left out, or a commit that lowers the offset of its own member.
 * `idempotence`: the producer and the partition with the most repeated batches.

@@ -68,7 +68,7 @@ class ClusterTraces:
         if set(self._models) - {"quorum"}:  # the others need to know which records the logs have kept
             observers.append(self._partitions.watch(broker, disk))
         if "transactions" in self._models:
-            self._transactions.watch(broker)
+            observers.append(self._transactions.watch(broker))
         if "groups-848" in self._models:
             observers.append(self._consumer_groups.observe)
         if "groups" in self._models:

@@ -1,14 +1,16 @@
 """Writes what each transactional id did in a run as a trace of the model `transactions`.
 
 `TransactionsTrace.watch` sees each state that a coordinator writes to its log, with the request that caused it, and
-each transactional batch and marker that a leader appends. The brokers do not know it.
+each transactional batch and marker that a leader appends. It also sees the responses that acknowledge such a batch, or
+that return it to a consumer with `read_committed`. The brokers do not know it.
 
 The trace has only what is in the logs at the end of the run: a broker that crashes may lose more, but it has not answered that.
 What a client did is known from its requests. So a client begins and sends in the trace when its request reaches a broker. A client may
 abort a transaction that the coordinator has already aborted. It then gets the new epoch, as in Kafka. In the trace, its request comes first.
 
 A client of the model commits only when all its batches are stored. A real one may give up on a partition, and commit
-the others. The trace leaves such a partition out of that transaction.
+the others. The trace leaves such a partition out of that transaction, but only if it has neither stored nor
+acknowledged a batch of it. A commit of offsets is no acknowledgement, because it need not write an unchanged offset.
 
 A part begins when no transaction is open: after eight epochs, with a new producer id, or after a step that the model
 cannot follow. Its epoch 0 stands for all earlier epochs.
@@ -34,11 +36,12 @@ from tautolog.invariants.coordinators.transactions import repeats_init
 from tautolog.invariants.refinement.lines import Line
 from tautolog.invariants.refinement.replication.history import PartitionHistory
 from tautolog.invariants.refinement.replication.watching import PartitionHistories
+from tautolog.invariants.refinement.responses import ClientResponses
 from tautolog.invariants.refinement.subjects import SubjectTrace, UnknownStep
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.write_txn_markers import WriteTxnMarkersRequest
-from tautolog.protocol.records.batch import Batch
+from tautolog.protocol.records.batch import Batch, batches
 from tautolog.protocol.records.control import ControlType, read_end_marker
 from tautolog.protocol.records.record import batch_records
 from tautolog.protocol.topic_partition import TopicPartition
@@ -53,9 +56,19 @@ END_WITH_EPOCH: Final = 5
 NEW_ID: Final = "the producer id is new"
 VERSION_1: Final = "a request has used version 1 of the transaction protocol"
 LOST: Final = "a partition has lost committed records, or was deleted"
-NOTHING_STORED: Final = "a client has committed a transaction of which no batch is stored"
+NOTHING_STORED: Final = "a client has committed a transaction of which no batch is stored or acknowledged"
 OPERATOR: Final = "an operator has written a marker that the coordinator has not decided"
-_NO_REQUEST: Final = -1, False
+
+
+class Asked(NamedTuple):
+    """The request of a client that has caused a change. `commits` is what an EndTxn has asked for."""
+
+    epoch: int
+    is_version_1: bool
+    commits: bool | None = None
+
+
+_NO_REQUEST: Final = Asked(-1, is_version_1=False)
 
 
 class Written(NamedTuple):
@@ -74,14 +87,13 @@ class Written(NamedTuple):
 
 @attrs.frozen
 class Changed:
-    """A coordinator has written a new state. `epoch` is the epoch of the request that caused it, or -1."""
+    """A coordinator has written a new state."""
 
     time_ns: int
     node: str
     written: Written
     transaction: Transaction
-    epoch: int
-    is_version_1: bool
+    asked: Asked
 
 
 @attrs.frozen
@@ -104,55 +116,51 @@ class Stored:
         return self.written.history.topic, self.written.history.index
 
 
+@attrs.frozen
+class Acknowledged:
+    """A leader has responded to a producer that all in-sync replicas have a batch."""
+
+    producer_id: int
+    epoch: int
+    topic_partition: TopicPartition
+
+
+@attrs.frozen
+class Read:
+    """A response with `read_committed` has reached the first batch of a transaction, or a later record."""
+
+    time_ns: int
+    node: str
+    batch: Stored
+
+    @property
+    def producer_id(self) -> int:
+        return self.batch.producer_id
+
+
+Event: TypeAlias = Changed | Stored | Acknowledged | Read
+
+
 class TransactionsTrace:
     """The traces of one run."""
 
     def __init__(self, histories: PartitionHistories) -> None:
         self._histories = histories
-        self._events: list[Changed | Stored] = []
+        self._events: list[Event] = []
+        self._unread: dict[PartitionHistory, list[Stored]] = {}
+        """The first batches that no response with `read_committed` has reached."""
         self._of_operators: set[tuple[int, int]] = set()
         """The producer id and the epoch of each marker that a client has sent."""
 
     # observing
 
-    def watch(self, broker: Any) -> None:
-        """See the states that this broker writes as a coordinator, and the batches that it appends as a leader."""
-        coordinator, journal = broker.transactions, broker.transactions.journal
+    def watch(self, broker: Any) -> Callable[..., None]:
+        """Observe a process that has not started yet. Return the function to call after each of its steps."""
         self._histories.on_new_log(broker, self._watch_log)
-        checked: dict[str, int] = {}
-        end_versions: dict[str, int] = {}
-        asked: dict[str, tuple[int, bool]] = {}
-        """The epoch of the request that is being handled, and whether it has version 1."""
-
-        def check(name: str, _producer_id: int, epoch: int) -> None:
-            checked[name] = epoch
-
-        def add(real_add: Callable[..., Any], transaction: Transaction, partitions: Any, *, new_epochs: bool) -> Any:
-            name = transaction.transactional_id
-            asked[name] = checked.get(name, -1), not new_epochs
-            error = real_add(transaction, partitions, new_epochs=new_epochs)
-            asked.pop(name, None)
-            return error
-
-        def end(real_end: Callable[..., None], name: str, producer_id: int, epoch: int, **options: Any) -> None:
-            request, waiting, then = (
-                (epoch, end_versions.get(name, END_WITH_EPOCH) < END_WITH_EPOCH),
-                asked.get(name),
-                options["then"],
-            )
-
-            def respond(identity: Any) -> None:  # the decision may wait for a new producer id
-                if asked.get(name) is request:
-                    asked[name] = waiting or _NO_REQUEST
-                then(identity)
-
-            asked[name] = request
-            real_end(name, producer_id, epoch, **options | {"then": respond})
+        journal, requests = broker.transactions.journal, _CoordinatorRequests(broker)
 
         def receive(_now: Instant, sender: Peer, request: Request) -> None:
-            if type(request.body) is EndTxnRequest:
-                end_versions[request.body.transactional_id] = request.version
-            elif type(request.body) is WriteTxnMarkersRequest and sender.listener != CONTROLLERS:
+            if type(request.body) is WriteTxnMarkersRequest and sender.listener != CONTROLLERS:
                 self._of_operators.update(
                     (marker.producer_id, marker.producer_epoch) for marker in request.body.markers
                 )
@@ -163,14 +171,31 @@ class TransactionsTrace:
             if not error and value is not None:
                 written = Written.last_of(self._histories, journal.partition(name))
                 at = self._histories.now_ns(), f"broker-{broker.node_id}", written
-                self._events.append(Changed(*at, read_transaction(name, value), *asked.pop(name, _NO_REQUEST)))
+                self._events.append(Changed(*at, read_transaction(name, value), requests.take(name)))
             return error
 
         probes.BROKER_RECEIVE.before(broker, receive)
-        probes.TRANSACTIONS_CHECK.before(coordinator, check)
-        probes.TRANSACTIONS_ADD.around(coordinator, add)
-        probes.TRANSACTIONS_END.around(coordinator, end)
         probes.JOURNAL_WRITE.around(journal, write)
+        return ClientResponses(broker, self._acknowledged, self._read).look
+
+    def _acknowledged(self, topic_partition: TopicPartition, batch: Batch) -> None:
+        self._events.append(Acknowledged(batch.producer_id, batch.producer_epoch, topic_partition))
+
+    def _read(self, partition: Partition, records: Buffer) -> None:
+        history = self._histories.of(partition.topic, partition.topic_id, partition.index)
+        if not self._unread.get(history):
+            return
+        view = next(view for view in reversed(history.views) if view.node_id == partition.node_id)
+        if view.is_damaged:  # no checksum covers the offset of a batch
+            return
+        end = max(batch.next_offset for batch in batches(records))
+        unread = []
+        for first in self._unread[history]:
+            if first.written.end <= end and view.has(first.written.end - 1, first.written.epoch):
+                self._events.append(Read(self._histories.now_ns(), f"broker-{partition.node_id}", first))
+            else:
+                unread.append(first)
+        self._unread[history] = unread
 
     def _watch_log(self, partition: Partition) -> None:
         probes.LOG_APPEND.around(partition.log, partial(self._append, partition, partition.log))
@@ -181,17 +206,17 @@ class TransactionsTrace:
         log: Log,
         append: Callable[..., None],
         data: Buffer,
-        batches: list[Batch],
+        appended: list[Batch],
         now: Instant,
     ) -> None:
         noted: dict[int, tuple[Batch, bool]] = {}
-        for batch in batches if partition.leads else ():
+        for batch in appended if partition.leads else ():
             if batch.is_transactional:
                 known = log.producers.producers.get(batch.producer_id)
                 is_open = known is not None and known.current_txn_first_offset >= 0
                 if known is None or batch.is_control or not is_open or known.epoch != batch.producer_epoch:
                     noted.setdefault(batch.producer_id, (batch, known is not None))
-        append(data, batches, now)
+        append(data, appended, now)
         for batch, is_known in noted.values():
             commits = None
             if batch.is_control:
@@ -199,14 +224,17 @@ class TransactionsTrace:
                 commits = marker is not None and marker.type is ControlType.COMMIT
             written = Written.last_of(self._histories, partition)._replace(end=batch.base_offset + 1)
             at = self._histories.now_ns(), f"broker-{partition.node_id}", written
-            self._events.append(Stored(*at, batch.producer_id, batch.producer_epoch, commits, is_known))
+            event = Stored(*at, batch.producer_id, batch.producer_epoch, commits, is_known)
+            self._events.append(event)
+            if commits is None:
+                self._unread.setdefault(written.history, []).append(event)
 
     # writing
 
     def traces(self) -> list[SubjectTrace]:
         """Return the trace of each transactional id."""
         names: dict[int, str] = {}
-        events: dict[str, list[Changed | Stored]] = {}
+        events: dict[str, list[Event]] = {}
         for event in self._events:
             if isinstance(event, Changed):
                 name = names[event.transaction.producer_id] = event.transaction.transactional_id
@@ -216,43 +244,101 @@ class TransactionsTrace:
         return [_Parts(self._of_operators).trace(name, own) for name, own in events.items()]
 
 
+class _CoordinatorRequests:
+    """Knows which request of a client the coordinator of one process is working on."""
+
+    def __init__(self, broker: Any) -> None:
+        self._checked: dict[str, int] = {}
+        """The epoch in the last request that may add partitions, by transactional id."""
+        self._ends: dict[str, Asked] = {}
+        """The last EndTxn, as its client has sent it."""
+        self._current: dict[str, Asked] = {}
+        probes.BROKER_RECEIVE.before(broker, self._receive)
+        probes.TRANSACTIONS_CHECK.before(broker.transactions, self._check)
+        probes.TRANSACTIONS_ADD.around(broker.transactions, self._add)
+        probes.TRANSACTIONS_END.around(broker.transactions, self._end)
+        probes.PRODUCER_IDS_TAKE.around(broker.producer_ids, self._take_id)
+
+    def take(self, name: str) -> Asked:
+        """Return the request that has caused a write. A request causes at most one."""
+        return self._current.pop(name, _NO_REQUEST)
+
+    def _receive(self, _now: Instant, _sender: Peer, request: Request) -> None:
+        if type(body := request.body) is EndTxnRequest:
+            is_version_1 = request.version < END_WITH_EPOCH
+            self._ends[body.transactional_id] = Asked(body.producer_epoch, is_version_1, body.committed)
+
+    def _check(self, name: str, _producer_id: int, epoch: int) -> None:
+        self._checked[name] = epoch
+
+    def _add(self, add: Callable[..., Any], transaction: Transaction, partitions: Any, *, new_epochs: bool) -> Any:
+        name = transaction.transactional_id
+        asked = Asked(self._checked.get(name, -1), is_version_1=not new_epochs)
+        return self._within({name: asked}, add, transaction, partitions, new_epochs=new_epochs)
+
+    def _end(self, end: Callable[..., None], name: str, *arguments: Any, **options: Any) -> None:
+        self._within({name: self._ends.get(name, _NO_REQUEST)}, end, name, *arguments, **options)
+
+    def _take_id(self, take: Callable[..., None], then: Callable[..., None]) -> None:
+        """A decision may wait for a new producer id. A timeout that comes in the meantime is not its effect."""
+        take(partial(self._within, self._current, then))
+
+    def _within(self, current: dict[str, Asked], work: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        outer, self._current = self._current, current
+        try:
+            return work(*arguments, **options)
+        finally:
+            self._current = outer
+
+
 class _Parts:
     """Cuts the events of one transactional id into parts. `of_operators` has the markers that clients have sent."""
 
     def __init__(self, of_operators: set[tuple[int, int]]) -> None:
         self._of_operators = of_operators
-        self._parts: list[tuple[Changed, list[Changed | Stored]]] = []
+        self._parts: list[tuple[Changed, list[Event]]] = []
         self._states: list[Changed] = []
         self._cause = NEW_ID
         """Why no part is open."""
         self._unchecked: Counter[str] = Counter()
         self._unknown: UnknownStep | None = None
         self._stored: set[tuple[int, int]] = set()
-        """The producer id and the epoch of each transaction with a batch."""
+        """The producer id and the epoch of each transaction with a stored or acknowledged batch."""
         self._last: dict[TopicPartition, Stored] = {}
         """The last event of each partition in the open part."""
+        self._batches: set[Stored] = set()
+        """The first batches in the open part."""
 
-    def trace(self, name: str, events: Sequence[Changed | Stored]) -> SubjectTrace:
+    def trace(self, name: str, events: Sequence[Event]) -> SubjectTrace:
         """Return the trace of these events."""
         for event in events:
-            history, epoch, end = event.written
-            if not history.keeps(epoch, end):
-                if not self._cause and history.has_committed(epoch, end):
+            if isinstance(event, Acknowledged):
+                self._add_acknowledged(event)
+            elif isinstance(event, Read):
+                if event.batch in self._batches:
+                    self._add(event)
+            elif not event.written.history.keeps(event.written.epoch, event.written.end):
+                if not self._cause and event.written.history.has_committed(event.written.epoch, event.written.end):
                     self._cause = LOST
             elif isinstance(event, Stored):
                 self._add_stored(event)
             else:
                 self._add_state(event)
         parts = [_TransactionWriter(self._states, first, later).document() for first, later in self._parts if later]
-        checked = sum(len(later) for _, later in self._parts)
+        checked = sum(not isinstance(event, Acknowledged) for _, later in self._parts for event in later)
         ended = next((cause for cause in self._unchecked if cause != NEW_ID), "")
         return SubjectTrace(MODEL, name, parts, checked, self._unchecked, ended, self._unknown)
 
-    def _add(self, event: Changed | Stored) -> None:
+    def _add(self, event: Event) -> None:
         if self._cause:
             self._unchecked[self._cause] += 1
         else:
             self._parts[-1][1].append(event)
+
+    def _add_acknowledged(self, event: Acknowledged) -> None:
+        self._stored.add((event.producer_id, event.epoch))
+        if not self._cause and event.producer_id == self._parts[-1][0].transaction.producer_id:
+            self._add(event)
 
     def _add_stored(self, event: Stored) -> None:
         identity = event.producer_id, event.epoch
@@ -261,9 +347,10 @@ class _Parts:
             return
         if event.commits is None:
             self._stored.add(identity)
+            self._batches.add(event)
         elif identity in self._of_operators and not _is_decided(event, self._states):
             self._cause = self._cause or OPERATOR
-        elif _is_decided(event, [state for state in self._states if state.is_version_1]):
+        elif _is_decided(event, [state for state in self._states if state.asked.is_version_1]):
             self._cause = self._cause or VERSION_1  # in that version, a partition also appends a repeated marker
         if self._last.get(event.topic_partition, event).written.history is not event.written.history:
             self._cause = self._cause or LOST  # another topic has got this name
@@ -284,6 +371,7 @@ class _Parts:
             self._parts.append((event, []))
             self._cause = ""
             self._last.clear()
+            self._batches.clear()
 
     def _check_markers(self, event: Changed) -> None:
         """The model writes a missing marker when the coordinator gets its confirmation. The code must not."""
@@ -307,9 +395,9 @@ def _why_not_followed(old: Transaction, event: Changed, stored: set[tuple[int, i
     is_exhausted = new.next_producer_id >= 0 and new.epoch == old.epoch  # this abort only asks for the next id
     if old.state not in DECIDED and (new.producer_id != old.producer_id or is_exhausted):
         return NEW_ID
-    if event.is_version_1:
+    if event.asked.is_version_1:
         return VERSION_1
-    if new.state is State.PREPARE_COMMIT and old.identity not in stored:
+    if event.asked.commits and old.identity not in stored:
         return NOTHING_STORED
     return ""
 
@@ -330,50 +418,56 @@ class _TransactionWriter:
     In the model, each epoch has one transaction. Epoch 0 stands for all epochs before this part, which are fenced.
     """
 
-    def __init__(self, own: list[Changed], first: Changed, events: list[Changed | Stored]) -> None:
+    def __init__(self, own: list[Changed], first: Changed, events: list[Event]) -> None:
         self.transactions: dict[int, int] = {}
         """Epoch -> the number of its transaction."""
         self.partitions: dict[TopicPartition, int] = {}
         self.ends: dict[int, int] = {}
         """Partition -> the number of transactions in it."""
+        self._offsets: dict[Stored, int] = {}
+        """The offset of each first batch in the model."""
         self._start = first
         self._events = events
         self._first = self._state = first.transaction
         self._sent: dict[int, dict[TopicPartition, None]] = {}
         """Epoch -> the partitions to which its client has sent a batch."""
         self._used = {
-            self._epoch(event.epoch)
+            self._epoch(event.asked.epoch)
             for event in own
-            if event.epoch >= 0 and event.transaction.producer_id == self._first.producer_id
+            if event.asked.epoch >= 0 and event.transaction.producer_id == self._first.producer_id
         }
         """The epochs in requests of clients."""
         self._known: set[TopicPartition] = set()
         """The partitions that have a state of the producer."""
         self._given_up: set[tuple[int, TopicPartition]] = set()
-        """The partitions without a batch in each committed transaction, by the epoch of that transaction."""
+        """The partitions that have neither stored nor acknowledged a batch of a commit, by the epoch of that commit."""
         states = [first, *(event for event in events if isinstance(event, Changed))]
         for before, after in pairwise(states):
-            if after.transaction.state is State.ONGOING and after.epoch >= self._first.epoch:
+            if after.transaction.state is State.ONGOING and after.asked.epoch >= self._first.epoch:
                 partitions = _added(before.transaction, after.transaction)
-                self._sent.setdefault(self._epoch(after.epoch), {}).update(dict.fromkeys(partitions))
-            elif after.transaction.state is State.PREPARE_COMMIT:
+                self._sent.setdefault(self._epoch(after.asked.epoch), {}).update(dict.fromkeys(partitions))
+            elif after.asked.commits:
                 epoch = self._number(before.transaction)
                 self._given_up.update((epoch, partition) for partition in before.transaction.partitions)
         for event in events:
-            if isinstance(event, Stored) and event.commits is None:
+            if isinstance(event, Acknowledged):
+                self._sent.setdefault(self._epoch(event.epoch), {})[event.topic_partition] = None
+            if isinstance(event, Acknowledged) or (isinstance(event, Stored) and event.commits is None):
                 self._given_up.discard((self._epoch(event.epoch), event.topic_partition))
 
     def document(self) -> list[Line]:
         """Return the header and the events."""
-        steps: list[tuple[Changed | Stored, Step]] = [
+        steps: list[tuple[Changed | Stored | Read, Step]] = [
             (self._start, ("init_producer_id", {"producer": 0, "now": 0, "later": 1}))
         ]
         for event in self._events:
             if isinstance(event, Stored):
                 steps += [(event, step) for step in self._stored(event)]
-            else:
-                asked = self._epoch(event.epoch) if event.epoch >= 0 else -1
-                steps += [(event, step) for step in self._changed(event.transaction, asked)]
+            elif isinstance(event, Read):
+                at = {"partition": self._partition(event.batch.topic_partition), "offset": self._offsets[event.batch]}
+                steps.append((event, ("read_committed", at)))
+            elif isinstance(event, Changed):
+                steps += [(event, step) for step in self._changed(event.transaction, event.asked)]
                 self._state = event.transaction
         bounds = {
             "Producer": 1,
@@ -410,9 +504,10 @@ class _TransactionWriter:
             for partition in self._in_trace(epoch, self._sent.get(epoch, ())):
                 yield "send_batch", {"transaction": number, "partition": self._partition(partition)}
 
-    def _changed(self, new: Transaction, asked: int) -> Iterator[Step]:
-        """The coordinator has a new state. `asked` is the epoch in the request of the client."""
+    def _changed(self, new: Transaction, request: Asked) -> Iterator[Step]:
+        """The coordinator has a new state."""
         old = self._state
+        asked = self._epoch(request.epoch) if request.epoch >= 0 else -1
         epochs = {"producer": 0, "now": self._number(old), "later": self._number(new)}
         if new.state is State.EMPTY:
             if not repeats_init(old, new):
@@ -423,6 +518,8 @@ class _TransactionWriter:
                 at = {"transaction": self.transactions[asked], "partition": self._partition(partition)}
                 yield "add_partition", {**at, "producer": 0, "now": self._number(old)}
         elif new.state in DECIDED:
+            if request.commits is not None:
+                yield from self._requested(old, asked, commits=request.commits)
             yield from self._decided(old, epochs, asked, commits=new.state in COMMITTED)
         elif old.partitions:
             action = "confirm_commit_marker" if new.state in COMMITTED else "confirm_abort_marker"
@@ -431,20 +528,33 @@ class _TransactionWriter:
                 yield action, {"producer": 0, "now": self._number(old), "partition": self._partition(partition)}
             yield "complete_transaction", {"producer": 0}
 
-    def _decided(self, old: Transaction, epochs: dict[str, int], asked: int, *, commits: bool) -> Iterator[Step]:
-        if asked < 0 and epochs["now"] < epochs["later"] in self._used:
-            asked = epochs["now"]  # the client has aborted it, too, and got the new epoch as its answer
-        if asked < 0:
-            yield "abort_on_timeout", epochs
-            return
+    def _requested(self, old: Transaction, asked: int, *, commits: bool) -> Iterator[Step]:
+        """The client with the epoch `asked` has sent an EndTxn."""
         yield from self._begun(asked)
         number = self.transactions[asked]
         if commits:
-            partition = [*self._in_trace(asked, old.partitions), *old.partitions][0]
-            yield "request_commit", {"transaction": number, "partition": self._partition(partition)}
-            yield "prepare_commit", {"transaction": number, **epochs}
+            partitions = [*self._in_trace(asked, old.partitions), *old.partitions]
+            partition = self._partition(partitions[0]) if partitions else 0  # the model rejects an empty commit
+            yield "request_commit", {"transaction": number, "partition": partition}
         else:
             yield "request_abort", {"transaction": number}
+
+    def _decided(self, old: Transaction, epochs: dict[str, int], asked: int, *, commits: bool) -> Iterator[Step]:
+        """The coordinator has decided. `asked` is the epoch of the EndTxn, or -1 without one."""
+        if asked < 0:
+            asked = epochs["now"]
+            if commits:
+                yield from self._begun(asked)
+            elif asked < epochs["later"] in self._used:
+                # The client has aborted it, too, and got the new epoch as its response.
+                yield from self._requested(old, asked, commits=False)
+            else:
+                yield "abort_on_timeout", epochs
+                return
+        number = self.transactions[asked]
+        if commits:
+            yield "prepare_commit", {"transaction": number, **epochs}
+        else:
             known = old.state is State.ONGOING
             yield "prepare_abort" if known else "abort_unknown_transaction", {"transaction": number, **epochs}
 
@@ -461,7 +571,7 @@ class _TransactionWriter:
             yield action, {"producer": 0, "now": epoch, "partition": partition}
             return
         yield from self._begun(epoch)
-        offset = self.ends.get(partition, 0)
+        offset = self._offsets[event] = self.ends.get(partition, 0)
         self.ends[partition] = offset + 1
         at = {"transaction": self.transactions[epoch], "producer": 0, "now": epoch}
         yield "append", {**at, "partition": partition, "offset": offset}

@@ -4,9 +4,16 @@ import pytest
 
 from support.clusters import sim_lab
 from support.clusters.traces import rejection, traced_brokers, validated
+from tautolog.core.api.produce import _Produce
+from tautolog.core.channel import ControllerChannel
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.results import Appended
 from tautolog.core.runtime.protections import Protection
+from tautolog.core.transactions.coordinator import TransactionCoordinator
 from tautolog.core.transactions.markers import Markers
+from tautolog.core.transactions.transaction import Transaction
 from tautolog.invariants.refinement import transactions
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.write_txn_markers import (
@@ -170,3 +177,95 @@ def test_producer_that_asks_again_for_its_new_epoch_fences_nobody(monkeypatch):
         run.late(INIT_PRODUCER_ID, InitProducerIdRequest("id", timeout_ms, *identity), highest=4)
         run.lab.run(500)
     assert (run.validated().verdict, run.validated().reason) == ("holds", "")
+
+
+def end(run, *, commit):
+    run.producer.act(lambda now: run.producer.node.end(now, commit=commit))
+    assert run.lab.until(run.producer.node.take_ended)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("commit", "action"), [(False, "prepare_commit"), (True, "prepare_abort")])
+def test_decision_against_the_request_of_the_client_is_rejected(monkeypatch, commit, action):
+    run = Transactions(monkeypatch, ())
+    decide = TransactionCoordinator._decide
+
+    def decide_the_opposite(*arguments, commit, new_epoch):
+        decide(*arguments, commit=not commit, new_epoch=new_epoch)
+
+    monkeypatch.setattr(TransactionCoordinator, "_decide", decide_the_opposite)
+    assert rejection(only_trace(run)) == ""
+    end(run, commit=commit)
+    assert rejection(only_trace(run)).startswith(f"{action}(")
+
+
+@pytest.mark.slow
+def test_commit_without_any_request_is_rejected(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    prepare = TransactionCoordinator._prepare
+    monkeypatch.setattr(TransactionCoordinator, "_prepare", lambda *arguments, commit: prepare(*arguments, commit=True))
+    run.lab.run(6000)
+    assert rejection(only_trace(run)).startswith("prepare_commit(")
+
+
+@pytest.mark.slow
+def test_timeout_is_not_the_effect_of_a_commit_that_waits_for_a_producer_id(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    monkeypatch.setattr(Transaction, "is_exhausted", lambda *_: True)
+    monkeypatch.setattr(ControllerChannel, "send", lambda *_, **__: None)
+    producer_ids = run.lab.broker.node.producer_ids
+    producer_ids._next = producer_ids._end
+    run.producer.act(lambda now: run.producer.node.end(now, commit=True))
+    run.lab.run(6000)
+    assert rejection(only_trace(run)) == ""
+    assert "abort_on_timeout" in actions(run)
+
+
+def actions(run):
+    return [line["action"] for part in only_trace(run).parts for line in part[1:]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_only_batch", [False, True])
+def test_commit_without_an_acknowledged_batch_is_rejected(monkeypatch, is_only_batch):
+    run = Transactions(monkeypatch, ())
+    if is_only_batch:
+        end(run, commit=True)
+        run.producer.act(run.producer.node.begin)
+    with monkeypatch.context() as bug:
+        bug.setattr(_Produce, "_write", lambda *_: Appended(ErrorCode.NONE))
+        assert run.lab.sent(run.producer, b"lost", partition=1).outcome == "ok"
+    end(run, commit=True)
+    assert rejection(only_trace(run)).startswith("request_commit(")
+    assert "stored(transaction, p)" in rejection(only_trace(run))
+
+
+@pytest.mark.slow
+def test_client_may_commit_without_a_partition_that_has_refused_its_batch(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    client = run.producer.node
+    identity = {"producer_id": client.producer_id, "producer_epoch": client.epoch}
+    batch = build([(None, b"refused")], **identity, base_sequence=5, transactional=True)
+    run.late(PRODUCE, requests.produce("orders", batch, 1, transactional_id="id"))
+    assert ("orders", 1) in run.lab.broker.node.transactions.transactions["id"].partitions
+    end(run, commit=True)
+    assert (rejection(only_trace(run)), only_trace(run).ended) == ("", "")
+    assert "prepare_commit" in actions(run)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_read_of_an_open_transaction_is_rejected(monkeypatch, has_bug):
+    run = Transactions(monkeypatch, ())
+    if has_bug:
+        monkeypatch.setattr(Partition, "last_stable_offset", Partition.high_watermark)
+    run.lab.read_all(limit_ms=300, committed_only=True)
+    assert actions(run).count("read_committed") == (2 if has_bug else 1)
+    assert rejection(only_trace(run)).partition("(")[0] == ("read_committed" if has_bug else "")
+
+
+@pytest.mark.slow
+def test_read_uncommitted_is_no_step(monkeypatch):
+    run = Transactions(monkeypatch, ())
+    assert run.lab.read_all(committed_only=False) == [b"value", b"value"]
+    assert "read_committed" not in actions(run)
