@@ -14,10 +14,13 @@ from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.control import ControlType, EndMarker, read_end_marker
 from tautolog.protocol.records.record import batch_records, build
 from tautolog.sim import requests
+from tautolog.sim.object_store import URL
 
 FIRST_MS = WALL_MS + 1_000_000
 """The lowest timestamp of a record. It is later than each marker, so no search by time finds a marker."""
 _LATEST = -1
+WITH_STORE = {"remote_storage_url": URL, "remote_log_manager_task_interval_ms": 500}
+"""The settings of a cluster whose topic can be tiered."""
 
 
 class Written(NamedTuple):
@@ -62,6 +65,12 @@ class ModelledCluster(DamagedCluster):
         """Records that are set aside do not count, because the partition has them, too."""
         in_sync = self.partition is not None and len(self.partition.isr) == len(self.processes)
         return in_sync and all(self.kinds(node_id) <= {*SET_ASIDE.values()} for node_id in self.processes)
+
+    @property
+    def left_to_store(self):
+        """The offset below which some replica of a tiered topic has no records on its disk."""
+        replicas = [process.broker.replicas.get("t", 0) for process in self.processes.values() if process.up]
+        return max((replica.log.start_offset for replica in replicas if replica and replica.remote.segments), default=0)
 
     def kinds(self, node_id):
         return {problem.kind for problem in self.processes[node_id].broker.problems.now()}
@@ -119,6 +128,12 @@ class ModelledCluster(DamagedCluster):
         assert response.topics[0].partitions[0].error_code == 0
         self.start_offset = max(self.start_offset, offset)
 
+    def upload(self, *, enabled=True):
+        """Make the topic tiered, and let its leader upload the closed segments, or pause that."""
+        configs = {"remote.storage.enable": "true", "remote.log.copy.disable": str(not enabled).lower()}
+        assert self.ask(self.leader("t", 0), requests.alter_configs("t", configs), 1).responses[0].error_code == 0
+        self.run(1500)
+
     def elect(self, node_id):
         """Let a replica lead, as soon as it is in sync."""
         replicas = [node_id, *(other for other in self.processes if other != node_id)]
@@ -175,7 +190,9 @@ class ModelledCluster(DamagedCluster):
         return [record for record in self.written[self.start_offset :] if record.key is not None]
 
     def may_be_forgotten(self, producer_id):
-        return self.has_lost_snapshots and all(record.producer_id != producer_id for record in self.records)
+        """Without snapshots, a replica knows only the producers of the records on its disk."""
+        on_disk = (record for record in self.records if record.offset >= self.left_to_store)
+        return self.has_lost_snapshots and all(record.producer_id != producer_id for record in on_disk)
 
     def is_committed(self, record):
         return record.transaction not in self.aborted and record.transaction not in self.open.values()

@@ -10,7 +10,8 @@ start of a compacted log has an epoch. No batch has the start epoch, so the log'
 atomic write as the start offset. It is unknown if that file was lost, or is from before data version 6.
 
 A cache that was built across a gap is provisional (`corruption/derived.py`). It then has `guesses`, in which it
-continues the epoch before the gap.
+continues the epoch before the gap. So `epoch_at` is only a lower bound there. A caller that removes, refuses or elects
+because an epoch is equal or different must use `known_epoch_at`, `known_entries` or `allows`.
 """
 
 from __future__ import annotations
@@ -48,6 +49,12 @@ class EpochCache:
     def entries(self) -> list[tuple[int, int]]:
         """All pairs (epoch, start offset), the oldest first."""
         return list(zip(self._epochs, self._starts, strict=True))
+
+    @property
+    def known_entries(self) -> list[tuple[int, int]]:
+        """`entries`, but each guess has the epoch -1."""
+        borders = {offset for guess in self.guesses for offset in (guess.start, guess.stop)}
+        return [(self.known_epoch_at(start), start) for start in sorted({*self._starts, *borders})]
 
     def assign(self, epoch: int, start_offset: int) -> None:
         """Record that `epoch` begins at `start_offset`. Entries that contradict this are removed."""
@@ -96,9 +103,11 @@ class EpochCache:
             following == len(self._epochs) or epoch <= self._epochs[following]
         )
 
-    def confirm(self, guess: range) -> None:
-        """End a guess whose epochs are included now."""
-        self.guesses.remove(guess)
+    def confirm(self, offsets: range) -> None:
+        """Stop guessing at these offsets, whose epochs are included now."""
+        below = [range(guess.start, min(guess.stop, offsets.start)) for guess in self.guesses]
+        above = [range(max(guess.start, offsets.stop), guess.stop) for guess in self.guesses]
+        self.guesses = [guess for guess in (*below, *above) if guess]
         self.changed = True
 
     def guess_with_end_of(self, epoch: int) -> range | None:

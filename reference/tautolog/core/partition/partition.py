@@ -218,7 +218,7 @@ class Partition:
     def _adopt_elected_start(self) -> None:
         """The winner of an election by the logs may have missed a deletion. Each new state retries after a failure."""
         for election in self.doubts.elections[-1:]:
-            has_same_records = self.log.epochs.epoch_at(election.start_offset - 1) == election.start_epoch
+            has_same_records = self.log.epochs.known_epoch_at(election.start_offset - 1) == election.start_epoch
             if has_same_records and election.start_offset <= self.log.end_offset and self.remote.start_offset < 0:
                 self.start_at(election.start_offset)
 

@@ -19,12 +19,13 @@ from typing import NamedTuple
 
 from tautolog.common.steps import Steps
 from tautolog.core.channel import ControllerChannel
+from tautolog.core.log.corruption.integrity import DamagedData
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.permits import Permit, Permits
-from tautolog.core.partition.tiered_epochs import continues_remote
+from tautolog.core.partition.tiered_epochs import continues_remote, first_difference
 from tautolog.core.remote import keys, policy
 from tautolog.core.remote.changes import asking
 from tautolog.core.remote.claim_view import ClaimView
@@ -205,7 +206,10 @@ class Leading:
             or (remote.segments and self.upkeep.findings is not None and self.upkeep.findings.has_none)
         ):
             return None
-        segment = policy.next_segment(log, remote)
+        try:
+            segment = policy.next_segment(log, remote)
+        except DamagedData:  # the repair reports it, and the start must still move, because that can end the damage
+            return None
         if (
             segment is None
             or log.local.is_provisional
@@ -329,8 +333,8 @@ class Leading:
             content: bytes | NotFound = yield from task.success(partial(self._store.get, key, 0, None))
             with suppress(RecordsError):
                 segment = decode_published(b"" if isinstance(content, NotFound) else content)
-                log = partition.log
-                if log.end_offset >= segment.end_offset and policy.agrees(log, RemoteLog(base_offset, [segment])):
+                # A guess must not refuse the segment, because it may be the last copy of the records in that gap.
+                if first_difference(partition.log, RemoteLog(base_offset, [segment])) >= segment.end_offset:
                     self._runtime.report("info", f"{self._name}: {key} is published again")
                     request = self._request(base_offset if known_end < 0 else 0, SEGMENT.encode(segment))
                     yield from asking(task, self._shared.channel, request)

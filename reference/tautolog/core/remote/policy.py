@@ -66,9 +66,12 @@ def ended_long_ago(log: Log, wall_ms: int, below: int) -> int:
 
 
 def agrees(log: Log, remote: RemoteLog) -> bool:
-    """Whether a log has the published history, as far as both reach. Equal epochs at one offset mean equal records up to it."""
+    """Whether a log is known to have the published history, as far as both reach.
+
+    Equal epochs at one offset mean equal records up to it.
+    """
     last = min(log.end_offset, remote.end_offset) - 1
-    return last < log.start_offset or remote.epoch_at(last) in {NO_EPOCH, log.epochs.epoch_at(last)}
+    return last < log.start_offset or remote.epoch_at(last) in {NO_EPOCH, log.epochs.known_epoch_at(last)}
 
 
 def next_segment(log: Log, remote: RemoteLog) -> Segment | None:

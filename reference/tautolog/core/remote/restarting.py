@@ -11,7 +11,9 @@ again, and the last stable offset would stay for ever. The leader writes them it
 If the last index object is lost, a follower waits for the next segment. A leader goes on without it, because nobody could even delete the
 records of a partition without a leader. It may then accept a repeated batch, as after each unclean election.
 
-If the store lacks the copy of records that the old log has, they are set aside.
+The old log is dropped only as far as the store has the same records, or they are below the start of the partition, or
+cannot have been committed (`truncation.may_be_committed`). The rest is set aside, and so is the whole log if the store
+has lost one of its segments.
 
 After a crash, the log is a part of the old one that ends before the remote end, or it is the new one with all its producers.
 """
@@ -24,15 +26,18 @@ from typing import Final
 
 from tautolog.common.steps import FILE, Steps
 from tautolog.core.log.corruption.aside import Reason
+from tautolog.core.log.corruption.integrity import DamagedData
 from tautolog.core.log.producers.states import Producer, ProducerStates
 from tautolog.core.metadata import image
 from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
+from tautolog.core.partition.losses.truncation_guard import reason_for, was_behind
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.tiered_epochs import continues_remote
+from tautolog.core.partition.tiered_epochs import continues_remote, first_difference
 from tautolog.core.remote.cache import called_back, loading
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.remote.tasks import Task
+from tautolog.core.replication.truncation import may_be_committed
 from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
@@ -70,6 +75,8 @@ class Restarts:
         self._place = place
         self._running: dict[Partition, None] = {}
         self._writing: dict[Partition, None] = {}
+        self._still_open: dict[Partition, set[int]] = {}
+        """For an elected replica: the producers whose transaction began below the remote end, and is really open."""
         self._warn_ms = 0
         self.counting_stored: Callable[[Task, Partition, list[RemoteSegment]], Steps[int | StoreFailure]]
         """`Evidence.counting_stored`. Tiered storage sets it."""
@@ -78,16 +85,20 @@ class Restarts:
 
     def holds_back(self, partition: Partition, state: image.PartitionImage) -> bool:
         """Whether this broker is elected, but must not lead yet. Then the partition gets no new state until `place`."""
-        # Also if it leads now: a snapshot of the metadata can skip the epoch of another leader.
-        if state.leader != partition.node_id or (partition.leads and state.leader_epoch <= partition.leader_epoch):
-            return False
-        partition.remote = state.remote
-        if partition not in self._writing and continues_remote(partition) and not self._unended(partition):
+        if not self._must_wait(partition, state):
+            self._still_open.pop(partition, None)
             return False
         partition.resign()
         self._leave(partition)
         self.begin(partition)
         return True
+
+    def _must_wait(self, partition: Partition, state: image.PartitionImage) -> bool:
+        # Also if it leads now: a snapshot of the metadata can skip the epoch of another leader.
+        if state.leader != partition.node_id or (partition.leads and state.leader_epoch <= partition.leader_epoch):
+            return False
+        partition.remote, partition.doubts = state.remote, state.doubts
+        return partition in self._writing or not continues_remote(partition) or bool(self._unended(partition))
 
     def begin(self, partition: Partition, leader_start: int = -1) -> None:
         """Do what this replica needs, unless that has begun. `leader_start` is the first offset on the disk of its leader, or -1."""
@@ -106,7 +117,9 @@ class Restarts:
         if partition in self._writing:
             del self._writing[partition]
             partition.truncating = False
-        if self._state_of(partition) is not None:
+        if self._state_of(partition) is None:
+            self._still_open.pop(partition, None)
+        else:
             self._place(partition)
 
     def _steps(self, task: Task, partition: Partition, leader_start: int) -> Work:
@@ -129,8 +142,8 @@ class Restarts:
     def _syncing(self, task: Task) -> Work:
         yield from called_back(task, partial(self._runtime.when_durable, after=Durable.DATA))
 
-    def _setting_aside(self, task: Task, partition: Partition) -> Steps[bool]:
-        """Return whether the log may be dropped now. It may have the last copy of a segment that the store has lost."""
+    def _saving_lost_copies(self, task: Task, partition: Partition) -> Steps[bool]:
+        """Return whether the store has all objects for the offsets of the log. If not, set the log aside."""
         log, remote = partition.log, partition.remote
         segments = remote.segments[remote.place_of(log.start_offset) : remote.place_of(log.end_offset - 1) + 1]
         if max(log.start_offset, remote.start_offset) >= log.end_offset or not segments:
@@ -151,6 +164,24 @@ class Restarts:
             )
         return count == len(segments)
 
+    def _saving_other_history(self, task: Task, partition: Partition) -> Steps[bool]:
+        """Return whether the store has each record of the log that may be committed. If not, set the others aside."""
+        log, remote = partition.log, partition.remote
+        offset = max(min(first_difference(log, remote), remote.end_offset), log.start_offset)
+        end = log.local.last_epoch, log.end_offset
+        if offset >= log.end_offset or not may_be_committed(offset, end, log.high_watermark, partition.doubts):
+            return True
+        if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
+            return True
+        why = "the partition continues after the records in the object store, which lacks them"
+        reason = reason_for(partition, offset, why, was_behind=was_behind(partition))
+        try:
+            log.integrity.find_end(offset)
+        except DamagedData:  # nobody can repair another history
+            offset = log.start_offset
+        yield from called_back(task, partial(truncate_and_set_aside, self._runtime, partition, offset, reason))
+        return False
+
     def _restarting(self, task: Task, partition: Partition, leader_start: int) -> Work:
         log, remote, states = partition.log, partition.remote, ProducerStates()
         last = remote.segment_at(leader_start - 1) or (remote.segments[-1] if remote.segments else None)
@@ -166,11 +197,13 @@ class Restarts:
             if last is not remote.segments[-1] and self._reads.has_lost_index(partition, last):
                 last, offset = remote.segments[-1], remote.end_offset
             yield from states.loading((yield from loading(task, partial(self._reads.producers, partition, last))))
-        if not (yield from self._setting_aside(task, partition)):
+        if not (yield from self._saving_lost_copies(task, partition)):
             return
         if before != (log.version, log.end_offset) or partition.truncating:
             return
         if partition.leads or partition.remote.end_offset < offset or continues_remote(partition):
+            return
+        if not (yield from self._saving_other_history(task, partition)):
             return
         self._leave(partition)
         self._writing[partition], partition.truncating = None, True
@@ -197,6 +230,7 @@ class Restarts:
         log, segment = partition.log, partition.remote.segments[-1]
         index = yield from loading(task, partial(self._reads.index, partition, segment, urgent=True))
         aborted = {ended.producer_id for ended in index.aborted if ended.last_offset >= segment.end_offset}
+        yield from self._finding_still_open(task, partition, segment)
         for known in self._unended(partition):
             state = self._state_of(partition)
             if state is None or state.leader != partition.node_id or partition.leads or partition.truncating:
@@ -216,12 +250,28 @@ class Restarts:
             partition.append_fetched(data, self._runtime.now)
             yield FILE
 
+    def _finding_still_open(self, task: Task, partition: Partition, segment: RemoteSegment) -> Work:
+        """A transaction that began below the start of the partition may have no remote record.
+
+        A leader that has lost its snapshots does not know such a transaction, and uploads although it is open.
+        """
+        unended = self._unended(partition)
+        start_offset = partition.remote.start_offset
+        deleted = {known.producer_id for known in unended if known.current_txn_first_offset < start_offset}
+        if deleted:
+            stored = ProducerStates()
+            yield from stored.loading((yield from loading(task, partial(self._reads.producers, partition, segment))))
+            ended = {known.producer_id for known in stored.open_below(segment.end_offset)}
+            self._still_open.setdefault(partition, set()).update(deleted - ended)
+
     def _unended(self, partition: Partition) -> list[Producer]:
         """The producers whose open transaction has remote records, if the index can say how it has ended."""
         remote = partition.remote
         if not remote.segments or self._does_without_index(partition):
             return []
-        return partition.log.producers.open_below(remote.end_offset)
+        still_open = self._still_open.get(partition, ())
+        begun = partition.log.producers.open_below(remote.end_offset)
+        return [known for known in begun if known.producer_id not in still_open]
 
     def _does_without_index(self, partition: Partition) -> bool:
         state, segments = self._state_of(partition), partition.remote.segments

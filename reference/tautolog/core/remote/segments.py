@@ -114,6 +114,15 @@ class RemoteLog:
             return NO_EPOCH
         return next(start.epoch for start in reversed(segment.epochs) if start.offset <= offset)
 
+    def epoch_starts(self, offsets: range) -> dict[int, int]:
+        """Return the first of these offsets for each leader epoch that has one of them."""
+        starts = {self.epoch_at(offsets.start): offsets.start}
+        for segment in self.segments[self.place_of(offsets.start) : self.place_of(offsets.stop - 1) + 1]:
+            for epoch, offset in segment.epochs:
+                if offset in offsets:
+                    starts.setdefault(epoch, offset)
+        return starts
+
     def end_offset_for(self, epoch: int) -> tuple[int, int]:
         """`EpochCache.end_offset_for`, for an epoch below `last_epoch`."""
         place = bisect_right(self.segments, epoch, key=lambda segment: segment.epochs[-1].epoch)

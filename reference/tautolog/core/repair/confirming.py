@@ -88,7 +88,7 @@ class Confirmations:
 
 
 def _is_suspect(log: Log) -> bool:
-    return bool(log.integrity.unrepaired or log.integrity.suspicions or log.repair.in_progress)
+    return bool(log.integrity.unrepaired or log.integrity.suspicions or log.repair.in_progress or log.epochs.guesses)
 
 
 def _checking(log: Log) -> Steps[bool]:

@@ -29,7 +29,7 @@ from tautolog.core.log.segments.segment import Segment
 from tautolog.core.log.watch import Watch
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.tiered_epochs import continues_remote
+from tautolog.core.partition.tiered_epochs import adopt_remote_epochs, continues_remote
 from tautolog.core.repair import copies
 from tautolog.core.repair.copies import NoCopy, Repairing, RepairSource
 from tautolog.core.repair.markers import Marker, planning
@@ -209,6 +209,7 @@ class Repairs:
     # one attempt
 
     def _attempt(self, case: _Case) -> Repairing[None]:
+        adopt_remote_epochs(case.partition)
         yield from self._surveying(case)
         if case.log.integrity.unrepaired:
             yield from self._closing_gaps(case)

@@ -196,9 +196,10 @@ def remembered(partition: PartitionImage, choice: Choice, reported: Logs) -> Dou
     Model: `replication-healing`, `elect_by_logs`.
     """
     ends = {node: end_of(log) for node, log in reported.items()}
+    epochs = [entry.epoch for log in reported.values() for entry in log.epochs if entry.start_offset < log.end_offset]
     # The metadata may be an older copy, too. An epoch must never get a second leader, so the new one is above all that the logs have,
     # and far above them if a replica is away.
-    used = max([partition.leader_epoch, *(epoch for epoch, _ in ends.values())])
+    used = max([partition.leader_epoch, *epochs])
     if any(node not in reported for node in partition.replicas):
         used += SKIPPED_EPOCHS
     last_epoch, end_offset = ends.get(choice.roles.leader, (NO_EPOCH, 0))
@@ -277,12 +278,21 @@ def _newest_commit(logs: Collection[ReportedLog], doubts: Doubts) -> Point:
 
 
 def _has(log: ReportedLog, point: Point) -> bool:
-    """Whether a log has this point. Records that its report no longer names count as equal, unless they cannot be."""
+    """Whether a log has this point.
+
+    A report has no epochs for deleted records, and -1 for a gap in which they are only guessed. Such records count as
+    equal, unless they cannot be.
+    """
     epoch, end_offset = point
+    if log.end_offset < end_offset:
+        return False
     own, _ = _point_at(log, end_offset)
-    if own == NO_EPOCH and log.epochs and log.epochs[0].epoch < epoch:
-        return False  # epochs never decrease within a log, so its deleted records were older than that point
-    return log.end_offset >= end_offset and (own == epoch or NO_EPOCH in {own, epoch})
+    if epoch in {own, NO_EPOCH}:
+        return True
+    # Epochs never decrease within a log, so the known ones are the bounds of an unknown one.
+    earlier = [entry.epoch for entry in log.epochs if entry.start_offset < end_offset]
+    later = [entry.epoch for entry in log.epochs if entry.start_offset >= end_offset and entry.epoch != NO_EPOCH]
+    return own == NO_EPOCH and max(earlier, default=epoch) <= epoch <= min(later, default=epoch)
 
 
 def end_of(log: ReportedLog) -> Point:

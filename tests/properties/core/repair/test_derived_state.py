@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.clusters.modelled_cluster import ModelledCluster
+from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
 from support.draws import drawn
 from support.sizes import size
 from support.storage.logs import compact_some
@@ -24,9 +24,11 @@ KEYS = b"a", b"b", b"c", b"d", b"e"
 class Operator:
     """Writes to a cluster, and meddles with the files of its `victim`."""
 
-    def __init__(self, draws, brokers):
+    def __init__(self, draws, brokers, *, tiered):
         self.draws = draws
-        settings = COMPACTED if draws.choose("compacted", [False, True]) else {}
+        settings = WITH_STORE
+        if not tiered:
+            settings = COMPACTED if draws.choose("compacted", [False, True]) else {}
         self.world = ModelledCluster(draws.below(100), brokers, **settings)
         self.victim = self.world.first
         self.process = self.world.processes[self.victim]
@@ -84,6 +86,18 @@ class Operator:
         for _ in range(40 if self.is_online else 0):
             world.act(node_id, lambda broker: compact_some(world.log(node_id), broker.now))
             world.run(5)
+
+    def upload(self):
+        """An open transaction would hold the upload back."""
+        if self.is_online:
+            for producer_id in list(self.world.open):
+                self.world.end(producer_id, self.draws.pick([ControlType.ABORT, ControlType.COMMIT]))
+            self.world.upload()
+
+    def pause_uploads(self):
+        """So the next closed segments lie above the end of the remote ones."""
+        if self.is_online:
+            self.world.upload(enabled=False)
 
     def checkpoint(self):
         if self.is_online:
@@ -168,6 +182,7 @@ class Operator:
 
     def check(self):
         world = self.world
+        assert not world.said("in the object store, which lacks them"), "a replica takes its history for another one"
         if self.is_online and world.is_healthy:
             world.elect(self.victim)
             world.check_leader()
@@ -175,15 +190,21 @@ class Operator:
             world.check_what_is_served()
 
 
+@pytest.mark.parametrize("tiered", [False, True])
 @pytest.mark.parametrize("brokers", [1, 3])
 @drawn(size(25, 150))
-def test_healthy_replica_looks_as_if_it_had_never_lost_a_file(brokers, draws):
-    operator = Operator(draws, brokers)
+def test_healthy_replica_looks_as_if_it_had_never_lost_a_file(brokers, tiered, draws):
+    operator = Operator(draws, brokers, tiered=tiered)
     world = operator.world
-    history = {operator.elect: 2, operator.restart: 1, operator.delete_records: 1, operator.compact: 2}
+    history = {operator.elect: 2, operator.restart: 1, operator.delete_records: 1}
+    if tiered:
+        history |= {operator.upload: 2, operator.pause_uploads: 1, operator.restart: 4}
+        operator.upload()
+    else:
+        history |= {operator.compact: 2}
     for _ in range(4):
         operator.roll_and_write()
-        for step in draws.steps(1, history):
+        for step in draws.steps(2 if tiered else 1, history):
             step()
     draws.step("remove files")
     operator.remove_files()

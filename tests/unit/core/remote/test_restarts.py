@@ -2,14 +2,16 @@
 
 import pytest
 
+from support.broker.stepper import WALL_MS
 from support.sizes import seeds, size, sweep
 from support.tiered.tiered_cluster import TOPIC, TieredCluster
+from tautolog.core.log.epochs import FILE as EPOCHS
 from tautolog.core.remote import keys
 from tautolog.core.runtime.store_calls import Get
 from tautolog.net.disk.fsck import Inspection
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
-from tautolog.protocol.records.record import records
+from tautolog.protocol.records.record import build, records
 from tautolog.sim import requests
 
 pytestmark = pytest.mark.slow
@@ -128,6 +130,78 @@ def test_unclean_leader_continues_at_the_remote_end_and_ends_its_transactions(co
     assert replica.log.end_offset == world.partition.log.end_offset
     world.stop(leader)
     leads_correctly(world, follower, [*kept[:-1], *range(kept[-1] + 2, kept[-1] + 9)])
+
+
+def set_aside_by(world, node_id):
+    entries = world.processes[node_id].broker.replicas.aside.entries.values()
+    return [(entry.first_offset, entry.end_offset, entry.acknowledged) for entry in entries]
+
+
+def remove_files(world, node_id, base_offsets):
+    """Remove segments of a stopped broker, and the file of their leader epochs."""
+    disk = world.processes[node_id].disk
+    (folder,) = (name for name in disk.list("") if name.startswith(TOPIC))
+    for name in (EPOCHS, *(f"{offset:020}.log" for offset in base_offsets)):
+        disk.remove(folder + name)
+
+
+@pytest.mark.parametrize(("deleted_below", "first_offset"), [(0, 3), (5, 5)])
+def test_unclean_leader_sets_its_committed_records_aside_from_the_first_difference(deleted_below, first_offset):
+    world, leader, follower = new_world(UNCLEAN | {"local.retention.bytes": "-2"})
+    world.write(3)
+    diverge(world, leader, follower, 11)
+    world.write(7)
+    world.uploaded(9)
+    assert world.delete_records(deleted_below) == (0, deleted_below)
+    world.processes[follower].kill()
+    world.processes[leader].start()
+    assert world.run(20_000, lambda: world.leader(TOPIC, 0) == leader and world.partition and world.partition.leads)
+    world.run(5000)
+    assert world.partition.log.start_offset == 9
+    assert set_aside_by(world, leader) == [(first_offset, 14, True)]
+
+
+def test_uncommitted_tail_of_a_former_leader_is_dropped_after_a_clean_election():
+    world, leader, follower = new_world()
+    world.write(2)
+    world.run(100)
+    old = world.partition
+    world.separate(leader, follower)
+    world.act(leader, lambda broker: old.append(build([(None, b"")], timestamp=WALL_MS), broker.now))
+    assert (old.high_watermark, old.log_end_offset) == (2, 3)
+    world.stop(leader)
+    world.cut.clear()
+    world.write(8)
+    assert world.only_remote(9).rejoins(leader).log.start_offset == 9
+    assert set_aside_by(world, leader) == []
+    assert not world.processes[leader].broker.problems.now()
+
+
+def test_replica_that_has_diverged_inside_a_gap_does_not_lead_with_its_tail():
+    """Its guess for the gap is the last remote epoch, but its records there were from a later one."""
+    world, leader, follower = new_world(UNCLEAN | {"local.retention.bytes": "-2", "remote.log.copy.disable": "true"})
+
+    def change_leader(old, new):
+        world.run(1000)
+        world.acknowledged.clear()
+        world.processes[old].stop()
+        world.processes[new].start()
+        assert world.run(30_000, lambda: world.leader(TOPIC, 0) == new and world.partition and world.partition.leads)
+        world.run(1000)
+
+    world.write(3)
+    world.run(100)
+    world.stop(follower)
+    world.write(7)
+    change_leader(leader, follower)
+    world.write(7)
+    change_leader(follower, leader)
+    world.alter({"remote.log.copy.disable": "false"})
+    world.uploaded(9)
+    remove_files(world, follower, [3, 6])
+    change_leader(leader, follower)
+    assert (world.partition.log.start_offset, world.partition.log.end_offset) == (9, 9)
+    assert set_aside_by(world, follower) == [(9, 10, True)]
 
 
 def test_unclean_leader_commits_the_records_that_it_holds_for_a_sync():

@@ -270,6 +270,14 @@ def test_guessed_epochs_make_no_follower_truncate_committed_records(is_in_sync, 
     assert (ahead.diverging_epoch.epoch, ahead.diverging_epoch.end_offset) == (epoch, AFTER_GAP)
 
 
+def test_report_for_an_election_names_no_guessed_epoch():
+    world, _ = with_gap()
+    reports = world.processes[world.first].broker.replicas.replication.reports
+    reported = reports._described(world.partition, world.partition.leader_epoch)
+    epochs = [(entry.epoch, entry.start_offset) for entry in reported.epochs]
+    assert epochs == [(0, 0), (-1, GAP), (world.written[AFTER_GAP].epoch, AFTER_GAP)]
+
+
 def test_discard_waits_while_another_replica_has_some_of_the_records():
     world = with_three_segments(log_damage_discard="t-0:4-8")
     for node_id in (world.second, world.third):

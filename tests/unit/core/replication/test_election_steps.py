@@ -28,9 +28,10 @@ def rules(alive=(1, 2, 3), **options):
 
 
 def log(text, **fields):
-    """A question mark is a record whose epoch the report no longer names."""
+    """A question mark is a record whose epoch the report no longer names, and a dash one whose epoch is guessed."""
     records = text.replace("|", "")
-    epochs = [ReportedEpoch(int(epoch), records.index(epoch)) for epoch in sorted(set(records) - {"?"})]
+    named = dict.fromkeys(records.replace("?", ""))
+    epochs = [ReportedEpoch(-1 if epoch == "-" else int(epoch), records.index(epoch)) for epoch in named]
     return ReportedLog(high_watermark=max(text.find("|"), 0), end_offset=len(records), epochs=epochs, **fields)
 
 
@@ -128,6 +129,10 @@ def test_move_from_an_only_replica_does_not_hide_its_loss(before, unclean, candi
             id="a commit that an unclean election has given up does not count",
         ),
         pytest.param(partition(elr=[1]), logs("00", "??22"), 2, id="records without an epoch count as equal"),
+        pytest.param(partition(elr=[1]), logs("01|", "0-22"), 2, id="so do those with a guessed epoch"),
+        pytest.param(partition(elr=[1]), logs("03|", "0-22"), 1, id="unless a later record is older"),
+        pytest.param(partition(elr=[1]), logs("00|", "1-22"), 1, id="or an earlier record is newer"),
+        pytest.param(partition(elr=[1]), logs("0112", "0--|2"), 1, id="a commit in a gap shows no log to be short"),
         pytest.param(partition(elr=[1]), logs("??|", "00|22"), 2, id="committed records count as the deleted ones"),
         pytest.param(partition(elr=[1]), logs("??|", "00|"), 2, id="and their copy beats the emptied log"),
         pytest.param(partition(elr=[2]), logs("0|00", "??|"), 2, id="uncommitted ones do not count"),

@@ -101,7 +101,7 @@ class FullTruncation:
         if offset < local.start_offset:
             if any(segment.size and segment.base_offset >= offset for segment in local.segments):
                 # These segments go first, or a recovery would take their deleted records for new ones.
-                self.restart_at(local.end_offset, start_epoch=local.last_epoch)
+                self.restart_at(local.end_offset, start_epoch=local.epochs.known_epoch_at(local.end_offset - 1))
             self._deletions.check_gone(offset)
         producers = producers or ProducerStates()
         snapshot, kept = (offset, [offset]) if producers.producers else (-1, [])

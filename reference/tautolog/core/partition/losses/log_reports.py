@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from itertools import islice
+from itertools import dropwhile, islice
 from typing import Final, cast
 
 import attrs
@@ -21,6 +21,7 @@ from tautolog.common.text import count
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.controller.by_logs import needed_end
 from tautolog.core.errors import require
+from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
@@ -222,9 +223,9 @@ class LogReports:
 
     def _described(self, partition: Partition, leader_epoch: int) -> ReportedLog:
         log = partition.log
-        epochs = [
-            ReportedEpoch(epoch, start) for epoch, start in log.epochs.entries[-MOST_EPOCHS:] if start < log.end_offset
-        ]
+        # A report need not name its first epochs. A controller before 0.12 would take a leading -1 for an old epoch.
+        entries = dropwhile(lambda entry: entry[0] == NO_EPOCH, log.epochs.known_entries[-MOST_EPOCHS:])
+        epochs = [ReportedEpoch(epoch, start) for epoch, start in entries if start < log.end_offset]
         reported = ReportedLog(
             partition.topic_id,
             partition.index,

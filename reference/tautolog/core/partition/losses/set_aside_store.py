@@ -311,7 +311,7 @@ def _has_had(partition: Partition, batch: Batch) -> bool:
     """Whether a batch that the log lacks was in this log, or was never committed."""
     log = partition.log
     first = max(batch.last_offset, log.start_offset)
-    has_epoch = first < log.high_watermark and log.epochs.epoch_at(first) == batch.leader_epoch
+    has_epoch = first < log.high_watermark and log.epochs.known_epoch_at(first) == batch.leader_epoch
     return has_epoch or _only_clean_elections(partition, batch)
 
 

@@ -18,17 +18,16 @@ replicated log; missing files never do, even if the checkpoint is missing too.
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from typing import Final
 
 from tautolog.core.log.corruption.aside import Reason
-from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.losses.former_replicas import ReturnedLog
 from tautolog.core.partition.losses.log_reports import LogReports
 from tautolog.core.partition.losses.manifest_writer import may_be_acknowledged
 from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.tiered_epochs import first_difference
 from tautolog.core.replication import truncation
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
@@ -63,10 +62,7 @@ class TruncationGuard:
         elif not doubtful:
             return False
         elif (why := self._why_leader_wins(partition, offset, leader_committed)) is not None:
-            # A replica that was known to be behind, with records older than the winner's, most likely has the tail of a former leader.
-            elections = partition.doubts.passed_over(*end)
-            behind = not any(election.lacked(*end) or partition.node_id in election.trusted for election in elections)
-            self._set_aside(partition, offset, why, fetch_again, was_behind=behind)
+            self._set_aside(partition, offset, why, fetch_again, was_behind=was_behind(partition))
         else:
             self._dispute(partition, fetch_again)
         return True
@@ -93,17 +89,8 @@ class TruncationGuard:
         self._set_aside(partition, offset, why, fetch_again, was_behind=not returned.acknowledged)
 
     def _set_aside(self, partition: Partition, offset: int, why: str, fetch_again: Action, *, was_behind: bool) -> None:
-        log = partition.log
-        acknowledged = may_be_acknowledged(
-            log.manifest_entry.note,
-            partition.doubts,
-            max(offset, log.start_offset),
-            (log.local.last_epoch, log.end_offset),
-            high_watermark=log.high_watermark,
-            was_behind=was_behind,
-            syncs_always=log.local.watch.syncs_always,
-        )
-        truncate_and_set_aside(self._runtime, partition, offset, Reason(why, acknowledged), fetch_again)
+        reason = reason_for(partition, offset, why, was_behind=was_behind)
+        truncate_and_set_aside(self._runtime, partition, offset, reason, fetch_again)
 
     def disputes_epoch(self, partition: Partition, fetch_again: Action) -> bool:
         """Dispute a leader whose epoch is older than the last record here. The metadata was restored from a backup, and must skip epochs."""
@@ -143,7 +130,7 @@ class TruncationGuard:
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
             lacking, returned = [], None
         if returned is not None and not lacking:
-            first = min(returned.lacked_from, _differs_from_remote(partition))
+            first = min(returned.lacked_from, first_difference(log, partition.remote))
             if first < min(log.end_offset, returned.end[1]):
                 self._set_aside_returned(partition, returned, first, fetch_again)
                 return True
@@ -163,12 +150,26 @@ class TruncationGuard:
         return returned if returned and end[0] >= 0 and end <= returned.end and not partition.was_in_sync else None
 
 
-def _differs_from_remote(partition: Partition) -> int:
-    """The first offset at which the remote segments have a record of another epoch, or else the end of the log."""
-    log, remote = partition.log, partition.remote
+def was_behind(partition: Partition) -> bool:
+    """Whether the elections knew this replica to be behind, and its records are older than those of their winners.
 
-    def differs(offset: int) -> bool:
-        return remote.epoch_at(offset) not in {NO_EPOCH, log.epochs.epoch_at(offset)}
+    Then the records that the winners lack are most likely the tail of a former leader.
+    """
+    end = partition.log.local.last_epoch, partition.log.end_offset
+    elections = partition.doubts.passed_over(*end)
+    return not any(election.lacked(*end) or partition.node_id in election.trusted for election in elections)
 
-    both = range(log.start_offset, min(log.end_offset, remote.end_offset))
-    return both[bisect_left(both, 1, key=differs)] if both and differs(both[-1]) else log.end_offset
+
+def reason_for(partition: Partition, offset: int, why: str, *, was_behind: bool) -> Reason:
+    """Describe the records from `offset` on, which are about to be set aside."""
+    log = partition.log
+    acknowledged = may_be_acknowledged(
+        log.manifest_entry.note,
+        partition.doubts,
+        max(offset, log.start_offset),
+        (log.local.last_epoch, log.end_offset),
+        high_watermark=log.high_watermark,
+        was_behind=was_behind,
+        syncs_always=log.local.watch.syncs_always,
+    )
+    return Reason(why, acknowledged)
