@@ -190,7 +190,9 @@ def _capped(image: Image, brokers: list[int], most: int) -> list[int]:
     return [broker for broker in brokers if broker in chosen] + [broker for broker in chosen if broker not in brokers]
 
 
-def _place(image: Image, count: int, factor: int, chance: Chance) -> list[list[int]] | Refusal:
+def _place(
+    image: Image, count: int, factor: int, chance: Chance, existing: Sequence[Sequence[int]] = ()
+) -> list[list[int]] | Refusal:
     candidates = _candidates(image)
     if all(candidate.fenced for candidate in candidates):
         text = f"Unable to replicate the partition {factor} time(s): All brokers are currently fenced"
@@ -205,7 +207,7 @@ def _place(image: Image, count: int, factor: int, chance: Chance) -> list[list[i
         return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
     if working := disks.working(image, (one.node_id for one in candidates)):  # a broker without a disk comes last
         candidates = [one._replace(fenced=one.node_id not in working) for one in candidates]
-    return place(candidates, count, factor, chance)
+    return place(candidates, count, factor, chance, existing)
 
 
 def _assigned(image: Image, topic: CreatableTopic, most: int) -> list[list[int]] | Refusal:
@@ -297,5 +299,6 @@ def more_partitions(
                 return refusal
     if added > allowed:
         return TOO_MANY_PARTITIONS
-    placed = assigned or _place(image, added, factor, chance)
+    existing = [[node for node in state.replicas if node not in state.removing] for state in topic.partitions]
+    placed = assigned or _place(image, added, factor, chance, existing)
     return placed if isinstance(placed, Refusal) else _partition_records(image, topic.topic_id, count, placed)
