@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import json
 import logging
+import sys
 from datetime import UTC, datetime
+from typing import Final
 
+from tautolog.common import standard_error
 from tautolog.common.text import log_entry
+
+AUDIT: Final = "tautolog.audit"
 
 
 class PlainLines(logging.Formatter):
@@ -36,6 +41,27 @@ class JsonLines(logging.Formatter):
         return json.dumps(line | (record.args if isinstance(record.args, dict) else {}), default=str)
 
 
+class BufferedLines(logging.Handler):
+    """Never waits for the reader of the log (`tautolog.common.standard_error`)."""
+
+    def __init__(self, buffer: standard_error.Buffer) -> None:
+        super().__init__()
+        self._buffer = buffer
+        buffer.describe_drops = self._describe_drops
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Add the line to the buffer, or count it as dropped."""
+        try:
+            line = f"{self.format(record)}\n".encode(sys.stderr.encoding, "backslashreplace")
+            self._buffer.add(line, standard_error.MAX_LOG_BYTES, is_audit=record.name == AUDIT)
+        except Exception:  # noqa: BLE001  # as in Python's own handlers
+            self.handleError(record)
+
+    def _describe_drops(self, lines: int, audit_lines: int) -> str:
+        text = standard_error.describe_drops(lines, audit_lines)
+        return self.format(logging.LogRecord("tautolog", logging.WARNING, "", 0, text, None, None))
+
+
 def start_beside_application(level: str | None) -> None:
     """Set up the log of a process that runs the code of an application.
 
@@ -56,10 +82,11 @@ def start(level: str, log_format: str, node_id: int | None = None, audit_log: st
     """Set up the log of this process. The nodes of a cluster may share a terminal, so their lines have the `node_id`."""
     node = "" if node_id is None else f"node {node_id}: "
     plain = PlainLines(f"%(asctime)s %(levelname)s {node}%(message)s")
-    handler = logging.StreamHandler()
+    buffer = standard_error.buffer()
+    handler = logging.StreamHandler() if buffer is None else BufferedLines(buffer)
     handler.setFormatter(JsonLines(node_id) if log_format == "json" else plain)
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)  # a forked broker has inherited a handler
-    audit = logging.getLogger("tautolog.audit")
+    audit = logging.getLogger(AUDIT)
     audit.setLevel(logging.INFO)
     audit.propagate = audit_log is None
     if audit_log is not None:

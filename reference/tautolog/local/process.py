@@ -23,6 +23,7 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import IO, Final, NoReturn, Protocol
 
+from tautolog.common import standard_error
 from tautolog.local.watchdog import Watchdog
 
 READY: Final = "tautolog: ready on "
@@ -271,4 +272,5 @@ def _exit_code(main: Callable[[], object]) -> int:
         for stream in (sys.stdout, sys.stderr):
             with suppress(OSError):
                 stream.flush()
+        standard_error.drain()
     return 0

@@ -17,7 +17,7 @@ from tautolog.cli.errors import BUG, DISK_FAILED, DONE, Usage
 from tautolog.cli.server.development import DevelopmentOptions, development_options
 from tautolog.cli.server.observing import ObservingOptions, observing_options
 from tautolog.client.config_files import read_settings
-from tautolog.common import values
+from tautolog.common import standard_error, values
 from tautolog.common.importing import without_collections
 from tautolog.common.passwords import has_value, only_name
 from tautolog.net.disk.directory import Refused
@@ -129,6 +129,7 @@ def serve(
     broker and registry addresses are passed in KAFKA_BOOTSTRAP_SERVERS and SCHEMA_REGISTRY_URL, and replace {bootstrap} and
     {schema_registry}. Signals are forwarded to COMMAND, and its exit code is returned.
     """
+    standard_error.buffer()  # the warnings about the configs come before the log
     development.begin()
     with without_collections():
         from tautolog.cli.server import spellings, topics
@@ -236,6 +237,7 @@ def serve(
     with _refusals(from_env=from_env):
         ended = run(options, partial(development.ready, observing, settings, options.data, [options.data]))
     if isinstance(ended, DiskTooSlow):
+        standard_error.drain()
         os._exit(DONE)  # Python would wait for the sync thread, which cannot be stopped
     if isinstance(ended, (StorageError, SyncFailed)):
         return DISK_FAILED
