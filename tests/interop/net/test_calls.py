@@ -2,12 +2,14 @@
 
 import asyncio
 import contextlib
+import errno
 import random
 import select
 import socket as sockets
 import ssl
 import threading
 from collections import Counter
+from itertools import permutations
 from unittest.mock import Mock
 
 import pytest
@@ -604,6 +606,35 @@ def test_call_after_a_timeout_tries_the_next_address_first(run, monkeypatch):
             caller.calls.close()
 
     run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("errors", "kind"),
+    [
+        ([errno.ECONNREFUSED, errno.ENETUNREACH], FailureKind.REFUSED),
+        ([errno.ECONNREFUSED, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EHOSTUNREACH], FailureKind.REFUSED),
+        ([errno.ECONNREFUSED, errno.ETIMEDOUT, errno.ENETUNREACH], FailureKind.UNREACHABLE),
+        ([errno.ECONNREFUSED, errno.ECONNRESET], FailureKind.RESET),
+        ([errno.ENETUNREACH, errno.EADDRNOTAVAIL], FailureKind.UNREACHABLE),
+    ],
+)
+def test_refusal_shows_the_end_of_a_node_unless_it_may_be_behind_another_address(run, monkeypatch, errors, kind):
+    async def outcome(order):
+        addresses = {f"127.0.0.{place}": number for place, number in enumerate(order, 1)}
+
+        async def create_connection(_factory, address, _port):
+            raise OSError(addresses[address], "cannot connect")
+
+        entries = [(sockets.AF_INET, sockets.SOCK_STREAM, 0, "", (address, 0)) for address in addresses]
+        monkeypatch.setattr(sockets, "getaddrinfo", lambda *_, **__: entries)
+        asyncio.get_running_loop().create_connection = create_connection
+        caller = Caller(("node", 1))
+        kinds = {(await over_new_connection(caller)).kind for _ in range(2)}  # the first call changes the order
+        caller.calls.close()
+        return kinds
+
+    for order in permutations(errors):
+        assert run(outcome(order)) == {kind}, order
 
 
 def test_ip_address_needs_no_lookup(run, resolver):

@@ -258,7 +258,7 @@ class _Channel(asyncio.BufferedProtocol):
         """Try the addresses of the host in turn."""
         host, port, _ = self._destination
         loop = self._calls.loop
-        kind, reason = FailureKind.UNREACHABLE, "the host has no address"
+        failures = [(-1, FailureKind.UNREACHABLE, "the host has no address")]
         tls: dict[str, Any] = {}
         if self._security is not None and self._security.tls is not None:
             tls = {"ssl": self._security.tls, "server_hostname": host}
@@ -278,13 +278,14 @@ class _Channel(asyncio.BufferedProtocol):
                 except OSError as refusal:
                     if not isinstance(refusal, ConnectionError):
                         self._calls.note_silence(host, address)
-                    kind, reason = _kind_of(refusal), str(refusal)
+                    failures.append(_failure_of(refusal))
                 else:
                     if not is_fresh and not self._closed:
                         await self._check_address(host, address)
                     return
         except (OSError, ValueError) as unknown:
-            kind, reason = _kind_of(unknown), str(unknown)
+            failures.append(_failure_of(unknown))
+        _, kind, reason = max(failures, key=lambda failure: failure[0])
         self.end(Failure(kind, f"{host}:{port}: {reason}"))
 
     async def _check_address(self, host: str, address: str) -> None:
@@ -454,12 +455,20 @@ def _is_address(host: str) -> bool:
     return True
 
 
-def _kind_of(error: Exception) -> FailureKind:
-    """Return what an error of connecting says about the other node."""
+def _failure_of(error: Exception) -> tuple[int, FailureKind, str]:
+    """Return the rank of an error of connecting, what it says about the other node, and its text.
+
+    Among the addresses of a host, the highest rank decides, so their order does not matter. A refusal proves that the
+    node has ended, unless the node may be behind another address, which is silent or has accepted the connection. An
+    address that this machine cannot use, such as one of IPv6 without a route, says nothing about the node.
+    """
+    if isinstance(error, ConnectionResetError):  # the process has ended before it could accept the connection
+        return 3, FailureKind.RESET, str(error)
+    if isinstance(error, TimeoutError):
+        return 2, FailureKind.UNREACHABLE, str(error)
     if isinstance(error, ConnectionRefusedError):
-        return FailureKind.REFUSED
-    # After a reset, the process has ended before it could accept the connection.
-    return FailureKind.RESET if isinstance(error, ConnectionResetError) else FailureKind.UNREACHABLE
+        return 1, FailureKind.REFUSED, str(error)
+    return 0, FailureKind.UNREACHABLE, str(error)
 
 
 class _Frames:
