@@ -47,12 +47,12 @@ from tautolog.net.disk.directory import (
     MARKER,
     Identity,
     Refused,
-    check,
     check_not_empty,
     claim,
     fresh_id,
     joined,
     kept_data,
+    prepare,
     refuses_empty,
     sync_failed,
 )
@@ -457,7 +457,7 @@ def _must_search(options: Options) -> bool:
 async def _search(options: Options, listeners: _Listeners) -> Found | BaseException | None:
     """Ask the bootstrap servers for the cluster. None means that a signal has ended the wait."""
     assert options.node_id is not None
-    known = check(options.data, options.node_id, options.cluster_id)
+    known = prepare(options.data, options.node_id, options.cluster_id)
     make = partial(
         Discovery,
         chance=SystemChance(),

@@ -106,6 +106,27 @@ def test_node_says_that_it_waits_for_the_other_controllers(tmp_path):
     assert node.stop() == 0
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("roles", ["broker", "broker,controller"])
+def test_node_that_cannot_create_its_directory_does_not_wait_for_its_cluster(tmp_path, roles):
+    own, other = free_ports(2)
+    (tmp_path / "volume").symlink_to(tmp_path / "not-mounted")  # modes would not stop root
+    node = write(
+        tmp_path / "1",
+        node_id=1,
+        process_roles=roles,
+        listeners=f"PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{own}",
+        controller_quorum_bootstrap_servers=f"127.0.0.1:{other}",
+        log_dirs=tmp_path / "volume" / "data",
+    )
+    with ExitStack() as stack:
+        stack.callback(node.stop)
+        node.launch()
+        wait_for(node.log_text)
+        assert f"the data directory {tmp_path}/volume/data cannot be used" in node.log_text()
+        assert node.ended() == 64
+
+
 @pytest.mark.parametrize(
     ("settings", "complaint"),
     [

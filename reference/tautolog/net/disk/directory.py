@@ -81,13 +81,7 @@ def claim(
     written. The kernel releases the lock when the process ends for any reason.
     """
     _identity(root, node_id, cluster_id, system)
-    try:
-        _create(root, system)
-        lock = system.open(f"{root}/{LOCK}", os.O_RDWR | os.O_CREAT, 0o644)
-    except OSError as error:
-        raise Refused(
-            f"the data directory {root} cannot be used: {error.strerror}; check its path and permissions"
-        ) from None
+    lock = _open_lock(root, system)
     try:
         _lock(root, lock, system)
         # If two brokers start at once, only the one with the lock may write it.
@@ -114,6 +108,16 @@ def claim(
             ) from None
         raise
     return identity, lock
+
+
+def prepare(root: Path, node_id: int | None = None, cluster_id: str | None = None) -> Identity | None:
+    """Like `check`, but also create the directory and its lock file, because only an attempt shows that this works.
+
+    This is for a node that can `claim` the directory only after a wait for its cluster.
+    """
+    _identity(root, node_id, cluster_id, REAL)
+    REAL.close(_open_lock(root, REAL))
+    return check(root, node_id, cluster_id)
 
 
 def check(root: Path, node_id: int | None = None, cluster_id: str | None = None) -> Identity | None:
@@ -149,6 +153,17 @@ def check_not_empty(root: Path, system: System = REAL) -> None:
     if MARKER not in names and NEW_NODE not in names:
         advice = f"mount its disk, or for a new node or a new disk, create the file {root / NEW_NODE}"
         raise Refused(f"the data directory {root} contains no node's data, and {REFUSE_EMPTY} is true: {advice}")
+
+
+def _open_lock(root: Path, system: System) -> int:
+    """Open the lock file, and create it and the directory if they do not exist. Raises `Refused`."""
+    try:
+        _create(root, system)
+        return system.open(f"{root}/{LOCK}", os.O_RDWR | os.O_CREAT, 0o644)
+    except OSError as error:
+        raise Refused(
+            f"the data directory {root} cannot be used: {error.strerror}; check its path and permissions"
+        ) from None
 
 
 def _create(root: Path, system: System) -> None:

@@ -1,4 +1,4 @@
-"""Runs the search for a cluster (`tautolog.core.quorum.discovery`) as a server, before the node has a data directory."""
+"""Runs the search for a cluster (`tautolog.core.quorum.discovery`) as a server, before the node has any data."""
 
 from __future__ import annotations
 
