@@ -28,11 +28,13 @@ def _describe(broker: Services, topic: TopicRequest) -> TopicResponse:
     error = ErrorCode.INVALID_TOPIC_EXCEPTION if wrong else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     if not wrong and topic.name not in broker.image.topics:
         wrong = "This broker does not have the topic"
+    if wrong:
+        return TopicResponse(topic.name, [PartitionResponse(index, error, wrong) for index in topic.partition_indexes])
     answers = []
     for index in topic.partition_indexes:
         partition = broker.replicas.get(topic.name, index)
-        if partition is None or wrong:
-            answers.append(PartitionResponse(index, error, wrong))
+        if partition is None:  # Java's Admin looks for the leader only after NOT_LEADER_OR_FOLLOWER
+            answers.append(PartitionResponse(index, broker.replicas.missing(topic.name, index), None))
             continue
         producers = partition.log.producers.producers.values()
         described = [

@@ -2,6 +2,7 @@ import pytest
 
 from support.broker.small_broker import START, SmallBroker, batch
 from support.broker.whole_broker import WholeBroker
+from support.clusters.cluster_world import ClusterWorld
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
@@ -73,6 +74,18 @@ class TestDescribeProducers:
             -1,
         )
         assert (empty.error_code, empty.active_producers) == (0, [])
+
+    def test_broker_without_the_replica_sends_the_client_to_the_leader(self):
+        world = ClusterWorld(0, 2).start()
+        world.create("orders", 1, 1)
+        request = DescribeProducersRequest([TopicRequest("orders", [0, 1])])
+        leader = world.leader("orders", 0)
+        errors = {
+            node_id == leader: [part.error_code for part in world.ask(node_id, request, 0).topics[0].partitions]
+            for node_id in world.processes
+        }
+        unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        assert errors == {True: [ErrorCode.NONE, unknown], False: [ErrorCode.NOT_LEADER_OR_FOLLOWER, unknown]}
 
     def test_unknown_and_invalid_topics_have_different_codes(self, broker):
         (unknown,) = self.describe(broker, "orders", 2)
