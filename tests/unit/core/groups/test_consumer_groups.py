@@ -496,6 +496,31 @@ def test_migration_policy_can_forbid_the_change():
     assert ConsumerMember(world, "a", "t").beat().error_code == ErrorCode.GROUP_ID_NOT_FOUND
 
 
+@pytest.mark.parametrize("policy", ["disabled", "DISABLED", "upgrade", "downgrade"])
+def test_only_a_disabled_migration_keeps_classic_members_out_of_a_consumer_group(policy):
+    world = world_of(settings={"group.consumer.migration.policy": policy})
+    settle(ConsumerMember(world, "a", "t"))
+    error = join_classic(world).error_code
+    expected = (ErrorCode.INCONSISTENT_GROUP_PROTOCOL, 1) if policy.lower() == "disabled" else (ErrorCode.NONE, 2)
+    assert (error, len(described(world).members)) == expected
+
+
+def test_classic_members_stay_in_a_consumer_group_when_the_migration_is_disabled():
+    def join(member_id, instance_id):
+        protocols = [JoinGroupRequestProtocol("range", subscription("t"))]
+        request = JoinGroupRequest("g", 10_000, 10_000, member_id, instance_id, "consumer", protocols)
+        return world.ask("join_group", 5, request).error_code
+
+    world = world_of()
+    settle(ConsumerMember(world, "a", "t", instance_id="new"))
+    dynamic = join_classic(world)
+    assert join("", "old") == ErrorCode.NONE
+    world.config = BrokerConfig({**world.settings, "group.consumer.migration.policy": "disabled"})
+    world.restart()
+    assert join(dynamic.member_id, None) == join("", "old") == ErrorCode.NONE
+    assert join("", "new") == join("a", None) == join("", "third") == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+
+
 def test_broker_without_re2_keeps_the_topics_of_a_regular_expression(monkeypatch):
     world = world_of()
     member = ConsumerMember(world, "a", subscribed_topic_names=None, subscribed_topic_regex="t.*")

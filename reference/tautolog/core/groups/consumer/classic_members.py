@@ -12,7 +12,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.groups.classic.answers import join_refused, sync_refused
 from tautolog.core.groups.classic.applicant import Applicant
 from tautolog.core.groups.classic.subscription import owned_by, topics_of
-from tautolog.core.groups.consumer.conversion import can_downgrade, encoded, subscription_of
+from tautolog.core.groups.consumer.conversion import admits_classic, can_downgrade, encoded, subscription_of
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.consumer.heartbeats import Heartbeats
 from tautolog.core.groups.epoch_member import MemberState, Subscription
@@ -42,6 +42,8 @@ class ClassicMembers:
 
     def join(self, group: ConsumerGroup, applicant: Applicant) -> JoinGroupResponse:
         """Add a member, or move it one step towards its target."""
+        if not admits_classic(group, applicant, self._config):
+            return join_refused(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, applicant.member_id)
         member_id = applicant.member_id or self._heartbeats.new_id()
         full = len(group.members) >= self._config.get_int("group.consumer.max.size")
         if full and member_id not in group.members and (applicant.instance_id or "") not in group.static:

@@ -155,5 +155,15 @@ def encoded(member: Subscription, partitions: Iterable[TopicIdPartition], image:
     return write_assignment(version, names)
 
 
+def admits_classic(group: ConsumerGroup, applicant: Applicant, config: BrokerConfig) -> bool:
+    """Return whether the policy lets this classic member join a consumer group.
+
+    Unlike in Kafka, the classic members of the group may join again, so that a new policy stops no running consumer.
+    """
+    known = group.members.get(group.static.get(applicant.instance_id or "", applicant.member_id))
+    is_classic_member = known is not None and known.classic is not None
+    return is_classic_member or _allowed(config, "upgrade") or _allowed(config, "downgrade")
+
+
 def _allowed(config: BrokerConfig, direction: str) -> bool:
     return config.get_str("group.consumer.migration.policy").lower() in {direction, "bidirectional"}
