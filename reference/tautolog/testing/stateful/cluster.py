@@ -786,11 +786,11 @@ class Cluster:
             return
         error = None if sys.exception() is self._earlier_error else sys.exception()
         if error is None or failures.is_failure(error):
-            self._judge(error)
+            self._run_final_checks(error)
         elif under_hypothesis.may_hide_a_failure(error) and self._has_had_a_fault():
             self._is_cut_off = True
             try:
-                self._judge(None)
+                self._run_final_checks(None)
             except SimulatorError as bug:
                 raise under_hypothesis.ending_the_search(bug) from bug.__cause__
         else:
@@ -799,8 +799,8 @@ class Cluster:
     def _has_had_a_fault(self) -> bool:
         return self._session.has_failed() or any(step.call in _FAULT_STEPS for step in self._steps)
 
-    def _judge(self, error: BaseException | None) -> None:
-        """Run the final checks. `error` is the failure that the test itself is raising."""
+    def _run_final_checks(self, error: BaseException | None) -> None:
+        """`error` is the failure that the test itself is raising."""
         __tracebackhide__ = True
         if isinstance(error, UnusableKafkaError):
             self._session.unusable = error
