@@ -20,6 +20,11 @@ nav:
       - reference/simulated-confluent-kafka.md
       - explanation/experiments.md
       - explanation/other-tools.md
+  - Prove a design:
+      - how-to/prove-your-own-model.md
+      - reference/model-language.md
+      - reference/models.md
+      - reference/traces.md
   - Run a broker:
       - how-to/replace-the-kafka-container.md
       - how-to/run-a-broker.md
@@ -85,6 +90,4 @@ nav:
       - ARCHITECTURE.md
       - how-to/simulate.md
       - reference/faults.md
-      - reference/models.md
-      - reference/traces.md
       - decisions

@@ -19,7 +19,7 @@ PUBLIC = {
     "tautolog.embedded": "Brokers on [your own clock, network and disks](../how-to/simulate.md#bring-your-own-network-clock-and-disk).",
     "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](checkers.md) does.",
     "tautolog.campaign": "Runs the simulator, as [`tautolog simulate`](../how-to/simulate.md) does.",
-    "tautolog_spec": "The [formal models](models.md) and the bug catalogue, as data.",
+    "tautolog_spec": "The [formal models](models.md), [their language](model-language.md) and the bug catalogue.",
     "tautolog_modelcheck": "Proves and explores a [model](models.md), as `tautolog prove` and `tautolog explore` do.",
 }
 """Package -> what it is for. It offers the names in its `__all__`, and those in `MORE`."""

@@ -34,8 +34,25 @@ class Sort:
     name: str
     ordered: bool = False
 
+    def __attrs_post_init__(self) -> None:
+        """Check the name."""
+        check_name("a sort", self.name)
+
     def __str__(self) -> str:
         return self.name
+
+
+def check_name(what: str, name: object) -> None:
+    """Raise an error if a name is no text."""
+    if not isinstance(name, str):
+        raise LanguageError(f"the first argument of {what} is its name, but {name!r} is no text")
+
+
+def check_sorts(where: str, sorts: tuple[object, ...]) -> None:
+    """Raise an error if one of these is no sort."""
+    for sort in sorts:
+        if not isinstance(sort, Sort):
+            raise LanguageError(f"{where} takes sorts, such as Sort('Node'), but has got {sort!r}")
 
 
 class Symbol(Protocol):

@@ -8,7 +8,8 @@ and read the old state.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
 from functools import cached_property
 
 import attrs
@@ -22,6 +23,7 @@ from tautolog_spec.language.formulas import (
     Truth,
     Variable,
     both,
+    check_sorts,
     fixes_in,
     free_variables,
     relations_in,
@@ -37,6 +39,12 @@ Facts = Mapping[str, frozenset[tuple[int, ...]]]
 
 The elements of a sort are numbered from 0.
 """
+
+
+class InvalidPartError(LanguageError):
+    """`Model(…)` has found a mistake in the action, guarantee or lemma with the name `part`."""
+
+    part = ""
 
 
 @attrs.frozen
@@ -120,6 +128,7 @@ def action(
 
     The function's name and docstring become those of the action.
     """
+    check_sorts("@action(…)", sorts)
 
     def make(function: Callable[..., Step]) -> Action:
         name = function.__name__
@@ -467,22 +476,16 @@ def check(model: Model) -> None:
 
     The message names the wrong part.
     """
+    _check_types(model)
     _check_names(model)
     declared = {one.name: one for one in model.relations}
-    formulas = [(f"invariant {one.name}", one.formula) for one in model.invariants if one.is_safety]
-    formulas += [(f"reachability property {one.name}", one.formula) for one in model.reachable]
-    formulas += [(f"liveness {one.name}", both(one.trigger, one.goal)) for one in model.liveness]
-    for where, formula in formulas:
-        _no_history(where, formula)
-    formulas += [(f"invariant {one.name}", one.formula) for one in model.invariants if not one.is_safety]
-    for where, formula in formulas:
-        _check_formula(where, formula, (), declared)
-        _only(
-            where,
-            formula,
-            set(Kind) - {Kind.CHOICE},
-            "a choice relation has a new value in every step and is not part of the state",
-        )
+    for invariant in model.invariants:
+        _check_property("invariant", invariant.name, invariant.formula, declared, is_auxiliary=not invariant.is_safety)
+    for state in model.reachable:
+        _check_property("reachability property", state.name, state.formula, declared)
+    for guarantee in model.liveness:
+        for formula in (guarantee.trigger, guarantee.goal):
+            _check_property("liveness", guarantee.name, formula, declared)
     for number, axiom in enumerate(model.axioms, 1):
         _check_formula(f"axiom {number}", axiom, (), declared)
         _only(
@@ -493,13 +496,61 @@ def check(model: Model) -> None:
         )
     _check_initial(model, declared)
     for act in model.actions:
-        _check_action(act, declared)
+        with _in_part(act.name):
+            _check_action(act, declared)
     for step in model.lemmas:
-        _check_formula(f"lemma {step.name}", step.formula, model.action(step.action).parameters, declared)
+        with _in_part(step.name):
+            _check_formula(f"lemma {step.name}", step.formula, model.action(step.action).parameters, declared)
     _check_sorts(model)
-    for one in model.liveness:
-        for name in one.fair:
-            model.action(name)
+    for guarantee in model.liveness:
+        with _in_part(guarantee.name):
+            for name in guarantee.fair:
+                model.action(name)
+
+
+@contextmanager
+def _in_part(name: str) -> Iterator[None]:
+    try:
+        yield
+    except LanguageError as error:
+        invalid = InvalidPartError(*error.args)
+        invalid.part = name
+        raise invalid from None
+
+
+def _check_types(model: Model) -> None:
+    kinds: dict[str, type] = {
+        "relations": Relation,
+        "initial": Update,
+        "actions": Action,
+        "invariants": Invariant,
+        "axioms": Formula,
+        "reachable": Reachable,
+        "liveness": Liveness,
+        "configurations": Configuration,
+        "bounds": Bound,
+        "lemmas": Lemma,
+    }
+    for field, kind in kinds.items():
+        parts = getattr(model, field)
+        if not isinstance(parts, Collection):  # the checks would use up a generator, and leave nothing to prove
+            raise LanguageError(f"`{field}` of model {model.name} must be a tuple; write a single part as (…,)")
+        for part in parts:
+            if not isinstance(part, kind):
+                given = getattr(part, "__name__", None) or getattr(part, "name", part)
+                raise LanguageError(f"`{field}` of model {model.name} has {given}, which is no {kind.__name__}")
+
+
+def _check_property(
+    kind: str, name: str, formula: Formula, declared: Mapping[str, Relation], *, is_auxiliary: bool = False
+) -> None:
+    where = f"{kind} {name}"
+    with _in_part(name):
+        if not is_auxiliary:
+            _no_history(where, formula)
+        _check_formula(where, formula, (), declared)
+        why = "a choice relation has a new value in every step and is not part of the state"
+        _only(where, formula, set(Kind) - {Kind.CHOICE}, why)
 
 
 def _check_initial(model: Model, declared: Mapping[str, Relation]) -> None:
@@ -547,7 +598,9 @@ def _check_sorts(model: Model) -> None:
         raise LanguageError(f"model {model.name} has the sort {', '.join(twice)} both ordered and unordered")
 
 
-def _check_formula(where: str, formula: Formula, bound: tuple[Variable, ...], declared: Mapping[str, Relation]) -> None:
+def _check_formula(where: str, formula: object, bound: tuple[Variable, ...], declared: Mapping[str, Relation]) -> None:
+    if not isinstance(formula, Formula):
+        raise LanguageError(f"{where}: expected a formula, such as `r(x)`, `forall(…)` or `TRUE`, got {formula}")
     loose = [variable for variable in free_variables(formula) if not any(variable is one for one in bound)]
     if loose:
         raise LanguageError(f"{where}: the variable {', '.join(repr(variable) for variable in loose)} is free")

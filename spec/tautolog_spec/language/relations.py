@@ -11,7 +11,19 @@ from types import EllipsisType
 
 import attrs
 
-from tautolog_spec.language.formulas import FALSE, TRUE, Formula, Holds, LanguageError, Sort, Variable, bind, resolve
+from tautolog_spec.language.formulas import (
+    FALSE,
+    TRUE,
+    Formula,
+    Holds,
+    LanguageError,
+    Sort,
+    Variable,
+    bind,
+    check_name,
+    check_sorts,
+    resolve,
+)
 
 
 class Kind(Enum):
@@ -110,6 +122,11 @@ class Relation:
     sorts: tuple[Sort, ...]
     meaning: str
     kind: Kind = Kind.STATE
+
+    def __attrs_post_init__(self) -> None:
+        """Check the name and the sorts."""
+        check_name("a relation", self.name)
+        check_sorts(f"relation {self.name}", self.sorts)
 
     def __call__(self, *arguments: Variable) -> Formula:
         """The formula that the relation contains this tuple."""

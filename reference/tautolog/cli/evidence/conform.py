@@ -9,13 +9,17 @@ import click
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.evidence.models import load_model
+from tautolog.cli.evidence.models import load_model, sentences, shipped_model
 from tautolog.cli.printing import count
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("trace", metavar="TRACE", type=option_types.Path(path_type=Path))
-@click.option("--model", metavar="MODEL", help="Use this model instead of the one in the trace.")
+@click.option(
+    "--model",
+    metavar="MODEL",
+    help="Use this model instead of the one in the trace. Your own is FILE.py or FILE.py:NAME.",
+)
 @click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. Repeatable.")
 def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:
     """Check whether TRACE is a behaviour of its model.
@@ -34,8 +38,11 @@ def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:
         raise Usage(f"{trace}: {os.strerror(error.errno or 0)}") from error
     except MemoryError:
         raise Usage(f"{trace}: not enough memory to load its events") from None
-    text = load_model(model or recording.model, without)
-    absent = absent_actions(load_model(text.name, None), text)
+    # Anybody may have written the trace, so only the option can name a file.
+    whole = load_model(model, None) if model else shipped_model(recording.model, "for your own, add --model FILE.py")
+    with sentences():
+        text = whole.without(*without)
+    absent = absent_actions(whole, text)
     try:
         found = Validator(text, recording.bounds, absent).run(recording)
     except LanguageError as error:

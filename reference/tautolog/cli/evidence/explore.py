@@ -66,12 +66,15 @@ def explore(
 ) -> int:
     """Explore a finite instance of MODEL and check its guarantees.
 
+    MODEL is the name of one of Tautolog's models, or your own as FILE.py or FILE.py:NAME.
+
     Exit codes: 0 all guarantees hold, 1 one is violated, 2 there are too many states.
     """
     from tautolog_modelcheck.explore import search
 
     text = load_model(model, without)
-    given = parse_bounds((*bounds, *more), text.bound_names())
+    with sentences():
+        given = parse_bounds((*bounds, *more), text.bound_names())
     wanted = {**text.configurations[0].bounds, **given} if text.configurations else given
     if walk is not None:
         _check_walk_options(page, as_json=as_json, symmetric=symmetric, safety=safety)

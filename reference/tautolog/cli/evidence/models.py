@@ -31,11 +31,26 @@ def sentences() -> Iterator[None]:
 
 
 def load_model(name: str, without: tuple[str, ...] | None) -> Model:
-    """The model with that name, without some fixes. With None, all its fixes are still undecided."""
-    from tautolog_spec.models import load
+    """The model that the user has named, without some fixes. With None, all its fixes are still undecided.
+
+    This runs `FILE.py` or `FILE.py:NAME`, so the name must come from the command line.
+    """
+    from tautolog_modelcheck.model_files import load_file, names_a_file
 
     with sentences():
-        return load(name) if without is None else load(name).without(*without)
+        model = load_file(name) if names_a_file(name) else shipped_model(name, "for your own, write FILE.py")
+        return model if without is None else model.without(*without)
+
+
+def shipped_model(name: str, advice: str) -> Model:
+    """One of Tautolog's models. It never runs another file, whatever the name is."""
+    from tautolog_spec.language import LanguageError
+    from tautolog_spec.models import load
+
+    try:
+        return load(name)
+    except LanguageError as error:
+        raise Usage(f"{error}; {advice}") from error
 
 
 def parse_bounds(texts: tuple[str, ...], known: Sequence[str] = ("Replica",)) -> dict[str, int]:
@@ -50,7 +65,8 @@ def parse_bounds(texts: tuple[str, ...], known: Sequence[str] = ("Replica",)) ->
         name, sign, number = text.partition("=")
         if not name or not sign or not (number.isascii() and number.isdecimal() and len(number) < LONGEST):
             names = f"; the sorts are {', '.join(known)}" if len(known) > 1 else ""
-            raise Usage(f"{text:.60}: write a bound as SORT=NUMBER, for example {known[0]}=3{names}")
+            example = known[0] if known else "Replica"  # a model may have no sort
+            raise Usage(f"{text:.60}: write a bound as SORT=NUMBER, for example {example}=3{names}")
         if name in bounds:
             raise Usage(f"bound {name} is given twice: {bounds[name]} and {number}")
         bounds[name] = int(number)

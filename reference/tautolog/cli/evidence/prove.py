@@ -13,7 +13,7 @@ import click
 
 from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.evidence.models import events, load_model
+from tautolog.cli.evidence.models import events, load_model, sentences
 from tautolog.cli.printing import show, show_json
 from tautolog.common.extras import how_to_install
 
@@ -56,6 +56,8 @@ def prove(
 ) -> int:
     """Prove the models. Without MODEL, prove all models that have a proof.
 
+    MODEL is the name of one of Tautolog's models, or your own as FILE.py or FILE.py:NAME.
+
     Exit codes: 0 proved, 1 there is a counterexample, 2 the solver could not decide.
     """
     try:
@@ -69,12 +71,14 @@ def prove(
         return _bounded(names, without, bounded, timeout_ms, as_json=as_json)
     models = _chosen(names, without)
     if smtlib is not None:
+        if len({model.name for model in models}) < len(models):
+            raise Usage("two of these models have the same name, so --smtlib would overwrite the files of one")
         with _writing(smtlib):
             smtlib.mkdir(parents=True, exist_ok=True)
     proofs = []
     for model in models:
         total = sum(1 for _ in obligations.obligations(model))
-        with _progress(model.name, total) as step:
+        with _progress(model.name, total) as step, sentences():
             proofs.append(
                 obligations.prove_in_parallel(model, jobs=jobs or _cores(), timeout_ms=timeout_ms, progress=step)
             )
@@ -142,7 +146,7 @@ def _bounded(
     documents: list[dict[str, Any]] = []
     lines: list[str] = []
     for name in names:
-        model = load_model(name, without)
+        model = _provable(name, without)
         for one in model.invariants:
             if not one.is_safety:
                 continue
@@ -166,6 +170,7 @@ def _bounded(
 
 def _chosen(names: tuple[str, ...], without: tuple[str, ...]) -> list[Model]:
     """The models to prove: the named ones, or all proved models that have the removed fixes."""
+    from tautolog_modelcheck.model_files import names_a_file
     from tautolog_spec.models import MODULES, load
 
     if not names:
@@ -175,12 +180,26 @@ def _chosen(names: tuple[str, ...], without: tuple[str, ...]) -> list[Model]:
             known = sorted({fix for model in proved.values() for fix in model.fixes})
             raise Usage(f"no proved model has the fix {', '.join(without)}; the fixes are {', '.join(known)}")
         names = tuple(meant)
-    models = [load_model(name, without) for name in dict.fromkeys(names)]
-    for model in models:
-        if not model.proved:
+    models = {name: _provable(name, without) for name in dict.fromkeys(names)}
+    for given, model in models.items():
+        if not model.proved and not names_a_file(given):  # its author wants to see what the proof still lacks
             proved_names = ", ".join(name for name in MODULES if load(name).proved)
             raise Usage(f"model {model.name} has no proof; the proved models are {proved_names}")
-    return models
+    return list(models.values())
+
+
+def _provable(name: str, without: tuple[str, ...]) -> Model:
+    """Load a model. A user's model that lacks its guarantees or its actions must not pass for proved."""
+    from tautolog_modelcheck.model_files import names_a_file
+
+    model = load_model(name, without)
+    if not names_a_file(name):
+        return model
+    if not any(invariant.is_safety for invariant in model.invariants):
+        raise Usage(f"{name} has nothing to prove: list a guarantee, made with `safety`, in its `invariants`")
+    if not model.actions:
+        raise Usage(f"{name} has nothing to prove, because it lists no `actions`")
+    return model
 
 
 @contextmanager

@@ -1,0 +1,192 @@
+"""`prove`, `explore` and `conform` take a user's model from a file, and name the line of each mistake in it."""
+
+import inspect
+import json
+import re
+import sys
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from tautolog.cli.errors import USAGE
+from tautolog.cli.main import tautolog
+from tautolog_spec import language
+
+LOCK = '''\
+from tautolog_spec.language import *
+
+Node = Sort("Node")
+holds = relation("holds", Node, meaning="the node has the lock")
+free = relation("free", meaning="the server may grant the lock")
+
+@action(Node)
+def take(node):
+    """The node gets the lock."""
+    return Step(requires=(when("ASK", free()),), updates=(holds.insert(node), free.remove()))
+
+@action(Node)
+def give_back(node):
+    """The node returns the lock."""
+    return Step(requires=(holds(node),), updates=(holds.remove(node), free.insert()))
+
+one_holder = forall(Node, Node, lambda a, b: (holds(a) & holds(b)) >> (a == b))
+exclusive = safety("exclusive", one_holder, meaning="One node has the lock.", source="this test")
+taken = auxiliary("taken", forall(Node, lambda n: holds(n) >> ~free()), meaning="A held lock is not free.")
+
+MODEL = Model(
+    "lock", "A lock", "", (holds, free), (free.insert(),),
+    actions=(take, give_back), invariants=(exclusive, taken),
+)
+'''
+WEAK = "import attrs\nWEAK = attrs.evolve(MODEL, name='weak', invariants=(exclusive,))\n"
+PROVE = ("prove", "--jobs", "1")
+COMMANDS = [
+    (*PROVE, "lock.py"),
+    ("prove", "lock.py", "--bounded", "2"),
+    ("explore", "lock.py", "Node=2"),
+    ("conform", "trace.jsonl", "--model", "lock.py"),
+]
+
+
+@pytest.fixture(autouse=True)
+def in_a_folder(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    write("lock.py", LOCK)
+    write_trace("lock")
+
+
+def write(path, text):
+    Path(path).parent.mkdir(exist_ok=True)
+    Path(path).write_text(text, encoding="utf-8")
+
+
+def write_trace(model):
+    write("trace.jsonl", json.dumps({"model": model, "bounds": {"Node": 2}}) + '\n{"action": "take"}\n')
+
+
+def run(*arguments):
+    """Return the exit code, and the standard output or the message of an error."""
+    result = CliRunner().invoke(tautolog, arguments, standalone_mode=False)
+    if result.exception is None:
+        return result.return_value, result.stdout
+    return result.exception.exit_code, result.exception.message
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", COMMANDS, ids=" ".join)
+def test_each_command_takes_a_file(command):
+    code, output = run(*command)
+    assert (code, "lock" in output) == (0, True)
+
+
+@pytest.mark.slow
+def test_name_chooses_a_variable_and_the_counterexample_comes_back_from_other_processes():
+    write("lock.py", LOCK + WEAK)
+    code, output = run("prove", "lock.py", "lock.py:WEAK", "--jobs", "2")
+    assert code == 1
+    assert output.startswith("lock\t8\t8\t")
+    assert "weak: consecution take exclusive: failed" in output
+
+
+def test_trace_of_a_bug_conforms_only_without_the_fix():
+    assert run("explore", "lock.py", "Node=2", "--without", "ASK", "--trace", "bug.jsonl")[0] == 1
+    assert run("conform", "bug.jsonl", "--model", "lock.py", "--without", "ASK")[0] == 0
+    code, output = run("conform", "bug.jsonl", "--model", "lock.py:MODEL")
+    assert (code, "line 3 is impossible in lock" in output) == (1, True)
+
+
+def test_only_model_of_a_file_may_have_any_name_and_prints_stay_out_of_json():
+    write("lock.py", LOCK.replace("MODEL =", "print('hello')\nMINE ="))
+    code, output = run("explore", "lock.py", "Node=2", "--json")
+    assert (code, json.loads(output)["distinct"]) == (0, 3)
+
+
+@pytest.mark.parametrize("model", ["lock.py", "lock.py:MODEL", "./lock.py", "lock", "lock:MODEL"])
+def test_trace_never_runs_a_file(model, monkeypatch, tmp_path):
+    monkeypatch.syspath_prepend(tmp_path)
+    write("lock.py", LOCK + "with open('runs', 'a') as file: file.write('x')")
+    write_trace(model)
+    code, message = run("conform", "trace.jsonl")
+    assert (code, message.endswith("add --model FILE.py"), Path("runs").exists()) == (USAGE, True, False)
+    assert run("conform", "trace.jsonl", "--model", "lock.py")[0] == 0
+    assert Path("runs").read_text(encoding="utf-8") == "x"
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "line", "problem"),
+    [
+        ("def give_back(node):", "def give_back(node)", 13, "SyntaxError: expected ':'"),
+        ("requires=(holds(node),)", "requires=(hold(node),)", 15, "NameError: name 'hold' is not defined"),
+        ("requires=(holds(node),)", "requires=(holds(node, node),)", 15, "holds(Node) has 1 arguments, got 2"),
+        ("holds(a) & holds(b)", "holds(a) and holds(b)", 17, "`holds(a)` has no truth value in Python"),
+        ('Sort("Node")', "Sort(3)", 3, "the first argument of a sort is its name"),
+        ('"holds", Node', "Node", 4, "the first argument of a relation is its name"),
+        ('"holds", Node', '"holds", "Node"', 4, "relation holds takes sorts"),
+        ("@action(Node)\ndef take", "@action\ndef take", 7, "@action(…) takes sorts"),
+        ("@action(Node)\ndef take", "\ndef take", 21, "`actions` of model lock has take, which is no Action"),
+        ("(exclusive, taken)", "(exclusive)", 21, "`invariants` of model lock must be a tuple"),
+        ("(exclusive, taken)", "iter([exclusive])", 21, "`invariants` of model lock must be a tuple"),
+        ("(holds, free)", "(holds,)", 19, "invariant taken uses free(), which the model does not list"),
+        ('"exclusive", one_holder', '"exclusive", True', 18, "invariant exclusive: expected a formula"),
+        ("holds.remove(node)", "free.remove()", 13, "action give_back, update of free: there are two updates"),
+        ("holds.remove(node)", "holds.remove(..., where=lambda n: True)", 13, "action give_back, update of holds: exp"),
+        ('Node = Sort("Node")', "raise SystemExit(0)", 3, "SystemExit: 0"),
+    ],
+)
+def test_mistake_gets_its_line(right, wrong, line, problem):
+    assert LOCK.count(right) == 1
+    write("lock.py", LOCK.replace(right, wrong))
+    for command in COMMANDS:
+        code, message = run(*command)
+        assert code == USAGE
+        assert message.startswith(f"lock.py: line {line}: {problem}")
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_mistake_in_a_frame_gets_its_line(size):
+    frame = f"frame=lambda sizes: ({{}}, {{}}) if sizes['Node'] != {size} else 1 / 0, actions="
+    write("lock.py", LOCK.replace("actions=", frame))
+    for command in COMMANDS[2:]:
+        code, message = run(*command)
+        assert (code, "lock.py: line 23: ZeroDivisionError" in message) == (USAGE, True)
+
+
+@pytest.mark.parametrize(
+    ("source", "arguments", "problem"),
+    [
+        (LOCK, ["other.py"], "other.py: No such file or directory"),
+        (LOCK, ["lock"], "for your own, write FILE.py"),
+        (LOCK, ["lock.py:take"], "lock.py has no model in a variable 'take'; write lock.py:MODEL"),
+        ((LOCK + WEAK).replace("MODEL", "A"), ["lock.py"], "write lock.py:A or lock.py:WEAK"),
+        ("", ["lock.py"], "lock.py has no model; end it with MODEL = Model(…)"),
+        (LOCK.replace("(exclusive, taken)", "(taken,)"), ["lock.py"], "nothing to prove: list a guarantee"),
+        (LOCK.replace("(take, give_back)", "()"), ["lock.py"], "lists no `actions`"),
+        (LOCK, ["lock.py", "lock.py:MODEL", "--smtlib", "out"], "--smtlib would overwrite"),
+    ],
+    ids=["no file", "no suffix", "no variable", "two models", "no model", "no guarantee", "no action", "namesakes"],
+)
+def test_wrong_choice_of_a_model_is_explained(source, arguments, problem):
+    write("lock.py", source)
+    code, message = run(*PROVE, *arguments)
+    assert code == USAGE
+    assert problem in message
+
+
+def test_each_file_imports_its_own_neighbours():
+    path = list(sys.path)
+    for folder, source in {"good": LOCK, "bad": LOCK.replace("requires=(holds(node),)", "requires=(hold,)")}.items():
+        write(f"{folder}/lock_parts.py", source)
+        write(f"{folder}/main.py", "from lock_parts import MODEL")
+    assert run("explore", "good/main.py", "Node=2")[0] == 0
+    code, message = run("explore", "bad/main.py", "Node=2")
+    assert (code, "lock_parts.py: line 15: NameError" in message) == (USAGE, True)
+    assert sys.path == path
+
+
+def test_reference_has_each_name_of_the_language():
+    page = (Path(__file__).parents[3] / "docs/reference/model-language.md").read_text(encoding="utf-8")
+    documented = set(re.findall(r"`@?(\w+)", page))
+    names = set(re.findall(r"(?m)^from .* as (\w+)$", inspect.getsource(language)))
+    assert len(names) > 30
+    assert names - documented == set()
