@@ -92,7 +92,8 @@ def test_batch_has_links_and_each_dead_letter_continues_its_last_run(broker, spa
             return await shop.read(f"{shop.topic}.dead", 3)
 
     letters = asyncio.run(scenario())
-    batch, *singles = spans("process")
+    batch, *parts = spans("process")
+    singles = [part for part in parts if part.attributes["messaging.batch.message_count"] == 1]
     assert (batch.parent, batch.attributes["messaging.batch.message_count"]) == (None, 3)
     assert [one.context.span_id for one in batch.links] == [PRODUCER]
     assert [one.context.trace_id == TRACE for one in singles] == [True, False, False]

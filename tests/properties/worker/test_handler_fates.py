@@ -24,7 +24,7 @@ from attrs import define
 from support.draws import drawn
 from support.sizes import size, sweep
 from support.worker_world import fates
-from support.worker_world.fates import Fate, Features, Plan, Planner
+from support.worker_world.fates import Fate, Features, Plan, Planner, next_attempts
 from support.worker_world.kafka import GROUP, PARTITIONS
 from support.worker_world.scenario import DEAD, SOURCE, Scenario
 from tautolog.protocol.records.record import Record
@@ -66,7 +66,9 @@ class _Progress:
 
     latest_ms: int
     earliest_ms: int = 0
-    failures: int = 0
+    attempt: int = 1
+    attempts: tuple[int, ...] = (1,)
+    """The numbers that its next run can have."""
     asked_to_wait: bool = False
 
 
@@ -236,8 +238,10 @@ class Handlers(Scenario):
             self.broken(f"message {number} has attempt {message.attempt}, with {self._features.retries} retries")
         # A batch can fail without a call for some of its messages, if they are copies or if the function for the ids fails.
         if self._fault in {None, "stop"} and not (self._batch and self._features.has_ids):
-            self.expect(f"the attempt of message {number}", message.attempt, progress.failures + 1)
-            if now_ms < progress.earliest_ms - 5 and (progress.asked_to_wait or not self.has_faults):
+            if message.attempt not in progress.attempts:
+                self.broken(f"message {number} has attempt {message.attempt}, and none of {progress.attempts}")
+            is_retry = message.attempt > progress.attempt
+            if is_retry and now_ms < progress.earliest_ms - 5 and (progress.asked_to_wait or not self.has_faults):
                 self.broken(f"message {number} is retried {progress.earliest_ms - now_ms} ms early")
         is_free = not (self.has_faults or self._batch or self._features.has_ids or self.store == "sqlite")
         if is_free and self.settings["concurrency"] > 2 and now_ms > progress.latest_ms + _SLACK_MS:
@@ -247,13 +251,19 @@ class Handlers(Scenario):
         longest_ms = min(_FIRST_DELAY_MS << attempt - 1, _LONGEST_DELAY_MS)
         delays_ms = {"retry": (_AFTER_MS, _AFTER_MS), "reject": (0, 0), "group": (longest_ms // 2, longest_ms)}
         least_ms, most_ms = delays_ms.get(how or "reject", delays_ms["group"])
-        is_last = len(numbers) == 1 and (how in {"reject", "command"} or attempt > self._features.retries)
+        is_final = how in {"reject", "command"} or attempt > self._features.retries
+        is_last = len(numbers) == 1 and is_final
         for number in numbers:
             for other in self._same_key(number):
                 self._progress[other].latest_ms = self.world.now_ms
             progress = self._progress[number]
             progress.earliest_ms, progress.latest_ms = self.world.now_ms + least_ms, self.world.now_ms + most_ms
-            progress.failures += how is not None
+            progress.attempt = attempt
+            progress.attempts = (
+                (attempt,)
+                if how is None
+                else next_attempts(attempt, len(numbers), is_final=is_final, is_asked=how == "retry")
+            )
             progress.asked_to_wait = how == "retry"
             if how is None or is_last:
                 self._settled.add(self._plans[number].identity)

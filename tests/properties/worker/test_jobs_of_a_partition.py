@@ -9,7 +9,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from contextvars import copy_context
 from types import SimpleNamespace
@@ -22,6 +22,7 @@ from attrs import define, evolve
 
 from support.draws import drawn
 from support.sizes import size
+from support.worker_world.fates import next_attempts
 from support.worker_world.kafka import GROUP
 from support.worker_world.model_store import Database, ModelStore, ModelTransaction
 from support.worker_world.part import PartScenario
@@ -88,14 +89,19 @@ class _Case:
     """So often the store, a step or the dead-letter topic still refuses it."""
     failures: int = 0
     letters: int = 0
+    attempt: int = 0
+    """That of its last run."""
+    attempts: tuple[int, ...] = (1,)
+    """The numbers that its next run can have."""
 
 
 class _Store(ModelStore):
     """Ends a transaction as the kinds of its messages say, in the ways of PostgreSQL and Redis."""
 
-    def __init__(self, database: Database, cases: list[_Case]) -> None:
+    def __init__(self, database: Database, cases: list[_Case], note_failure: Callable[[list[_Case]], None]) -> None:
         super().__init__(database, GROUP)
         self._cases = cases
+        self._note_failure = note_failure
         self.leased: dict[str, int] = {}
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
@@ -123,11 +129,11 @@ class _Store(ModelStore):
                     raise LeaseLost("another worker has the lease on an id")
                 if case.kind == "deadlock":
                     case.obstacles = (case.obstacles + 1) % (REPEATS + 1)
-                    case.failures += not case.obstacles
+                    if not case.obstacles:
+                        self._note_failure([case])
                     raise RolledBack(OSError("a deadlock"))
             if any(case.kind == "refused" for case in cases):
-                for case in cases:
-                    case.failures += 1
+                self._note_failure(cases)
                 raise StoreError("a constraint fails at the commit")
             refused = [at for at, case in enumerate(cases) if case.kind == "partly refused"]
             transaction.effects = [case.value for case in cases if case.kind != "partly refused"]
@@ -176,7 +182,7 @@ class Jobs(PartScenario):
 
     def _assemble(self) -> Processor:
         self.settings["guarantee"] = self._name
-        worker, store = self.worker(), _Store(self._database, self._cases)
+        worker, store = self.worker(), _Store(self._database, self._cases, self._note_failure)
         self._store, self._worker = store, worker
         store.claims_ids = bool(self.draws.below(2))
         own_id = (lambda message: dict(message.headers).get("order")) if self._ids == "function" else None
@@ -381,19 +387,27 @@ class Jobs(PartScenario):
         if error is None:
             (messages[0].transaction or self._database).effects.extend(numbers)
             return
-        for case in (self._cases[one] for one in numbers):
-            case.failures += 1
-            case.not_before_ms = self.wall_ms + (_PAUSE_MS - 5) * isinstance(error, Retry)
+        self._note_failure([self._cases[number] for number in numbers], error)
         raise error
+
+    def _note_failure(self, run: list[_Case], error: Exception | None = None) -> None:
+        messages = len(run)
+        if self._batch:  # it may also have copies, which its handler does not see
+            messages += sum(case.kind == "copy" for case in self._cases)
+        for case in run:
+            is_final = case.attempt > self._retries or isinstance(error, Reject)
+            case.failures += 1
+            case.attempts = next_attempts(case.attempt, messages, is_final=is_final, is_asked=isinstance(error, Retry))
+            case.not_before_ms = self.wall_ms + (_PAUSE_MS - 5) * isinstance(error, Retry)
 
     def _check_run(self, message: Message, batch: list[int]) -> None:
         number, case = message.offset, self._cases[message.offset]
-        found, expected = (
-            (message.key, message.value, message.attempt),
-            (case.key, b"%d" % case.value, case.failures + 1),
-        )
-        self.expect(f"the key, the value and the attempt of message {number}", found, expected)
-        is_over = case.kind in {"copy", "expired"} or self._is_done(number) or case.failures > self._retries
+        self.expect(f"the content of message {number}", (message.key, message.value), (case.key, b"%d" % case.value))
+        if message.attempt not in case.attempts:
+            self.broken(f"message {number} has attempt {message.attempt}: {case}")
+        case.attempt = message.attempt
+        case.attempts = (message.attempt,)
+        is_over = case.kind in {"copy", "expired"} or self._is_done(number) or case.attempt > self._retries + 1
         if is_over or self.wall_ms < case.not_before_ms:
             self.broken(f"message {number} runs, although it must not now: {case}")
         for other, its in enumerate(self._cases[:number] if case.key is not None else ()):
@@ -409,7 +423,7 @@ class Jobs(PartScenario):
         number, case = message.offset, self._cases[message.offset]
         self.expect(f"the stored dead letter of message {number}", (await self._known()).dead.get(number), letter)
         self.expect(f"the content of dead letter {number}", (message.key, message.value), (case.key, b"%d" % number))
-        has_retries = case.kind in {"hopeless", "refused"} and case.failures <= self._retries
+        has_retries = case.kind in {"hopeless", "refused"} and case.attempt <= self._retries
         if case.kind not in _DEAD or self._is_done(number) or has_retries:
             self.broken(f"message {number} becomes a dead letter: {case}")
         await asyncio.sleep(self.draws.noise.pick([0, 0, 0, 0.01, 1.1]))

@@ -122,7 +122,7 @@ async def test_handler_at_its_concurrency_holds_no_further_task_and_counts_as_lo
 @pytest.mark.parametrize(("rate", "batch"), size([(2.5, 4)], [(2.5, 4), (0.5, None), (10, None), (1, 3)]))
 @simulated(seeds=1, faults=())
 async def test_each_attempt_uses_the_rate(world, rate, batch):
-    """A failed batch is split, so each of its messages has attempts of its own."""
+    """A failed batch is halved, and each call of a part counts."""
     cluster, worker = await worker_with(world, {"texts": 1})
     calls, done = [], []
 

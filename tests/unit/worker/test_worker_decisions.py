@@ -6,13 +6,13 @@ import pytest
 
 from tautolog.client.watchdog import Watchdog
 from tautolog.worker import Reject, Retry
-from tautolog.worker.handling.retries import NextAttempt, RetryPolicy
+from tautolog.worker.handling.retries import RetryPolicy
 
 POLICY = RetryPolicy(retries=5, first_delay=1.0, longest_delay=10.0)
 
 
 def delays(chance):
-    return [run and run.delay for run in (POLICY.next_attempt(n, ValueError(), 1, chance) for n in range(1, 7))]
+    return [POLICY.delay_after(attempt, ValueError(), chance) for attempt in range(1, 7)]
 
 
 def test_five_retries_give_six_runs_with_growing_delays():
@@ -21,24 +21,18 @@ def test_five_retries_give_six_runs_with_growing_delays():
 
 
 def test_handler_can_choose_the_delay_but_not_the_number_of_runs():
-    assert POLICY.next_attempt(1, Retry(after=30), 1, 0.3).delay == 30
-    assert POLICY.next_attempt(2, Retry("not yet"), 1, 1.0).delay == 2
-    assert POLICY.next_attempt(6, Retry(after=30), 1, 0.3) is None
+    assert POLICY.delay_after(1, Retry(after=30), 0.3) == 30
+    assert POLICY.delay_after(2, Retry("not yet"), 1.0) == 2
+    assert POLICY.delay_after(6, Retry(after=30), 0.3) is None
 
 
 def test_rejected_message_is_not_retried():
-    assert POLICY.next_attempt(1, Reject("no such customer"), 1, 0.3) is None
-
-
-def test_failed_batch_is_retried_message_by_message_before_dead_lettering():
-    assert POLICY.next_attempt(1, Reject("one of them"), 500, 0.3) == NextAttempt(0.0, together=False)
-    together = [run and run.together for run in (POLICY.next_attempt(n, ValueError(), 500, 0.3) for n in range(1, 7))]
-    assert together == [True, True, True, True, False, False]
+    assert POLICY.delay_after(1, Reject("no such customer"), 0.3) is None
 
 
 @pytest.mark.parametrize("attempt", [2000, 10**6])
 def test_many_retries_do_not_overflow(attempt):
-    assert RetryPolicy(retries=10**9).next_attempt(attempt, ValueError(), 1, 1.0).delay == 60
+    assert RetryPolicy(retries=10**9).delay_after(attempt, ValueError(), 1.0) == 60
 
 
 def test_watchdog_reports_only_partitions_without_answers():

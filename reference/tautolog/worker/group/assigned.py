@@ -22,6 +22,7 @@ from tautolog.worker.group.assigned_parts import (
 )
 from tautolog.worker.group.commit_metadata import CommitFormat
 from tautolog.worker.group.offsets import Offsets
+from tautolog.worker.handling.halving import Parts, Search
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.keys import KeyOrder
 from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending, resumed
@@ -44,14 +45,14 @@ class Job:
         partition: The partition of the messages.
         key: Jobs of a partition with the same key run one after another.
         messages: The unfinished messages.
-        together: Whether the handler gets a batch as a whole, or its messages one by one.
+        split: Set if the handler gets a batch in parts.
         is_new: No attempt has begun, so a batch may still grow.
         ready: The `time.monotonic()` since which it waits for nothing but a free task.
         runner: The task that runs it.
 
     """
 
-    __slots__ = ("is_new", "key", "messages", "partition", "ready", "runner", "together")
+    __slots__ = ("is_new", "key", "messages", "partition", "ready", "runner", "split")
     ready: float
     runner: HandlerTask
 
@@ -59,7 +60,7 @@ class Job:
         self.partition = partition
         self.key = key
         self.messages = messages
-        self.together = True
+        self.split: Parts | Search | None = None
         self.is_new = True
 
     def __str__(self) -> str:
@@ -153,11 +154,8 @@ class Assigned:
 
     def next_due(self, job: Job) -> float:
         """The time at which the first message of the job is due that does not wait for another one with its key."""
-        first: dict[object, float] = {}
-        for message in job.messages:
-            due = self.pending.get(message.offset, FIRST_ATTEMPT).due
-            first.setdefault(message.offset if message.key is None else message.key, due)
-        return min(first.values())
+        messages = job.split.next_messages() if job.split else job.messages[:1]
+        return min(self.pending.get(message.offset, FIRST_ATTEMPT).due for message in messages)
 
     def ends_cleanly(self) -> bool:
         """Whether the store should now learn that no handler of the partition runs, and that the next owner need not watch."""
@@ -240,9 +238,9 @@ class Assigned:
         Batches are cut when a fetch returns. With live traffic that is after each message, however many wait.
         """
         job.is_new = False
-        while job.together and (room := size - len(job.messages)):
+        while room := size - len(job.messages):
             later = next(iter(self._keys.behind(job.key)), None)
-            if later is None or not later.together:  # an earlier worker has begun its messages
+            if later is None or not later.is_new:  # an earlier worker has begun its messages
                 return
             job.messages += later.messages[:room]
             del later.messages[:room]
@@ -264,13 +262,31 @@ class Assigned:
         return left
 
     def _jobs_of_begun(self, messages: list[Message]) -> list[Job]:
-        """Messages for which something is pending run singly, in their place in the order."""
+        """Messages for which something is pending join no new batch, and keep their place in the order."""
+        if self.subscription.batch is None:
+            return self._jobs(messages)
         jobs = []
-        for was_begun, group in groupby(messages, lambda message: message.offset in self.pending):
+        for (was_begun, failed_call), group in groupby(messages, self._past_of):
             for job in self._jobs(list(group)):
-                job.together = not was_begun
+                job.is_new = not was_begun
+                if was_begun and failed_call is None:
+                    job.split = Parts([[message] for message in job.messages])
                 jobs.append(job)
         return jobs
+
+    def _past_of(self, message: Message) -> tuple[bool, tuple[int, float] | None]:
+        """Whether something is pending for a message, and the attempt and due time if that is an ordinary retry.
+
+        Messages with the same due time have failed together, so they are retried as a batch. A dead letter, a suspect
+        of a crash, and a message whose batch has no attempt left must run alone.
+        """
+        if (pending := self.pending.get(message.offset)) is None:
+            return False, None
+        due = self._known.notes.get(message.offset, Note()).due
+        has_attempt = pending.attempt <= self.subscription.policy.retries + 1
+        if due and has_attempt and pending.letter is None and not pending.crashes:
+            return True, (pending.attempt, due)
+        return True, None
 
     def _pending_of(self, offset: int) -> Pending | None:
         known, subscription = self._known, self.subscription

@@ -150,8 +150,9 @@ class Effects:
             return
         attempt, subscription = partition.pending.get(offsets[0], FIRST_ATTEMPT).attempt, partition.subscription
         partition.unsaved.attempts |= dict.fromkeys(offsets, attempt)
-        if following := subscription.policy.next_attempt(attempt, error, len(offsets), 0.0):
-            due = time.time() + following.delay
+        delay = subscription.policy.delay_after(attempt, error, 0.0)
+        if delay is not None or len(offsets) > 1:
+            due = time.time() + delay if delay else 0.0
             for offset in offsets:  # the thread still runs, so the mark of `crashes.py` stays
                 partition.unsaved.notes[offset] = partition.marks.marked.get(offset, Note())._replace(due=due)
         else:
@@ -225,7 +226,7 @@ class EffectsInStore(Effects):
         partition = job.partition
         finished = to_ranges(message.offset for message in claim.messages)
         progress = partition.with_epoch(Progress(finished={partition.log: finished}, ids=list(claim.keys)))
-        if job.together and not claim.held:  # or else it may have waited for another attempt since then
+        if job.split is None and not claim.held:  # or else it may have waited for another attempt since then
             progress.ready = job.ready
         at_risk = await self._cleanups.among(claim.messages) if self._cleanups.may_concern(claim.messages) else ()
         called, journal, skipped = False, Journal(), None

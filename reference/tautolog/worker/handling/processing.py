@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import groupby
 
 import attrs
 from aiokafka.errors import KafkaError
@@ -25,11 +26,13 @@ from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.crashes import Crashes
 from tautolog.worker.handling.dead_letters import ID_HEADER, DeadLetters, is_for_another_group, one_line, reason
 from tautolog.worker.handling.effects import NotCommitted, PartlyCommitted, Revoked, restored
+from tautolog.worker.handling.halving import Part, Parts, Search, in_order, spare_calls_of
 from tautolog.worker.handling.ids import Ids, id_in_header, identify, key_of_copy
 from tautolog.worker.handling.outages import FloodAdvice
 from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending
 from tautolog.worker.handling.steps import NotNow, Unfit, through
 from tautolog.worker.handling.times import DELIVER_AT, EXPIRES_AT, Times, first_timestamp, now_ms
+from tautolog.worker.handling.undone_cleanups import JobLost
 from tautolog.worker.message import Message, bytes_of, names
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.sending.sending import Outgoing
@@ -109,6 +112,7 @@ class Processor:
         self._crashes = Crashes(store)
         self._times = Times(clock_ms)
         self._flood_advice = FloodAdvice()
+        self._allows_gaps = not guarantee.in_kafka
         self._plain = not guarantee.exactly_once and history is None
 
     async def process(self, job: Job) -> None:
@@ -120,7 +124,15 @@ class Processor:
         if (size := partition.subscription.batch) and job.is_new:
             partition.fill(job, size)
         try:
-            left = await (self._attempt(job, job.messages) if job.together else self._one_by_one(job))
+            if job.split is None:
+                try:
+                    left = await self._attempt(job, job.messages)
+                except AttemptFailed as failed:
+                    left = await self._fail_whole(job, failed)
+            elif isinstance(job.split, Search):
+                left = await self._search(job, job.split)
+            else:
+                left = await self._in_parts(job, job.split)
         except LeaseLost:
             self._lost(partition)
             return
@@ -133,6 +145,8 @@ class Processor:
             partition.jobs.blocked.pop(job, None)
         if left:
             job.messages = left
+            if job.split is None and len(parts := _parts_around_letters(partition, left)) > 1:
+                self._split(job, parts, spare_calls_of(left))
             partition.run_later(job, self._run)
         elif next_job := partition.finish(job):
             self._run(next_job)
@@ -144,23 +158,88 @@ class Processor:
             return 0.0
         return min(HOLD_SECONDS, self._times.seconds_left(partition.subscription, job.messages))
 
-    async def _one_by_one(self, job: Job) -> list[Message]:
-        """Run the messages of a split batch. A message waits as long as an earlier one with its key is left."""
-        left: list[Message] = []
-        waiting: set[bytes | None] = set()
-        rate_limit = job.partition.subscription.rate_limit
-        for message in job.messages:
-            if job.partition.revoked:
-                raise Revoked
-            waits_for_key = message.key is not None and message.key in waiting
-            waits_for_rate = rate_limit is not None and not rate_limit.has_reservation(job)
-            if waits_for_key or waits_for_rate or await self._attempt(job, [message]):
-                left.append(message)
-                waiting.add(message.key)
-        return left
+    def _split(self, job: Job, parts: Sequence[Part], spare_calls: int) -> Parts:
+        job.split = Parts(parts, spare_calls, allows_gaps=self._allows_gaps)
+        return job.split
+
+    async def _fail_whole(self, job: Job, failed: AttemptFailed) -> list[Message]:
+        """End an attempt that had all messages of its job, or begin to halve them. Return those that are left."""
+        partition, messages, error = job.partition, restored(job.messages), failed.error
+        policy, attempt = partition.subscription.policy, _attempt_of(partition, messages)
+        if len(messages) == 1 or not (policy.is_final(attempt, error) or policy.begins_search(attempt, error)):
+            return await self._fail(job, messages, error)
+        why = reason(error)
+        text = "%s failed in attempt %d, and the batch is halved to find its bad messages: %s"
+        log.warning(text, names(messages), attempt, why, exc_info=trace_of_handler(error))
+        delay = policy.delay_after(attempt, error, random.random())  # noqa: S311  # jitter
+        if delay is None:
+            await self._fail_part(job, self._split(job, [messages], spare_calls_of(messages)), messages, failed)
+        else:
+            _continue_attempt(partition, messages)
+            job.split = Search(messages, delay, why, allows_gaps=self._allows_gaps)
+        return messages
+
+    async def _search(self, job: Job, search: Search) -> list[Message]:
+        """Continue the search for a bad message. Return the messages that are left."""
+        policy = job.partition.subscription.policy
+        while part := search.part:
+            if not _may_call(job):
+                return in_order([part, *search.other_parts])
+            try:
+                left = await self._attempt(job, part)
+            except AttemptFailed as failed:
+                restored(part)
+                if policy.is_final(policy.retries, failed.error) or not policy.allows_halving(failed.error):
+                    parts = await self._end_search(job, search, [part])
+                    await self._fail_part(job, parts, part, failed)
+                    return parts.end_round()
+                if len(part) == 1:
+                    await self._fail(job, part, failed.error)
+                search.failed(reason(failed.error))
+                continue
+            if left:  # it has a due time or a dead letter of its own now, which only `Parts` can handle
+                return (await self._end_search(job, search, _parts_around_letters(job.partition, left))).end_round()
+            search.succeeded()
+        return (await self._end_search(job, search, [])).end_round()
+
+    async def _end_search(self, job: Job, search: Search, current: Sequence[Part]) -> Parts:
+        """Plan the last attempt of the parts that are left. Only the `current` ones stay in this attempt."""
+        partition, attempt = job.partition, job.partition.subscription.policy.retries
+        if left := in_order(part for part in search.other_parts if _attempt_of(partition, part) == attempt):
+            text = "halving has left %d messages of %s; attempt %d starts in %.1f s: %s"
+            log.warning(text, len(left), names(left), attempt + 1, search.delay, search.reason)
+            await self._retry(partition, left, attempt, search.delay)
+        return self._split(job, [*current, *search.other_parts], search.spare_calls)
+
+    async def _in_parts(self, job: Job, parts: Parts) -> list[Message]:
+        """Run each part of a batch that is due. Return the messages that are left."""
+        while (part := parts.next_part()) and _may_call(job):
+            try:
+                left = await self._attempt(job, part)
+            except AttemptFailed as failed:
+                await self._fail_part(job, parts, restored(part), failed)
+            else:
+                parts.ended(_parts_around_letters(job.partition, left))
+        return parts.end_round()
+
+    async def _fail_part(self, job: Job, parts: Parts, part: Part, failed: AttemptFailed) -> None:
+        """Halve the part that has failed, or else end its attempt."""
+        partition, policy, error = job.partition, job.partition.subscription.policy, failed.error
+        if len(part) > 1 and (policy.allows_halving(error) or policy.is_final(_attempt_of(partition, part), error)):
+            _continue_attempt(partition, part)
+            parts.halve()
+        else:
+            parts.ended(_parts_around_letters(partition, await self._fail(job, part, error)))
+        if isinstance(
+            failed, JobLost
+        ):  # in a part, one message that enters a block would make dead letters of the rest
+            parts.stop_halving()
 
     async def _attempt(self, job: Job, messages: list[Message]) -> list[Message]:
-        """Run the handler once, if it is due. Return the messages that are neither processed nor dead-lettered."""
+        """Run the handler once, if it is due. Return the messages that are neither processed nor dead-lettered.
+
+        Raises `AttemptFailed`.
+        """
         partition, attempts = job.partition, self._crashes.attempts
         offsets = [message.offset for message in messages] if len(messages) > 1 else [messages[0].offset]
         pending = partition.pending.get(offsets[0], FIRST_ATTEMPT)
@@ -193,8 +272,6 @@ class Processor:
         except LeaseLost:
             await self._store.save(Progress(), partition.held)  # raises it again if the partition's lease is lost
             return restored(messages)  # only the lease on an id is lost: another worker has a copy of the message
-        except AttemptFailed as failed:
-            return await self._fail(job, restored(messages), pending.attempt, failed.error)
         except PartlyCommitted as committed:
             return await self._give_up_refused(job, restored(messages), pending.attempt, committed)
         except Unfit as unfit:
@@ -222,47 +299,47 @@ class Processor:
                 partition.pending[message.offset] = Pending(letter=letter)
                 if not await self._write_dead_letter(job, message, saved=True):
                     continue
-                job.together = False  # its letter waits, and the handler must not get it
             left.append(message)
         return left
 
-    async def _fail(self, job: Job, messages: list[Message], attempt: int, error: BaseException) -> list[Message]:
+    async def _fail(self, job: Job, messages: list[Message], error: BaseException) -> list[Message]:
         """Plan the next attempt of failed messages, and return them. If there is none, write the dead letter."""
         partition = job.partition
         subscription = partition.subscription
+        attempt = _attempt_of(partition, messages)
         if subscription.breaker and subscription.policy.waits_on(error):
-            delay = subscription.breaker.failed(job, reason(error), trace_of_handler(error))
-            due = asyncio.get_running_loop().time() + min(delay, self._times.seconds_left(subscription, messages))
+            backoff = subscription.breaker.failed(job, reason(error), trace_of_handler(error))
+            due = asyncio.get_running_loop().time() + min(backoff, self._times.seconds_left(subscription, messages))
             partition.pending |= {message.offset: Pending(attempt, due, is_blocked=True) for message in messages}
             return messages
-        chance = random.random()  # noqa: S311  # jitter
-        following = partition.subscription.policy.next_attempt(attempt, error, len(messages), chance)
+        delay = subscription.policy.delay_after(attempt, error, random.random())  # noqa: S311  # jitter
         what, why, trace = names(messages), reason(error), trace_of_handler(error)
-        if following is None:
+        if delay is None:
             log.error("%s is a dead letter after attempt %d: %s", what, attempt, why, exc_info=trace)
             (message,) = messages
             self._flood_advice.note(subscription.topic, error)
             letter = DeadLetter(partition.subscription.dead_letter, attempt, why)
             partition.pending[message.offset] = Pending(letter=letter)
             return await self._write_dead_letter(job, message)
+        log.warning("%s failed; attempt %d starts in %.1f s: %s", what, attempt + 1, delay, why, exc_info=trace)
+        await self._retry(partition, messages, attempt, delay, is_asked=isinstance(error, Retry) and bool(error.after))
+        return messages
+
+    async def _retry(
+        self, partition: Assigned, messages: list[Message], attempt: int, delay: float, *, is_asked: bool = False
+    ) -> None:
+        """Count this attempt as failed, and let the next one begin after `delay`."""
         self._counters.retries += len(messages)
-        log.warning(
-            "%s failed; attempt %d starts in %.1f s: %s", what, attempt + 1, following.delay, why, exc_info=trace
-        )
-        job.together = job.together and following.together
         offsets = [message.offset for message in messages]
-        due = asyncio.get_running_loop().time() + following.delay
+        due = asyncio.get_running_loop().time() + delay
         partition.pending |= dict.fromkeys(offsets, Pending(attempt + 1, due))
         partition.unsaved.attempts |= dict.fromkeys(offsets, attempt)
-        if following.delay:  # without the time, each new owner of the partition would use up a retry at once
-            notes = dict.fromkeys(offsets, Note(due=time.time() + following.delay))
-            if (
-                isinstance(error, Retry) and error.after
-            ):  # not even a crash may shorten the time that a handler asks for
+        if delay:  # without the time, each new owner of the partition would use up a retry at once
+            notes = dict.fromkeys(offsets, Note(due=time.time() + delay))
+            if is_asked:  # not even a crash may shorten the time that a handler asks for
                 await self._crashes.save(partition, notes)
             else:
                 partition.unsaved.notes |= notes
-        return messages
 
     async def _give_up_refused(
         self, job: Job, messages: list[Message], attempt: int, committed: PartlyCommitted
@@ -280,7 +357,6 @@ class Processor:
         await self._store.save(progress, partition.held)
         partition.finish_messages([message.offset for message in messages if message not in failed])
         self._counters.finished += len(ran) - len(failed)
-        job.together = False
         left = []
         for message in failed:
             log.error("%s is a dead letter after attempt %d: %s", names([message]), attempt, letter.reason)
@@ -363,6 +439,33 @@ class Processor:
             self._history.note("dead-letter", [str(partition), message.offset])
         partition.finish_messages([message.offset])
         return []
+
+
+def _attempt_of(partition: Assigned, messages: Sequence[Message]) -> int:
+    return partition.pending.get(messages[0].offset, FIRST_ATTEMPT).attempt
+
+
+def _continue_attempt(partition: Assigned, messages: Sequence[Message]) -> None:
+    """The halves of these messages are due at once, and have the same attempt."""
+    pending = Pending(_attempt_of(partition, messages))
+    partition.pending |= {message.offset: pending for message in messages}
+
+
+def _parts_around_letters(partition: Assigned, messages: Sequence[Message]) -> list[Part]:
+    """Give each dead letter that waits for Kafka a part of its own, because the handler must not get it."""
+
+    def offset_of_letter(message: Message) -> int | None:
+        return message.offset if partition.pending.get(message.offset, FIRST_ATTEMPT).letter else None
+
+    return [list(part) for _, part in groupby(messages, offset_of_letter)]
+
+
+def _may_call(job: Job) -> bool:
+    """Whether `rate=` lets a job call the handler for another part now. Raises `Revoked`."""
+    if job.partition.revoked:
+        raise Revoked
+    rate_limit = job.partition.subscription.rate_limit
+    return rate_limit is None or rate_limit.has_reservation(job)
 
 
 def _give_back_rate(job: Job) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 import attrs
 
 from tautolog.worker.errors import Reject, Retry, all_of, is_instance
@@ -15,26 +13,15 @@ ENDED_PROCESS = (
 )
 
 
-class NextAttempt(NamedTuple):
-    """The next attempt: its delay in seconds, and whether the handler gets the batch as a whole."""
-
-    delay: float
-    together: bool = True
-
-
 @attrs.frozen
 class RetryPolicy:
     """Exponential backoff with jitter, up to a number of retries.
 
-    One message can make a whole batch fail. So the last attempt processes the messages of a batch one by one, and only those that fail
-    are dead-lettered. After `Reject`, and without retries, this happens in the next attempt.
+    One message can make a whole batch fail, so a batch is halved (`halving.py`) before any of it is dead-lettered.
 
     >>> policy = RetryPolicy(retries=2, first_delay=1.0, longest_delay=60.0)
-    >>> for attempt in (1, 2, 3):
-    ...     print(policy.next_attempt(attempt, ValueError(), messages=500, chance=1.0))
-    NextAttempt(delay=1.0, together=True)
-    NextAttempt(delay=2.0, together=False)
-    NextAttempt(delay=0.0, together=False)
+    >>> [policy.delay_after(attempt, ValueError(), chance=1.0) for attempt in (1, 2, 3)]
+    [1.0, 2.0, None]
     """
 
     retries: int = 5
@@ -50,17 +37,28 @@ class RetryPolicy:
         """The delay after this number of failed attempts."""
         return min(self.longest_delay, self.first_delay * 2.0 ** min(failures - 1, 100)) * (1 + chance) / 2
 
-    def next_attempt(self, attempt: int, error: BaseException, messages: int, chance: float) -> NextAttempt | None:
-        """Return the delay after the failed attempt number `attempt`, or None for the dead-letter topic.
+    def is_final(self, attempt: int, error: BaseException) -> bool:
+        """Whether no attempt follows this failure. A single message becomes a dead letter, and a batch is halved."""
+        return (attempt > self.retries or isinstance(error, Reject)) and not self.waits_on(error)
+
+    def allows_halving(self, error: BaseException) -> bool:
+        """Whether a batch may be halved before its failure is final. Not if the handler has named an outage."""
+        return not self.waits_on(error) and not (isinstance(error, Retry) and error.after)
+
+    def begins_search(self, attempt: int, error: BaseException) -> bool:
+        """Whether a batch is searched for a bad message after this failure. Its first retry always gets all of it."""
+        return 2 <= attempt == self.retries and self.allows_halving(error)
+
+    def delay_after(self, attempt: int, error: BaseException, chance: float) -> float | None:
+        """Return the delay after the failed attempt number `attempt`, or None if the failure is final.
 
         `chance` is a random number from 0 to 1. It shortens the delay by up to half, so that messages that failed at the same time
         are not retried at the same time.
         """
-        if attempt > self.retries or isinstance(error, Reject):
-            return NextAttempt(0.0, together=False) if messages > 1 else None
+        if self.is_final(attempt, error):
+            return None
         asked = error.after if isinstance(error, Retry) else None
-        delay = self.backoff(attempt, chance) if asked is None else asked
-        return NextAttempt(delay, together=attempt < self.retries)
+        return self.backoff(attempt, chance) if asked is None else asked
 
 
 @attrs.frozen

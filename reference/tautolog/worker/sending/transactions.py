@@ -45,7 +45,7 @@ from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.pauses import FIRST_DELAY, LONGEST_DELAY, Pause, PauseChecks
 from tautolog.worker.handling.dead_letters import one_line
 from tautolog.worker.message import Record
-from tautolog.worker.store import DeadLetter, Form, Progress
+from tautolog.worker.store import DeadLetter, Form, Note, Progress
 from tautolog.worker.store.retrying import RetryingStore
 
 log = logging.getLogger("tautolog.worker")
@@ -399,8 +399,11 @@ async def _refusal(producer: AIOKafkaProducer, record: Record) -> KafkaError | N
 
 
 def _after_refusal(partition: Assigned, offset: int, record: Record, error: KafkaError) -> Progress:
-    if len(record.batch) > 1:  # messages with a failed attempt are resumed one by one
-        return Progress(attempts={partition.log: dict.fromkeys(record.batch, 1)})
+    if len(record.batch) > 1:  # messages with a failed attempt and no due time are resumed one by one
+        return Progress(
+            attempts={partition.log: dict.fromkeys(record.batch, 1)},
+            notes={partition.log: dict.fromkeys(record.batch, Note())},
+        )
     place = f"{partition} offset {offset}"
     if record.letter:
         log.warning("the dead letter of %s was shortened: %s", place, describe(error))

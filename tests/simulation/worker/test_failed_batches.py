@@ -1,0 +1,92 @@
+"""A batch with a bad message, in a worker that has a rate, is restarted, or commits transactions."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from aiokafka import AIOKafkaConsumer
+
+from support.unruly.scenario import BROKER
+from support.workers import running
+from tautolog.testing import simulated
+from tautolog.worker import Reject, Retry, Worker
+
+pytestmark = pytest.mark.slow
+calm = simulated(seeds=1, faults=())
+TOPICS = {"events": 1, "events.dead": 1, "copies": 1}
+
+
+async def filled(world, keys):
+    """A cluster with a message for each key. The value is the offset."""
+    cluster = await world.kafka(1, TOPICS, BROKER)
+    sender = Worker("sender", bootstrap=cluster.bootstrap, store="memory:")
+    await asyncio.gather(*(sender.send("events", offset, key=key) for offset, key in enumerate(keys)))
+    return cluster.bootstrap
+
+
+@pytest.mark.parametrize(("error", "whole_calls"), [(Reject, 1), (OSError, 2)])
+@calm
+async def test_bad_message_takes_few_calls_from_the_rate(world, error, whole_calls):
+    worker = Worker("crm", bootstrap=await filled(world, [None] * 1000), store="memory:")
+    calls, handled = [], []
+
+    @worker.on("events", batch=500, rate=2, retries=2)
+    async def upload(events):
+        calls.append(world.now)
+        if any(event.data == 300 for event in events):
+            raise error
+        handled.extend(event.data for event in events)
+
+    async with running(worker):
+        await world.until(lambda: len(handled) == 999)
+    assert sorted(handled) == [offset for offset in range(1000) if offset != 300]
+    assert len(calls) <= whole_calls + 20
+    assert all(later - earlier > 0.99 for earlier, later in zip(calls, calls[2:], strict=False))
+
+
+@calm
+async def test_next_owner_retries_a_failed_batch_as_a_whole(world, tmp_path):
+    bootstrap, calls = await filled(world, [None] * 40), []
+
+    async def upload(events):
+        calls.append((events[0].attempt, len(events)))
+        if len(calls) == 1:
+            raise Retry(after=20)
+
+    for count in (1, 3):
+        worker = Worker("crm", bootstrap=bootstrap, store=f"sqlite:///{tmp_path}/worker.sqlite")
+        worker.on("events", batch=30)(upload)
+        async with running(worker):
+            await world.until(lambda count=count: len(calls) >= count)
+    assert calls == [(1, 30), (2, 30), (1, 10)]
+
+
+@calm
+async def test_stop_between_two_parts_neither_loses_nor_repeats_a_transactional_record(world):
+    """Offset 5 waits for offset 0, and then for its own retry. A part with 4 and 6 would lie across the commit."""
+    bootstrap = await filled(world, ["a", None, None, None, None, "a", None, None])
+    calls = []
+
+    async def copy(events):
+        offsets = [event.data for event in events]
+        calls.append(offsets)
+        if len(offsets) == 8:
+            raise Reject
+        if offsets[0] == 0 and events[0].attempt == 1:
+            raise Retry(after=1)
+        if 5 in offsets and events[0].attempt == 1:
+            raise Retry(after=20)
+        for offset in offsets:
+            events[0].transaction.send("copies", offset)
+
+    for runs_of_five in (2, 3):
+        worker = Worker("crm", bootstrap=bootstrap, store="memory:", guarantee="transactional")
+        worker.on("events", batch=8)(copy)
+        async with running(worker):
+            await world.until(lambda runs=runs_of_five: sum(5 in offsets for offsets in calls) >= runs)
+            await asyncio.sleep(1 if runs_of_five == 2 else 30)
+    settings = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
+    async with AIOKafkaConsumer("copies", bootstrap_servers=bootstrap, **settings) as consumer:
+        (copies,) = (await consumer.getmany(timeout_ms=2000)).values()
+    assert sorted(int(record.value) for record in copies) == list(range(8))
