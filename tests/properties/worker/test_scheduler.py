@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
+import random
+from collections import Counter, deque
 from itertools import groupby
 from types import SimpleNamespace
 
@@ -13,9 +14,10 @@ import pytest
 from support.draws import drawn
 from support.sizes import size
 from tautolog.worker.handling import limits
+from tautolog.worker.handling.keys import KeyOrder
 from tautolog.worker.handling.limits import ConcurrencyLimit, RateLimit
 from tautolog.worker.handling.scheduler import Scheduler
-from tautolog.worker.handling.waiting import TURN_SECONDS, WaitingJobs
+from tautolog.worker.handling.waiting import CYCLE, TURN_SECONDS, WaitingJobs
 
 
 @attrs.define(eq=False)
@@ -156,18 +158,63 @@ def test_quick_jobs_of_a_partition_share_its_turn():
 
 
 @drawn(size(50, 1000))
-def test_first_attempts_of_a_partition_start_with_the_lowest_offset(draws):
+def test_three_of_four_first_attempts_have_the_lowest_offset(draws):
     jobs, partition = WaitingJobs(1, lambda: 0.0), Partition(Topic("orders"))
-    unused, waiting = list(range(40)), set()
+    unused, waiting, starts, out_of_order = list(range(40)), set(), 0, 0
     while unused or waiting:
         if unused and (not waiting or draws.below(3)):
             offset = unused.pop(draws.below(min(len(unused), 4)))
             waiting.add(offset)
             jobs.append(Job(partition, offset=offset))
         else:
-            assert jobs.popleft().offset == min(waiting)
-            waiting.remove(min(waiting))
+            offset = jobs.popleft().offset
+            starts += 1
+            out_of_order += offset != min(waiting)
+            assert out_of_order <= starts / 4
+            waiting.remove(offset)
         assert jobs.has_next == bool(waiting)
+
+
+def offsets_by_start(keys, tasks):
+    """Run a backlog with these keys. Each job takes the same time."""
+    jobs, order, partition = WaitingJobs(tasks, lambda: 0.0), KeyOrder(), Partition(Topic("orders"))
+    for offset, key in enumerate(keys):
+        if order.start(key, job := Job(partition, offset=offset)):
+            jobs.append(job)
+    running, offsets = deque(), []
+    while running or jobs.has_next:
+        if jobs.has_next and len(running) < tasks:
+            running.append(jobs.popleft().offset)
+            offsets.append(running[-1])
+        elif next_job := order.finish(keys[running.popleft()]):
+            jobs.append(next_job)
+    assert sorted(offsets) == list(range(len(keys)))
+    return offsets
+
+
+@pytest.mark.parametrize(("busy_keys", "tasks"), [(2, 1), (2, 2), (20, 16), (200, 16)])
+@pytest.mark.parametrize("backlog", [1000, 4000])
+def test_wait_of_a_small_tenant_does_not_grow_with_the_backlogs_of_large_ones(busy_keys, tasks, backlog):
+    offsets = offsets_by_start([offset % busy_keys for offset in range(backlog)] + ["small"] * 3 + ["smaller"], tasks)
+    first, second, third, other = (offsets.index(backlog + number) for number in range(4))
+    assert first <= 2 * busy_keys + CYCLE  # each busy key is new at first
+    assert other - first <= CYCLE
+    assert max(second - first, third - second) <= 2 * busy_keys + 2 * CYCLE
+
+
+@pytest.mark.parametrize(
+    ("keys", "min_share"),
+    [
+        ([random.Random(offset).randrange(1300) for offset in range(4000)], 0.8),
+        ([random.Random(offset).randrange(100) for offset in range(4000)], 0.8),
+        ([offset % 20 for offset in range(2000)] + list(range(20, 2020)), 0.8),
+    ],
+    ids=["three for each key", "forty for each key", "new keys behind busy ones"],
+)
+def test_commit_follows_the_started_jobs(keys, min_share):
+    offsets = offsets_by_start(keys, 16)
+    for starts in range(500, len(keys), 500):
+        assert min(offsets[starts:]) >= min_share * starts
 
 
 def test_retries_that_have_waited_for_kafka_pause_for_no_longer_than_they_took():

@@ -112,6 +112,25 @@ async def test_transactional_worker_writes_its_records_during_a_backlog_with_rep
     assert 0.9 * len(handled) <= len(invoices) < 600
 
 
+@calm
+async def test_new_key_waits_for_few_starts_of_twenty_busy_keys(world):
+    worker = await worker_with(world, {"jobs": 1}, stop_seconds=0)
+    keys = []
+
+    @worker.on("jobs")
+    async def run(job):
+        keys.append(job.key)
+        await asyncio.sleep(0.1)
+
+    await asyncio.gather(*(worker.send("jobs", number, key=str(number % 20)) for number in range(1000)))
+    async with running(worker):
+        await world.until(lambda: len(keys) >= 100)
+        await worker.send("jobs", 0, key="small")
+        before = len(keys)
+        await world.until(lambda: b"small" in keys)
+    assert keys.index(b"small") - before <= 32
+
+
 @pytest.mark.parametrize("rate", [None, 1])
 @calm
 async def test_batch_takes_the_messages_that_have_arrived_while_it_waited(world, rate):

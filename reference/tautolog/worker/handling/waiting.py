@@ -4,6 +4,10 @@ In the order of arrival, a retry or the next job of a key would wait for everyth
 commit of its partition, and with "transactional" all records that later messages have sent. Therefore each partition
 has two queues: its first attempts, with the lowest offset first, and its due retries, in the order of their arrival.
 
+The next message of a busy key always has a lower offset than that of a new key. So that a small tenant does not wait
+for the backlogs of large ones, two of `CYCLE` first attempts ignore the offsets: one goes to the first new key, and
+one to the key that has waited longest for a further start.
+
 All queues take turns, because messages that fail again and again have the lowest offsets, and would starve the others.
 
 Equal turns are not enough if retries are slow, as they are when they run into a timeout: they would soon occupy all
@@ -13,7 +17,7 @@ tasks. So the retries also pause for as long as they have used the tasks, but on
 from __future__ import annotations
 
 import math
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from heapq import heappop, heappush
 
@@ -22,23 +26,46 @@ from tautolog.worker.group.assigned import Assigned, Job
 TURN_SECONDS = 0.02
 """A queue keeps its turn for this time. With one job in a turn, a quick handler would advance all its partitions
 between two saves, and each of them may cost a transaction."""
+CYCLE = 8
+"""A shorter cycle would slow down the commits more: with "transactional", a stop discards the work that is ahead."""
 
 
 class _Queue:
     """The first attempts or the retries of a partition.
 
-    Most first attempts arrive in the order of their offsets. A heap for all would slow down quick handlers, so
-    `late` has only those that arrive after a higher offset. `in_order` has the others, up to `highest`, or the retries.
+    Most first attempts arrive in the order of their offsets, as those of new keys always do. `in_order` has these, up
+    to `highest`, or else the retries. A heap for all would slow down quick handlers, so only the jobs that arrive after
+    a higher offset are in one. `late` has them by offset, in the order of their arrival.
     """
 
-    __slots__ = ("has_retries", "highest", "in_order", "late", "partition")
+    __slots__ = ("_late_offsets", "_starts", "has_retries", "highest", "in_order", "late", "partition")
 
     def __init__(self, partition: Assigned, *, has_retries: bool) -> None:
         self.partition = partition
         self.has_retries = has_retries
         self.in_order: deque[Job] = deque()
         self.highest = -1
-        self.late: list[tuple[int, Job]] = []
+        self.late: OrderedDict[int, Job] = OrderedDict()
+        self._late_offsets: list[int] = []  # a heap; only its first offset is sure to be in `late`
+        self._starts = 0
+
+    def add_late(self, offset: int, job: Job) -> None:
+        self.late[offset] = job
+        heappush(self._late_offsets, offset)
+
+    def take_beside_late(self) -> Job:
+        """Take the job that starts next. `late` must not be empty."""
+        in_order, late, offsets = self.in_order, self.late, self._late_offsets
+        self._starts = (self._starts + 1) % CYCLE
+        if self._starts == 0:
+            _, job = late.popitem(last=False)
+        elif in_order and (self._starts == CYCLE // 2 or in_order[0].messages[0].offset < offsets[0]):
+            return in_order.popleft()
+        else:
+            job = late.pop(offsets[0])
+        while offsets and offsets[0] not in late:
+            heappop(offsets)
+        return job
 
 
 class WaitingJobs:
@@ -74,7 +101,7 @@ class WaitingJobs:
                 queue.highest = offset
                 queue.in_order.append(job)
             else:
-                heappush(queue.late, (offset, job))
+                queue.add_late(offset, job)
         if not self._count:
             self.has_next = True
             self._pause_ends = -math.inf  # no job has waited for the earlier retries
@@ -86,11 +113,7 @@ class WaitingJobs:
         queue = self._current
         if queue is None or now >= self._turn_ends or not (queue.in_order or queue.late):
             queue = self._begin_turn(now)
-        late, in_order = queue.late, queue.in_order
-        if late and (not in_order or late[0][0] < in_order[0].messages[0].offset):
-            _, job = heappop(late)
-        else:
-            job = in_order.popleft()
+        job = queue.take_beside_late() if queue.late else queue.in_order.popleft()
         # A job that waits for Kafka gives up its task. If all of them counted, the pause would far outlast an outage.
         if queue.has_retries and len(self._running_retries) < self._tasks:
             self._running_retries[job] = now
