@@ -4,6 +4,9 @@ The messages have 100 bytes and 1,000 different keys, in 4 partitions. One proce
 commits everything. The table has messages per second of real time and of CPU time. Other programs on the machine
 influence the CPU time less.
 
+The row `guide` has the handler of "Write a worker", with a lifespan, a timeout, and JSON that pydantic validates.
+It sends no record.
+
 The rows with PostgreSQL use a server of their own on this machine, which syncs each commit. With "inbox", the handler inserts one row
 for each message. The CPU time is that of the worker alone. The row with ids reads a second topic, whose messages have the header
 `tautolog.id`, as those of `worker.send` do. The row of the outbox measures a worker that finds all records in its outbox.
@@ -32,8 +35,8 @@ import math
 import random
 import tempfile
 import time
-from collections.abc import Callable, Coroutine, Iterable
-from contextlib import ExitStack
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from importlib.util import find_spec
 from typing import Any
@@ -42,11 +45,12 @@ import attrs
 import psycopg
 import redis.asyncio
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+from pydantic import BaseModel
 
 from benchmarks.framework import CommandLine, Row, Table, positive, profile, scratch
 from support.servers import postgresql_server
 from tautolog.local.served import Served
-from tautolog.worker import Reject, Retry, Worker
+from tautolog.worker import Message, Reject, Retry, Worker
 from tautolog.worker.routes.copying import COLLECT_AFTER, worker_for
 from tautolog.worker.routes.file import parse
 from tautolog.worker.store import open_store
@@ -55,6 +59,7 @@ PARTITIONS, KEYS, ID_BYTES = 4, 1000, 36
 TENTH, WITH_IDS, WITH_COPIES = "bench-tenth", "bench-ids", "bench-duplicates"
 """Single handlers with the inbox or with `id=` get a tenth of the messages. In topics of their own, they pay for fetching no others."""
 EFFECTS, INSERT = "CREATE TABLE effects (key bytea, value bytea)", "INSERT INTO effects VALUES (%s, %s)"
+ORDER = b'{"item": "tea", "count": 5, "note": "%s"}' % (b"x" * 61)
 Speed = tuple[float, float]
 """Messages a second of real time, and of processor time."""
 
@@ -113,6 +118,32 @@ def ours(store: str, batch: int | None = None) -> Callable[..., Coroutine[Any, A
             return watch.speed()
 
     return measure
+
+
+class Order(BaseModel):
+    item: str
+    count: int
+
+
+@asynccontextmanager
+async def lifespan(_: Worker) -> AsyncIterator[dict[str, Any]]:
+    yield {"prices": {"tea": 4}}
+
+
+async def as_in_guide(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
+    """Measure a worker with the settings of the guide "Write a worker"."""
+    with tempfile.TemporaryDirectory() as folder:
+        worker = Worker(group, bootstrap=bootstrap, store=f"sqlite:///{folder}/worker.sqlite", lifespan=lifespan)
+        watch = Watch(messages)
+
+        @worker.on(topic, retries=5, timeout=30)
+        async def bill(order: Message[Order]) -> None:
+            assert order.data.item in order.state.prices
+            if watch.count(1):
+                worker.stop()
+
+        await worker.run(lambda _: None)
+        return watch.speed()
 
 
 def id_of(number: int) -> int:
@@ -433,6 +464,7 @@ def rows(redis: str | None, postgresql: postgresql_server.PostgresqlServer | Non
     for name, url in stores.items():
         found.append(Row({f"single-{name.lower()}": f"single handler, {name}"}, partial(run, ours(url))))
         found.append(Row({f"batches-{name.lower()}": f"batches of 500, {name}"}, partial(run, ours(url, 500))))
+    found.append(Row({"guide": "handler of the guide, SQLite"}, partial(run, as_in_guide)))
     urls: dict[str, Callable[[], str]] = {name: partial(str, url) for name, url in stores.items()}
     if postgresql:
         urls["PostgreSQL"] = lambda: postgresql.schema().url
@@ -488,7 +520,7 @@ def fill(bootstrap: str, messages: int) -> None:
         create(bootstrap, name, PARTITIONS)
     producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 20, "queue.buffering.max.messages": messages})
     for number in range(messages):
-        producer.produce("bench", b"x" * 100, b"%d" % (number % KEYS))
+        producer.produce("bench", ORDER, b"%d" % (number % KEYS))
     producer.flush()
     for number in range(messages // 10):
         producer.produce(TENTH, b"x" * 100, b"%d" % (number % KEYS))

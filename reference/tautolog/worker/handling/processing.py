@@ -49,6 +49,7 @@ log = logging.getLogger("tautolog.worker")
 
 OWN_MODULES = ("tautolog.worker.", "concurrent.futures.")
 CHECKED_HEADERS = frozenset((ID_HEADER, DELIVER_AT, EXPIRES_AT))
+IN_OUTER_STEPS = "its decoder, or a free process"
 CLOCK_SECONDS = 0.002
 """A timer may end this much too early."""
 FIRST_DELAY, LONGEST_DELAY = 0.5, 30.0
@@ -260,13 +261,13 @@ class Processor:
                 raise Revoked
             attempts.running += 1
             try:
-                plain = self._plain and partition.token is None and not partition.subscription.outer
-                if plain and not _needs_checks(partition, messages):
-                    if records := await self._effects.call(job, messages):
-                        await self._effects.deliver(job, records, messages)
-                    self._counters.finished += len(messages)
-                else:
+                if not self._plain or partition.token is not None or _needs_checks(partition, messages):
                     await self._handle(job, messages, 1)
+                elif outer := partition.subscription.outer:
+                    job.runner.waits_for = IN_OUTER_STEPS
+                    await through(outer, messages, partial(self._call_plain, job, messages))
+                else:
+                    await self._call_plain(job, messages)
             finally:
                 attempts.running -= 1
         except LeaseLost:
@@ -282,6 +283,12 @@ class Processor:
             return restored(messages)
         partition.offsets.finish(offsets)
         return []
+
+    async def _call_plain(self, job: Job, messages: list[Message]) -> None:
+        """The shortcut for a first attempt without an id, a time, a token or a transaction."""
+        if records := await self._effects.call(job, messages):
+            await self._effects.deliver(job, records, messages)
+        self._counters.finished += len(messages)
 
     async def _leave_out(
         self, job: Job, messages: list[Message], attempt: int, reasons: Mapping[Message, str]
@@ -377,7 +384,7 @@ class Processor:
             message.token = partition.token
         self._times.check(partition.subscription, messages)
         while True:  # a repeat includes the outer steps, because the handler may have changed the decoded value
-            job.runner.waits_for = "its decoder, or a free process"
+            job.runner.waits_for = IN_OUTER_STEPS
             try:
                 return await through(
                     partition.subscription.outer, messages, partial(self._call_unfinished, job, messages)

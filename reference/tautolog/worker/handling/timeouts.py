@@ -21,6 +21,7 @@ class Limit:
         self.expired = False
         self._seconds = seconds
         self._transaction = transaction
+        self._cancelled: tuple[asyncio.Task[object], ...] = ()  # a middleware may run the handler in several tasks
 
     def error(self) -> TimeoutError:
         """The error of an attempt whose time is over."""
@@ -28,27 +29,33 @@ class Limit:
 
     async def __call__(self, _messages: list[Message], proceed: Proceed) -> None:
         """Run the handler until the time is over."""
-        cause = None
+        if self.expired:  # a middleware may try again, but the transaction is gone
+            raise self.error()
+        task = asyncio.current_task()
+        assert task is not None
+        # `asyncio.timeout` cannot revoke the transaction, and beside a timer for that it would double this step's cost.
+        earlier_cancellations = task.cancelling()
+        timer = task.get_loop().call_later(self._seconds, self._expire, task)
         try:
-            if not self.expired:  # a middleware may try again, but the transaction is gone
-                await self._run(proceed)
+            await proceed()
+        except asyncio.CancelledError as cancelled:
+            if task in self._cancelled and task.cancelling() <= earlier_cancellations + 1:
+                raise self.error() from cancelled  # it shows where the handler waited
+            raise
         except Exception as error:
-            if not self.expired:
-                raise
-            cause = error.__cause__ if isinstance(error, TimeoutError) else error  # it shows where the handler waited
+            if self.expired:
+                raise self.error() from error
+            raise
+        finally:
+            timer.cancel()
+            if task in self._cancelled:
+                task.uncancel()
         if self.expired:
-            raise self.error() from cause
+            raise self.error()
 
-    async def _run(self, proceed: Proceed) -> None:
-        async with asyncio.timeout(None) as cancelling:
-            timer = asyncio.get_running_loop().call_later(self._seconds, self._expire, cancelling)
-            try:
-                await proceed()
-            finally:
-                timer.cancel()
-
-    def _expire(self, cancelling: asyncio.Timeout) -> None:
+    def _expire(self, task: asyncio.Task[object]) -> None:
         self.expired = True
         if self._transaction is not None:
             self._transaction.revoke()
-        cancelling.reschedule(0)
+        self._cancelled += (task,)
+        task.cancel()
