@@ -23,7 +23,7 @@ TABLES = {  # the arguments, and the number of lines
     "benchmarks.simulator": ("--seconds 5 --seeds 1", 4),
     "benchmarks.simulators": ("--seconds 5 --seeds 1", 2),
     "benchmarks.wire": ("--seconds 0.0001", 18),
-    "benchmarks.worker": ("--messages 200 --only aiokafka SQLite routed copies-aiokafka live keys", 10),
+    "benchmarks.worker": ("--messages 200 --only aiokafka SQLite routed copies-aiokafka live keys", 11),
 }
 GATES = {  # they have goals and an exit code instead of a table of rounds
     "benchmarks.bugs": ("known KIP_106_CLEAN_ELECTION --seconds 0.1", "of 1 bugs found"),
