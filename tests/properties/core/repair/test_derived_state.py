@@ -156,9 +156,8 @@ class Operator:
                 disk.remove(path)
             disk.sync_all()
             ends = zip(segments, [*offsets_of(segments[1:], LOG), len(self.world.written)], strict=False)
-            gone_to = max(
-                [self.world.start_offset, *(end for name, end in ends if name in chosen or not size_of(name))]
-            )
+            starts = [self.world.start_offset, *offsets_of(segments[:1], LOG)]  # a tiered log may begin later
+            gone_to = max([*starts, *(end for name, end in ends if name in chosen or not size_of(name))])
             self.world.has_lost_snapshots |= max(offsets_of(disk.list(self.folder), SNAPSHOT), default=0) < gone_to
             # A log that has lost its end cannot use its last snapshot to bridge a gap.
             self.world.has_lost_snapshots |= not any(map(size_of, segments[-1:])) and not all(
