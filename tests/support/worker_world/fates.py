@@ -153,7 +153,8 @@ def _with(plan: Plan, headers: Headers) -> Plan:
 def next_attempts(attempt: int, messages: int, *, is_final: bool, is_asked: bool) -> tuple[int, ...]:
     """The numbers that a message's next run can have after a failed run with so many messages.
 
-    The halves of a batch keep its number. `is_final` means `Reject` or the last attempt, and `is_asked` a `Retry` with a time.
+    The halves of a batch keep its number. `is_final` means `Reject` or the last attempt, and `is_asked` a `Retry`
+    with a time.
     """
     if messages > 1 and is_final:
         return (attempt,)

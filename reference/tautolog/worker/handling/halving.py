@@ -1,4 +1,4 @@
-"""Finds the bad messages of a failed batch by halving it. The calls of its *parts* belong to the attempt that has failed.
+"""Finds the bad messages of a failed batch by halving it. Its *parts* run in the attempt that has failed.
 
 There are two ways, and `RetryPolicy` says when each begins:
 

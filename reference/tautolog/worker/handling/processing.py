@@ -231,9 +231,8 @@ class Processor:
             parts.halve()
         else:
             parts.ended(_parts_around_letters(partition, await self._fail(job, part, error)))
-        if isinstance(
-            failed, JobLost
-        ):  # in a part, one message that enters a block would make dead letters of the rest
+        # In a part, a block that stands for all its messages would make dead letters of all but one.
+        if isinstance(failed, JobLost):
             parts.stop_halving()
 
     async def _attempt(self, job: Job, messages: list[Message]) -> list[Message]:
