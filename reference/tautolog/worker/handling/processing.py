@@ -265,8 +265,10 @@ class Processor:
                 elif outer := partition.subscription.outer:
                     job.runner.waits_for = IN_OUTER_STEPS
                     await through(outer, messages, partial(self._call_plain, job, messages))
-                else:
-                    await self._call_plain(job, messages)
+                else:  # as `_call_plain`, whose call would cost an empty handler 2% more
+                    if records := await self._effects.call(job, messages):
+                        await self._effects.deliver(job, records, messages)
+                    self._counters.finished += len(messages)
             finally:
                 attempts.running -= 1
         except LeaseLost:

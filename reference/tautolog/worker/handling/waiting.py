@@ -38,7 +38,7 @@ class _Queue:
     a higher offset are in one. `late` has them by offset, in the order of their arrival.
     """
 
-    __slots__ = ("_late_offsets", "_starts", "has_retries", "highest", "in_order", "late", "partition")
+    __slots__ = ("_starts", "has_retries", "highest", "in_order", "late", "late_offsets", "partition")
 
     def __init__(self, partition: Assigned, *, has_retries: bool) -> None:
         self.partition = partition
@@ -46,23 +46,19 @@ class _Queue:
         self.in_order: deque[Job] = deque()
         self.highest = -1
         self.late: OrderedDict[int, Job] = OrderedDict()
-        self._late_offsets: list[int] = []  # a heap; only its first offset is sure to be in `late`
+        self.late_offsets: list[int] = []  # a heap; only its first offset is sure to be in `late`
         self._starts = 0
-
-    def add_late(self, offset: int, job: Job) -> None:
-        self.late[offset] = job
-        heappush(self._late_offsets, offset)
 
     def take_beside_late(self) -> Job:
         """Take the job that starts next. `late` must not be empty."""
-        in_order, late, offsets = self.in_order, self.late, self._late_offsets
+        in_order, late, offsets = self.in_order, self.late, self.late_offsets
         self._starts = (self._starts + 1) % CYCLE
         if self._starts == 0:
             _, job = late.popitem(last=False)
         elif in_order and (self._starts == CYCLE // 2 or in_order[0].messages[0].offset < offsets[0]):
             return in_order.popleft()
         else:
-            job = late.pop(offsets[0])
+            job = late.pop(heappop(offsets))
         while offsets and offsets[0] not in late:
             heappop(offsets)
         return job
@@ -101,7 +97,8 @@ class WaitingJobs:
                 queue.highest = offset
                 queue.in_order.append(job)
             else:
-                queue.add_late(offset, job)
+                queue.late[offset] = job
+                heappush(queue.late_offsets, offset)
         if not self._count:
             self.has_next = True
             self._pause_ends = -math.inf  # no job has waited for the earlier retries
