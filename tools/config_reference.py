@@ -14,6 +14,7 @@ from itertools import groupby, pairwise
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.definitions import Definition, Effect
 from tautolog.core.configs.other_topic_configs import OtherTopicConfigs
+from tautolog.core.configs.roles import role_of
 from tautolog.core.log.config import LogConfig
 from tools.markdown import table
 
@@ -64,7 +65,8 @@ replication factor or by explicit assignment, gets N, and the controller logs th
 is larger. The default is 0, which means no limit. Do not set it in production, because topics then have fewer replicas than their owners expect.
 
 The following configs work. As in Kafka, the update mode says how to change one: `cluster-wide` at run time, for all brokers or for one;
-`per-broker` at run time, for one broker; `read-only` with a restart.
+`per-broker` at run time, for one broker; `read-only` with a restart. The last column matters if brokers and
+controllers are [separate nodes](deployment.md#separate-brokers-and-controllers).
 """
 
 _GROUP = """
@@ -153,9 +155,12 @@ def _topic_table(configs: Mapping[str, Definition]) -> str:
 def _broker_table(configs: Mapping[str, Definition]) -> str:
     """The configs that work. Below them, the classes that some of them take."""
     working = _working(configs)
-    rows = [(f"`{config.name}`", _default(config), _UPDATE_MODES[config.mode]) for config in working]
+    rows = [
+        (f"`{config.name}`", _default(config), _UPDATE_MODES[config.mode], role_of(config.name).value)
+        for config in working
+    ]
     classes = [f"- `{config.name}` takes {_values(config)}." for config in working if "org.apache" in _values(config)]
-    return table(("name", "default", "update mode"), rows) + "\n\n" + "\n".join(classes)
+    return table(("name", "default", "update mode", "used by"), rows) + "\n\n" + "\n".join(classes)
 
 
 def _restrictions(configs: Mapping[str, Definition], prefix: str = "") -> str:

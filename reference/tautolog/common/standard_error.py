@@ -41,7 +41,7 @@ def describe_drops(lines: int, audit_lines: int) -> str:
 
 
 class Buffer:
-    """The lines that wait for one file descriptor. Its thread exists only while it has work, so the process can fork."""
+    """The lines that wait for one file descriptor. Its thread ends when it has no work, so the process can fork."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -59,7 +59,7 @@ class Buffer:
         self._thread: threading.Thread | None = None
 
     def add(self, text: bytes, max_bytes: int, *, is_audit: bool = False) -> None:
-        """Keep the text if less than `max_bytes` wait, and count its lines otherwise. This never waits for the reader."""
+        """Keep the text if less than `max_bytes` wait, and count its lines otherwise. This never blocks."""
         with self._lock:
             if self._size < max_bytes:
                 self._append(text)

@@ -17,6 +17,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.confirmed_metadata import ConfirmedMetadata
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.claims import Claims
+from tautolog.core.controller.config_changes import ignored_min_insync
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
@@ -197,7 +198,7 @@ class Services(Runtime):
         self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas, self.tiering)
         self.quotas = Quotas(self, self.metadata, config)
         self.fetches = CaughtUpFetches(self, self.metadata, config, self.replicas, self.quotas)
-        self.topic_creation = TopicCreation(self, self.channel, self.metadata, config)
+        self.topic_creation = TopicCreation(self, self.quorum, self.channel, self.metadata, config)
         self.groups = GroupCoordinator(self, self.metadata, config, self.replicas, others, self.topic_creation)
         self.producer_ids = ProducerIds(self.channel, self.lifecycle, node_id)
         self.refused_batches = RefusedBatches()
@@ -208,6 +209,7 @@ class Services(Runtime):
         self.share_coordinator = ShareCoordinator(self, self.metadata, config, self.replicas)
         self.share_fetches = ShareFetches(self, self.metadata, config, self._share_leader(others), self.quotas)
         self.listed = Listed(self, self.metadata)
+        self._has_checked_min_insync = False
         self._subscribe()
 
     def _share_leader(self, others: BrokerChannel) -> ShareLeader:
@@ -221,6 +223,7 @@ class Services(Runtime):
         for subscriber in (
             self._note_configs,
             self._configure,
+            lambda _changes: self._check_min_insync(self.image),
             self.listed.changed,
             self.replicas.changed,
             self.fetches.changed,
@@ -310,6 +313,13 @@ class Services(Runtime):
         if any(kind == Resource.BROKER for kind, _ in changes.configs):
             self._use_stored_configs()
 
+    def _check_min_insync(self, image: Image) -> None:
+        """Warn once, when the metadata is first up to date. Earlier, a value that has since been raised would count."""
+        if not self._has_checked_min_insync:
+            self._has_checked_min_insync = True
+            if warning := ignored_min_insync(image, self.config):
+                self.report("warning", warning)
+
     def _use_stored_configs(self) -> None:
         configs = self.image.configs
         for_all = configs.get((Resource.BROKER, ""), {})
@@ -378,6 +388,7 @@ class Services(Runtime):
         self.report("info", f"this node is the active controller, in epoch {epoch}")
         self.metadata.loaded = True
         self.controller.lead()
+        self._check_min_insync(self.controller.image)  # a node that is only a controller publishes no metadata
         self.brokers.lead()
         self.partitions.lead()
         self.spreading.lead()

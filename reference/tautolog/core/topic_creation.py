@@ -2,6 +2,8 @@
 
 Each broker can request this, and the active controller creates the topic. The request waits until this broker knows
 the topic, or the error.
+
+As in Kafka, the values that are set on this broker decide, and the controller's defaults fill in the rest.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.config_changes import MIN_INSYNC
 from tautolog.core.metadata import names
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quotas import mutation_rate
 from tautolog.core.runtime.node import ITSELF, Answer, Outcome, Peer
 from tautolog.core.runtime.runtime import Runtime
@@ -30,6 +33,15 @@ from tautolog.protocol.messages.create_topics import (
 
 CREATE_TOPICS: Final = api_keys.CREATE_TOPICS, (7, 7)
 TIMEOUT_MS: Final = 5000
+DEFAULT_FACTOR: Final = "default.replication.factor"
+INTERNAL_FACTORS: Final = {
+    names.OFFSETS_TOPIC: "offsets.topic.replication.factor",
+    names.TRANSACTIONS_TOPIC: "transaction.state.log.replication.factor",
+    names.SHARE_STATE_TOPIC: "share.coordinator.state.topic.replication.factor",
+}
+_OF_CONTROLLER: Final = -1
+_MAX_FACTOR: Final = 2**15 - 1
+"""The request has 16 bits for the factor, but `DEFAULT_FACTOR` has 32."""
 
 Then: TypeAlias = Callable[[dict[str, ErrorCode]], None]
 
@@ -37,13 +49,17 @@ Then: TypeAlias = Callable[[dict[str, ErrorCode]], None]
 class TopicCreation:
     """Creates topics on demand. All requests for the same new topic wait for one answer."""
 
-    def __init__(self, runtime: Runtime, channel: ControllerChannel, metadata: Metadata, config: BrokerConfig) -> None:
+    def __init__(
+        self, runtime: Runtime, quorum: Quorum, channel: ControllerChannel, metadata: Metadata, config: BrokerConfig
+    ) -> None:
         self._runtime = runtime
+        self._quorum = quorum
         self._channel = channel
         self._metadata = metadata
         self._config = config
         self._reported: dict[str, int] = {}
         """The last refusal of each internal topic."""
+        self._has_reported_factor = False
 
     def create(
         self, wanted: Sequence[str], then: Then, configs: Mapping[str, str] | None = None, client: Peer = ITSELF
@@ -66,6 +82,7 @@ class TopicCreation:
         self._send(list(topics), [topic.name for topic in topics], then, client)
 
     def _send(self, topics: list[CreatableTopic], wanted: Sequence[str], then: Then, client: Peer) -> None:
+        topics = [self._with_own_defaults(topic) for topic in topics]
         if mutation_rate(self._metadata.image, client) is None:
             client = (
                 ITSELF  # this broker has checked the permissions, so the controller needs the client only for its quota
@@ -73,6 +90,15 @@ class TopicCreation:
         body = CreateTopicsRequest(topics, TIMEOUT_MS)
         created = partial(self._created, then, wanted)
         self._channel.send(*CREATE_TOPICS, body, created, timeout_ms=TIMEOUT_MS, client=client)
+
+    def _with_own_defaults(self, topic: CreatableTopic) -> CreatableTopic:
+        count = topic.num_partitions
+        if count == _OF_CONTROLLER and self._config.is_set("num.partitions"):
+            count = self._config.get_int("num.partitions")
+        factor = topic.replication_factor
+        if factor == _OF_CONTROLLER and self._config.is_set(DEFAULT_FACTOR):
+            factor = max(-_MAX_FACTOR, min(self._config.get_int(DEFAULT_FACTOR), _MAX_FACTOR))
+        return CreatableTopic(topic.name, count, factor, topic.assignments, topic.configs)
 
     def _created(self, then: Then, wanted: Sequence[str], outcome: Outcome) -> None:
         errors = dict.fromkeys(wanted, ErrorCode.NONE)
@@ -86,38 +112,54 @@ class TopicCreation:
         self._channel.caught_up(partial(then, errors))
 
     def _report(self, result: CreatableTopicResult) -> None:
-        """Log a refused internal topic once. Clients learn only that there is no coordinator, and they ask again for ever."""
-        if result.error_code and result.name in names.INTERNAL and self._reported.get(result.name) != result.error_code:
-            self._reported[result.name] = result.error_code
-            reason = result.error_message or ErrorCode(result.error_code).name
-            self._runtime.report(
-                "warning", f"{result.name} cannot be created, so clients will find no coordinator: {reason}"
-            )
+        """Log a refusal once. Clients learn only that there is no coordinator or no topic, and they retry for ever."""
+        name, error = result.name, ErrorCode(result.error_code)
+        reason = (result.error_message or error.name).removesuffix(".")
+        lacks_brokers = error is ErrorCode.INVALID_REPLICATION_FACTOR
+        if name in INTERNAL_FACTORS:
+            if error and self._reported.get(name) != error:
+                self._reported[name] = error
+                text = f"{name} cannot be created, so clients will find no coordinator: {reason}"
+                if lacks_brokers:
+                    text += f"; start more brokers, or lower {INTERNAL_FACTORS[name]}"
+                self._runtime.report("warning", text)
+        elif lacks_brokers and not self._has_reported_factor:  # not for each name, because clients invent names
+            self._has_reported_factor = True
+            advice = f"start more brokers, or check {DEFAULT_FACTOR}"
+            self._runtime.report("warning", f"topic {name} cannot be created automatically: {reason}; {advice}")
 
     def _topic(self, name: str) -> CreatableTopic:
         """Return the request for one topic, with the defaults of this broker. Internal topics have Kafka's configs, but the states of share groups are compacted."""
         config = self._config
         if name == names.OFFSETS_TOPIC:
             count = config.get_int("offsets.topic.num.partitions")
-            factor = config.get_int("offsets.topic.replication.factor")
             size = config.get_int("offsets.topic.segment.bytes")
             configs = {"cleanup.policy": "compact", "compression.type": "producer"}
         elif name == names.TRANSACTIONS_TOPIC:
             count = config.get_int("transaction.state.log.num.partitions")
-            factor = config.get_int("transaction.state.log.replication.factor")
             size = config.get_int("transaction.state.log.segment.bytes")
             configs = {"cleanup.policy": "compact", "compression.type": "uncompressed"}
             configs |= {"unclean.leader.election.enable": "false"}
             configs |= {MIN_INSYNC: str(config.get_int("transaction.state.log.min.isr"))}
         elif name == names.SHARE_STATE_TOPIC:
             count = config.get_int("share.coordinator.state.topic.num.partitions")
-            factor = config.get_int("share.coordinator.state.topic.replication.factor")
             size = config.get_int("share.coordinator.state.topic.segment.bytes")
             configs = {"cleanup.policy": "compact", "compression.type": "producer"}
             configs |= {MIN_INSYNC: str(config.get_int("share.coordinator.state.topic.min.isr"))}
         else:
-            return CreatableTopic(name, -1, -1, [], [])
-        if len(self._metadata.image.brokers) == 1:
-            factor = 1  # a cluster of one broker has no other place for a replica
+            return CreatableTopic(name, _OF_CONTROLLER, _OF_CONTROLLER, [], [])
+        factor = self._internal_factor(INTERNAL_FACTORS[name])
         configs |= {"segment.bytes": str(size)}
         return CreatableTopic(name, count, factor, [], [CreatableTopicConfig(*item) for item in configs.items()])
+
+    def _internal_factor(self, name: str) -> int:
+        """Return the replicas of an internal topic. The only broker has no other place for one, so it asks for one.
+
+        But it may only be the first of several to start. So a configured factor holds, and the creation waits for more
+        brokers, unless this node is the whole cluster: its only broker and its only voter.
+        """
+        is_only_broker = len(self._metadata.image.brokers) == 1
+        is_only_voter = list(self._quorum.voters.ids) == [self._quorum.node_id]
+        if is_only_broker and (is_only_voter or not self._config.is_set(name)):
+            return 1
+        return self._config.get_int(name)

@@ -1,6 +1,7 @@
 """Writes the configs without an effect into the log: those of the start, those that are stored, and later changes.
 
 Each of these is one line, also for many topics. A value that is refused today has its own line with the reason.
+A node with one role also names the configs that only the other role uses.
 """
 
 from __future__ import annotations
@@ -10,8 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.definitions import Resource, Source, base_name
+from tautolog.core.configs.roles import TOPIC_DEFAULTS, Role, role_of
 from tautolog.core.configs.throttles import SET_BY_COMMAND
-from tautolog.core.metadata import names
+from tautolog.core.topic_creation import INTERNAL_FACTORS
 
 if TYPE_CHECKING:
     from tautolog.core.configs.broker import BrokerConfig
@@ -23,11 +25,24 @@ MOST_NAMES: Final = 50
 _SHORTEST_MS: Final = {"broker.heartbeat.interval.ms": 10, "broker.session.timeout.ms": 30}
 """Kafka accepts each value for these, so a shorter time gets only a warning. A session has at least three heartbeats."""
 
-_REPLICATION_FACTORS: Final = {
-    names.OFFSETS_TOPIC: "offsets.topic.replication.factor",
-    names.TRANSACTIONS_TOPIC: "transaction.state.log.replication.factor",
-    names.SHARE_STATE_TOPIC: "share.coordinator.state.topic.replication.factor",
-}
+
+def about_other_role(config: BrokerConfig) -> str | None:
+    """Return the line about the configs of the start that only nodes with another role use, or None."""
+    roles = set(map(Role, config.get_list("process.roles")))
+    if len(roles) != 1:
+        return None
+    (own,) = roles
+    other = Role.CONTROLLER if own is Role.BROKER else Role.BROKER
+    known = definitions.broker()
+    given = sorted(dict(config.all_layers())[Source.STATIC_BROKER])
+    working = [name for name in given if support.has_effect(name, known.get(base_name(name)))]
+    clauses = []
+    if foreign := [name for name in working if role_of(name) is other]:
+        clauses.append(f"only the {other.value}s use {', '.join(foreign)}")
+    if own is Role.BROKER and (defaults := [name for name in working if name in TOPIC_DEFAULTS]):
+        source = f"{' and '.join(defaults)} from the active controller"
+        clauses.append(f"a topic that is not created automatically gets {source}")
+    return "; ".join([f"this node is only a {own.value}", *clauses]) if clauses else None
 
 
 class Notices:
@@ -62,7 +77,7 @@ class Notices:
         for kind, resource in resources:
             for name in self._newly_unused(kind, resource):
                 places.setdefault(name, []).append(_place(kind, resource))
-            if kind == Resource.TOPIC and resource in _REPLICATION_FACTORS:
+            if kind == Resource.TOPIC and resource in INTERNAL_FACTORS:
                 self._check_replicas(resource)
         if places:
             listed = [f"{name} ({_some(found, 1)})" for name, found in places.items()]
@@ -97,9 +112,9 @@ class Notices:
     def _check_replicas(self, name: str) -> None:
         """Warn if an internal topic has fewer replicas than the operator has asked for.
 
-        This happens because a cluster of one broker always creates these topics with one replica.
+        This happens because a single node with both roles always creates these topics with one replica.
         """
-        topic, config = self._metadata.image.topics.get(name), _REPLICATION_FACTORS[name]
+        topic, config = self._metadata.image.topics.get(name), INTERNAL_FACTORS[name]
         if topic is not None and topic.partitions and config in self._static:
             wanted, count = int(definitions.trim(self._static[config])), len(topic.partitions[0].replicas)
             if count < wanted:

@@ -39,7 +39,7 @@ from tautolog.core.services import CLIENTS
 from tautolog.net import allocator, collector, first_topics
 from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners, write_voters
 from tautolog.net.clock import SystemChance, now
-from tautolog.net.config_notices import Notices
+from tautolog.net.config_notices import Notices, about_other_role
 from tautolog.net.descriptors import divide
 from tautolog.net.disk.access import warning_about_readers, warning_about_root
 from tautolog.net.disk.clean_stop import CleanStop
@@ -380,6 +380,8 @@ def _follow_configs(broker: Broker, security: Security) -> None:
             security.refresh()
 
     Notices(broker.config, broker.metadata, partial(_say, "warning")).start()
+    if line := about_other_role(broker.config):
+        _say("info", line)  # no warning, because one file may serve all nodes
     security.attach(broker.config, lambda: broker.image.users)
     broker.metadata.subscribe(changed)
 

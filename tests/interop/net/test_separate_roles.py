@@ -36,6 +36,8 @@ def test_brokers_outside_the_quorum_serve_clients(tmp_path):
         "controller_quorum_voters": f"1@127.0.0.1:{controller}",
         "default_replication_factor": 2,
         "broker_session_timeout_ms": 60_000,
+        "delete_topic_enable": "false",
+        "log_retention_hours": 1,
     }
     nodes = [
         write(
@@ -71,6 +73,11 @@ def test_brokers_outside_the_quorum_serve_clients(tmp_path):
             node.launch()
         for node in nodes:
             node.await_ready()
+        assert (
+            "INFO node 1: this node is only a controller; only the brokers use log.retention.hours\n"
+            in nodes[0].log_text()
+        )
+        assert "this node is only a broker; only the controllers use delete.topic.enable;" in nodes[1].log_text()
         run = CliRunner()
         bootstrap = ["--bootstrap", nodes[1].bootstrap]
         made = run.invoke(tautolog, ["topic", "create", "orders", *bootstrap])

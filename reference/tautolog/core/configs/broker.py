@@ -88,6 +88,10 @@ class BrokerConfig:
                 return layer[name]
         return None
 
+    def is_set(self, name: str) -> bool:
+        """Whether somebody has chosen the value, at the start or at run time. It may equal the default."""
+        return any(name in layer for source, layer in self.all_layers() if source is not Source.DEFAULT)
+
     def get_int(self, name: str) -> int:
         """The value of an int, long or short config. It must have a value."""
         value = self._value(name)

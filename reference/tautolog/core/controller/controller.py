@@ -121,8 +121,6 @@ class Controller:
         if founding.of(self.image) == founding.OLDER:
             self.write([founding.record(self.image, self.runtime.founding_id, self.runtime.chance)])
         self.add_first_user()
-        if warning := config_changes.ignored_min_insync(self.image, self.config):
-            self.runtime.report("warning", warning)
 
     def add_first_user(self) -> None:
         """Create `first.user.name`, if the cluster has no user."""
