@@ -81,11 +81,12 @@ def test_each_committed_record_is_taken_once_and_committed_after_its_end(draws):
 @given(limit=st.integers(100, 1000), partitions=st.integers(2, 6), has_large_message=st.booleans())
 def test_partitions_stay_within_their_budget_and_leave_room_to_each_other(limit, partitions, has_large_message):
     budget = Budget(limit, {"orders": [0] * partitions})
-    used = [5 * limit if has_large_message else budget.room("orders", 0)]  # one message may have any size
+    used = [5 * limit if has_large_message else 0, *[0] * (partitions - 1)]  # one message may have any size
     budget.grow("orders", 0, used[0])
-    while len(used) < partitions:
-        used.append(budget.room("orders", 0))
-        budget.grow("orders", 0, used[-1])
+    for number in range(partitions):
+        while room := budget.room("orders", used[number]):
+            budget.grow("orders", used[number], used[number] + room)
+            used[number] += room
     assert all(used)
     assert sum(used[has_large_message:]) <= limit // (1 + has_large_message)
     assert not any(Budget(limit, {"orders": used}).room("orders", own) for own in used)
@@ -113,6 +114,20 @@ def test_no_topic_takes_the_memory_of_the_others(partitions, batch):
     for topic in others:
         fill(used, topic, limit, batch)
     assert sum(map(sum, used.values())) <= limit + 3 * batch
+
+
+@given(partitions=st.integers(2, 40), size=st.integers(1, 100), idle=st.integers(0, 1))
+def test_evenly_loaded_partitions_fill_the_limit_except_the_reserve_of_an_idle_one(partitions, size, idle):
+    limit, sizes = 12_000, [0] * partitions
+    budget = Budget(limit, {"orders": sizes})
+    while waiting := [number for number in range(idle, partitions) if budget.room("orders", sizes[number])]:
+        for number in waiting:
+            if budget.room("orders", own := sizes[number]):
+                sizes[number] += size
+                budget.grow("orders", own, sizes[number])
+    assert limit - idle * budget.reserved("orders") - partitions <= sum(sizes) <= limit + size
+    assert budget.shared == Budget(limit, {"orders": sizes}).shared
+    assert bool(budget.room("orders", sizes[0])) == bool(idle)
 
 
 def test_idle_topics_leave_half_of_the_memory_to_a_busy_partition():

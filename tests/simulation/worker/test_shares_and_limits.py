@@ -21,6 +21,7 @@ from tautolog.worker import Reject, Retry, Worker
 from tautolog.worker.group.assigned import Job
 from tautolog.worker.handling import hangs, processing
 from tautolog.worker.handling.effects import Effects
+from tautolog.worker.reading.backlog import MESSAGE_BYTES
 from tautolog.worker.store import RolledBack
 from tautolog.worker.worker import health_of
 
@@ -92,6 +93,25 @@ async def test_backlog_in_many_partitions_leaves_memory_to_another_topic(world):
         await asyncio.sleep(3)
         await fill(cluster, "resets", range(50))
         assert await world.until(lambda: len(resets) == 50, 2)
+
+
+@simulated(seeds=1, faults=())
+async def test_waiting_retries_of_all_partitions_may_fill_the_memory_but_not_more(world):
+    cluster, worker = await worker_with(world, {"hooks": 5}, in_flight_bytes=200_000)
+    failed = []
+
+    @worker.on("hooks", first_delay=600, longest_delay=600)
+    async def call(hook):
+        failed.append(hook)
+        raise Retry
+
+    async with AIOKafkaProducer(bootstrap_servers=cluster.bootstrap) as producer:
+        for number in range(400):
+            await producer.send("hooks", b"", partition=number % 5)
+    async with running(worker):
+        assert await world.until(lambda: failed, 20)
+        await asyncio.sleep(5)
+    assert 0.7 < len(failed) * MESSAGE_BYTES / 200_000 <= 0.75
 
 
 @simulated(seeds=1, faults=())

@@ -8,7 +8,7 @@ Each priority has a budget of its own, of equal size. Of 64 MiB, two topics of o
 A partition with any room may take one thing of any size, so no message is too large to make progress. Two rules keep
 that from stopping the others:
 
-* The largest partition counts with at most half of the bytes.
+* The largest partition counts with at most the shared half and its own reserve.
 * Many partitions that each take one large batch could still fill everything. So a topic has no room in the reserve of
   another one, and the largest topic counts with at most the shared half and its own reserve.
 """
@@ -21,6 +21,11 @@ from collections.abc import Collection, Mapping
 class Budget:
     """The room at one moment. `used` has the bytes of each partition, by topic.
 
+    With `cautious`, the bytes in the reserves also use up the shared half. That is for fetches, which run at the same
+    time and bring whole batches, so that together they could take the reserve of the last partition that still works.
+
+    >>> Budget(1000, {"orders": [300, 300]}).shared, Budget(1000, {"orders": [300, 300]}, cautious=True).shared
+    (400, 0)
     >>> budget = Budget(1000, {"orders": [5000, 0]})
     >>> budget.room("orders", 5000), budget.room("orders", 0)
     (0, 250)
@@ -29,7 +34,7 @@ class Budget:
     (0, 250)
     """
 
-    def __init__(self, limit: int, used: Mapping[str, Collection[int]]) -> None:
+    def __init__(self, limit: int, used: Mapping[str, Collection[int]], *, cautious: bool = False) -> None:
         self._limit = limit
         self._half = limit // 2
         self._topic_reserve = self._half // len(used)
@@ -37,13 +42,16 @@ class Budget:
         self._used = dict(zip(used, map(sum, used.values()), strict=True))
         self._total = sum(self._used.values())
         self._unused_reserves = sum(map(self._unused_reserve, used))
-        self._largest_partition = max(map(max, used.values()))
         self._largest_topic = max(self._used.values())
+        self._own_part = {topic: 0 if cautious else self._topic_reserve // len(used[topic]) for topic in used}
+        shared = [max(0, own - self._own_part[topic]) for topic in used for own in used[topic]]
+        self._used_shared = sum(shared)
+        self._largest_share = max(shared)
 
     @property
     def shared(self) -> int:
         """The bytes that are left of the half that is not reserved."""
-        return max(0, self._half - self._total)
+        return max(0, self._half - self._used_shared)
 
     def reserved(self, topic: str) -> int:
         """The bytes that are reserved for each partition of a topic."""
@@ -52,7 +60,7 @@ class Budget:
     def free(self, topic: str) -> int:
         """The bytes that the partitions of a topic together may still take."""
         left = self._limit - self._total
-        partition_excess = max(0, self._largest_partition - self._half)
+        partition_excess = max(0, self._largest_share - self._half)
         topic_excess = self._largest_topic - self._half - self._topic_reserve
         own_reserve = self._unused_reserve(topic)
         beside_other_reserves = left + partition_excess - (self._unused_reserves - own_reserve)
@@ -69,9 +77,10 @@ class Budget:
         """Record that the bytes of a partition have changed."""
         added = max(0, after - before)
         self._unused_reserves -= min(added, self._unused_reserve(topic))
+        self._used_shared += max(0, after - max(before, self._own_part[topic]))
         self._used[topic] += added
         self._total += added
-        self._largest_partition = max(self._largest_partition, after)
+        self._largest_share = max(self._largest_share, after - self._own_part[topic])
         self._largest_topic = max(self._largest_topic, self._used[topic])
 
     def _unused_reserve(self, topic: str) -> int:

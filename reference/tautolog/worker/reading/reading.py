@@ -119,7 +119,7 @@ class Reader:
             await asyncio.sleep(0)
         return progress
 
-    def _budgets(self, limit: int, used: Callable[[Source], int]) -> dict[str, Budget]:
+    def _budgets(self, limit: int, used: Callable[[Source], int], *, cautious: bool = False) -> dict[str, Budget]:
         """The budget of each topic. The topics of one priority share one."""
         levels: dict[int, dict[str, list[int]]] = {}
         for source in self._to_take:
@@ -127,7 +127,7 @@ class Reader:
             levels.setdefault(subscription.priority, {}).setdefault(subscription.topic, []).append(used(source))
         budgets: dict[str, Budget] = {}
         for sizes in levels.values():
-            budgets |= dict.fromkeys(sizes, Budget(max(1, limit // len(levels)), sizes))
+            budgets |= dict.fromkeys(sizes, Budget(max(1, limit // len(levels)), sizes, cautious=cautious))
         return budgets
 
     def _accept(self, source: Source, count: int, room: int, room_to_open: int) -> None:
@@ -148,7 +148,7 @@ class Reader:
         if not sources:
             return True
         settings, now = self._cluster.settings, asyncio.get_running_loop().time()
-        for_batches = self._budgets(self._fetched_limit, lambda source: source.backlog.fetched_bytes)
+        for_batches = self._budgets(self._fetched_limit, lambda source: source.backlog.fetched_bytes, cautious=True)
         for_messages = self._budgets(self._messages_limit, _memory)
         size = max(1, settings["max_partition_fetch_bytes"])
         wanted: dict[int, dict[Source, int]] = {}
