@@ -22,6 +22,7 @@ from tautolog.local.process import until
 from tautolog.worker import Message, Reject, TestClient, UsageError, Worker, once
 from tautolog.worker.delay import envelope
 from tautolog.worker.idempotency import claims
+from tautolog.worker.idempotency.block import Block
 
 SQLALCHEMY = ["session", "connection", "async session", "async connection", "async session of asyncpg"]
 LIBRARIES = ["psycopg", "async psycopg", "django", *SQLALCHEMY]
@@ -159,6 +160,26 @@ def test_rows_and_records_are_committed_once_at_the_end_of_the_block(handle, lib
     outcome = handle(library, fails_in_and_after_the_block, has_store=has_store)
     assert (outcome.dead, outcome.seen) == ("", [True, True, ["booked"], False, ["booked"]])
     assert sorted(outcome.sent) == [b"after", b"booked"]
+
+
+async def loses_the_response_to_its_commit(task, seen):
+    def raising(*_):
+        raise OSError
+
+    # The first point of the block after the library's commit. Django reaches it in a callback, and again after that.
+    with mock.patch.object(Block, "note_commit", raising if task.message.attempt == 1 else Block.note_commit):
+        async with task.once() as is_new:
+            seen.append(is_new)
+            if is_new:
+                await task.write("booked")
+                await task.send("events", "booked", transaction=task.connection)
+
+
+@sweep(each=["library"])
+@each_library
+def test_exception_right_after_the_commit_does_not_repeat_the_block(handle, library):
+    outcome = handle(library, loses_the_response_to_its_commit)
+    assert (outcome.dead, outcome.seen, outcome.effects, outcome.sent) == ("", [True, False], ["booked"], [b"booked"])
 
 
 async def has_steps(task, _seen):

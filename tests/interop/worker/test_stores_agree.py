@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from support.sizes import size
-from tautolog.worker.store import DeadLetter, LeaseLost, Partition, Progress
+from tautolog.worker.store import DeadLetter, LeaseLost, Note, Partition, Progress
 from tautolog.worker.store.base import IdsTaken
 
 PARTITIONS = [Partition("t1", 0), Partition("t1", 1), Partition("t2", 0)]
@@ -19,6 +19,7 @@ OWNERS, NAMES = ("a", "b"), ("x", "y")
 offsets = st.integers(0, 12)
 ranges = st.lists(st.builds(lambda start, size: range(start, start + size), offsets, st.integers(1, 5)), max_size=3)
 letters = st.builds(DeadLetter, st.just("dead"), st.integers(1, 6), st.sampled_from(["why", "", 'a "quoted" ü']))
+notes = st.sampled_from([Note(), Note(due=1.5), Note(crashes=2)])
 progress = st.builds(
     Progress,
     finished=st.dictionaries(st.sampled_from(PARTITIONS), ranges, max_size=2),
@@ -27,6 +28,7 @@ progress = st.builds(
         st.sampled_from(PARTITIONS), st.dictionaries(offsets, st.integers(1, 5), max_size=3), max_size=2
     ),
     dead=st.dictionaries(st.sampled_from(PARTITIONS), st.dictionaries(offsets, letters, max_size=2), max_size=2),
+    notes=st.dictionaries(st.sampled_from(PARTITIONS), st.dictionaries(offsets, notes, max_size=2), max_size=2),
     reopened=st.dictionaries(st.sampled_from(PARTITIONS), st.lists(offsets, max_size=2), max_size=1),
     epochs=st.dictionaries(st.sampled_from(PARTITIONS), st.integers(-1, 3), max_size=2),
 )
@@ -49,6 +51,7 @@ class Oracle:
         self.finished = {partition: set() for partition in PARTITIONS}
         self.attempts = {partition: {} for partition in PARTITIONS}
         self.dead = {partition: {} for partition in PARTITIONS}
+        self.notes = {partition: {} for partition in PARTITIONS}
         self.epochs = dict.fromkeys(PARTITIONS, -1)
         self.ids = set()
         self.holders = {}
@@ -60,13 +63,15 @@ class Oracle:
             if not progress.unfenced or progress.epochs.get(partition, -1) in {-1, self.epochs[partition]}:
                 done.update(offset for one in progress.finished.get(partition, ()) for offset in one)
             done.difference_update(progress.reopened.get(partition, ()))
-            for known, new in ((self.attempts, progress.attempts), (self.dead, progress.dead)):
-                both = known[partition] | new.get(partition, {})
-                known[partition] = {offset: value for offset, value in both.items() if offset not in done}
+            for kind in ("attempts", "dead", "notes"):
+                known = getattr(self, kind)
+                both = known[partition] | getattr(progress, kind).get(partition, {})
+                known[partition] = {at: value for at, value in both.items() if at not in done and value != Note()}
         self.ids.update(progress.ids)
 
     def forget(self, partition):
         self.finished[partition], self.attempts[partition], self.dead[partition] = set(), {}, {}
+        self.notes[partition] = {}
         self.epochs[partition] = -1
 
 
@@ -125,6 +130,7 @@ async def compare(store, steps):
         for partition, known in found.items():
             assert {offset for one in known.finished for offset in one} == oracle.finished[partition]
             assert (known.attempts, known.dead) == (oracle.attempts[partition], oracle.dead[partition])
+            assert known.notes == oracle.notes[partition]
             assert known.epoch == oracle.epochs[partition]
         assert await store.seen("pqrst") == oracle.ids
 
@@ -136,8 +142,8 @@ numbers = iter(range(10**9))
 @pytest.mark.parametrize(
     "stores",
     [
-        *("memory", "sqlite", "redis"),
-        *size([], ["postgresql", "redis-sentinel", "redis-cluster", "valkey", "valkey-sentinel", "valkey-cluster"]),
+        *("memory", "sqlite", "redis", "postgresql"),
+        *size([], ["redis-sentinel", "redis-cluster", "valkey", "valkey-sentinel", "valkey-cluster"]),
     ],
     indirect=True,
 )

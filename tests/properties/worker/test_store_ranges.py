@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from itertools import pairwise
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tautolog.worker.store.base import union
+from tautolog.worker.store.ranges import edited_text, insert, text_contains, union, without
 
 ranges = st.lists(st.builds(lambda start, length: range(start, start + length), st.integers(0, 40), st.integers(0, 8)))
 
@@ -22,3 +23,14 @@ def test_union_has_all_members_in_the_fewest_ranges(known, more):
     assert members(joined) == members(known) | members(more)
     assert all(one.stop < following.start for one, following in pairwise(joined)), "in order, and never adjacent"
     assert all(joined), "no empty range"
+
+
+@given(ranges, ranges, st.lists(st.integers(0, 48)), st.sampled_from([",", ", "]))
+def test_changes_in_place_and_in_text_equal_those_of_the_whole_list(known, more, removed, separator):
+    known = union([], known)
+    text = json.dumps([(offsets.start, offsets.stop) for offsets in known], separators=(separator, ":"))
+    assert {offset for offset in range(50) if text_contains(text, offset)} == members(known)
+    joined = union(known, more)
+    assert [range(*ends) for ends in json.loads(edited_text(text, more, removed))] == without(joined, removed)
+    insert(known, more)
+    assert known == joined

@@ -1,11 +1,15 @@
-"""A request of a transaction gets no response, the producer repeats it, and the first copy arrives during a later transaction."""
+"""The producer does not know the result of a request of a transaction.
+
+It repeats the request, and the first copy arrives during a later transaction. Or it raises after a successful commit.
+"""
 
 from __future__ import annotations
 
 import asyncio
 
 import pytest
-from aiokafka import AIOKafkaConsumer
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
+from aiokafka.errors import KafkaConnectionError, MessageSizeTooLargeError, UnknownError
 
 from tautolog.testing import simulated
 from tautolog.worker import Worker
@@ -83,3 +87,28 @@ async def test_mover_of_delayed_messages_takes_a_new_epoch_too(world):
     assert await copies_of(world, "at-least-once", delay=6) == VALUES
     assert late.is_delivered
     assert INIT_PRODUCER_ID in late.between[late.between.index(END_TXN) :]
+
+
+@pytest.mark.parametrize(
+    "error", [KafkaConnectionError, TimeoutError, UnknownError, MessageSizeTooLargeError, ValueError]
+)
+@simulated(seeds=1, faults=())
+async def test_exception_after_a_commit_repeats_no_record(world, error, monkeypatch):
+    """The first two may pass, the next two look like a refused record, and the last one ends the worker."""
+    commit, run, errors = AIOKafkaProducer.commit_transaction, Worker.run, [error()]
+
+    async def commit_and_raise(producer):
+        await commit(producer)
+        if errors:
+            raise errors.pop()
+
+    async def run_again(worker):
+        try:
+            await run(worker)
+        except* ValueError:
+            await run(worker)
+
+    monkeypatch.setattr(AIOKafkaProducer, "commit_transaction", commit_and_raise)
+    monkeypatch.setattr(Worker, "run", run_again)
+    assert await copies_of(world, "transactional") == VALUES
+    assert not errors

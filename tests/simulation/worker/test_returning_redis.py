@@ -90,6 +90,22 @@ async def test_emptied_redis_repeats_no_message(world, idle_seconds, caplog):
     assert ledger.ended == list(range(5))
     assert await ledger.booked() == [3, 4]
     assert FAILOVER not in caplog.text
+    assert caplog.text.count("has been emptied") == 1
+    assert "tautolog group reset" in caplog.text
+    assert "another worker" not in caplog.text
+
+
+@pytest.mark.parametrize("keeps_data", [False, True])
+@simulated(seeds=1, faults=())
+async def test_next_worker_says_that_redis_was_emptied_while_none_ran(world, keeps_data, caplog):
+    ledger = await Ledger(world, "inbox").start(keeps_data=keeps_data)
+    await ledger.book(3)
+    ledger.host.stop()
+    assert await world.until(lambda: not ledger.host.is_running, 10)
+    ledger.redis.restart()
+    ledger.host.restart()
+    await ledger.book(1)
+    assert ("the store has no progress of payments-0" in caplog.text) != keeps_data
 
 
 async def snapshot(ledger):

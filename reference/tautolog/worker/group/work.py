@@ -126,12 +126,16 @@ class Work:
             await self.transactions.close()
 
     def _lose(self, partition: Assigned) -> None:
-        """Stop the work on a partition at once, because another worker has taken it over."""
+        """Stop the work on a partition at once, because its lease is lost."""
         if not partition.lost:
-            log.warning(
-                "%s was taken over by another worker, which continues the work; if this recurs, look for long pauses of this process",
-                partition,
-            )
+            if self.store.has_lost(partition.log):
+                log.warning("%s stops until it is opened again, because the store has lost data", partition)
+            else:
+                log.warning(
+                    "%s was taken over by another worker, or the store has lost its lease; "
+                    "if this recurs, look for long pauses of this process, and for restarts of the store",
+                    partition,
+                )
             partition.lose()
             self.runners.cancel([partition])
             asyncio.get_running_loop().call_later(LOST_SECONDS, self._leave_if_assigned, partition)

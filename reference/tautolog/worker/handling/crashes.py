@@ -102,12 +102,13 @@ class Crashes:
         """Store these notes now. Attempts that wait at the same time share one write."""
         partition.marks.urgent |= notes
         async with partition.marks.saving:
-            if partition.marks.urgent or not partition.marks.opened:
+            # If the last write had these notes, one for later attempts would come too early for others to join it.
+            if not partition.marks.urgent.keys().isdisjoint(notes) or not partition.marks.opened:
                 progress = partition.with_epoch(Progress(open={partition.log: True}))
                 partition.unsaved.notes |= partition.marks.urgent
                 partition.marks.urgent = {}
                 partition.unsaved.move_to(progress, partition.log)
-                await self._store.save(progress, partition.held)
+                await self._store.save_joined(progress, partition.held)
                 partition.marks.opened = True
 
     async def _wait_for_turn(self, seconds: float | None) -> bool:

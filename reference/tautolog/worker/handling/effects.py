@@ -270,7 +270,7 @@ class EffectsInStore(Effects):
             raise PartlyCommitted(claim, progress, skipped)
 
     async def _is_committed(self, partition: Assigned, progress: Progress) -> bool:
-        """Ask the store, because an exception may also come after the commit, as from a response that cannot be read."""
+        """Ask the store, because an exception may also come after the commit, as from an unreadable response."""
         return await self._store.is_finished(partition.log, progress.finished[partition.log][0].start)
 
     async def _follow_commit(self, job: Job, progress: Progress, journal: Journal) -> None:

@@ -412,7 +412,7 @@ class Processor:
             await self._effects.run(job, messages, found)
 
     async def _save_letters(self, partition: Assigned, letters: dict[int, DeadLetter]) -> None:
-        """Concurrent dead letters share a save, because each save rewrites all failed attempts of the partition."""
+        """Concurrent dead letters share a save, because each save rewrites the pending letters of the partition."""
         await self._store.save_joined(partition.with_epoch(Progress(dead={partition.log: letters})), partition.held)
 
     async def _write_dead_letter(self, job: Job, message: Message, *, saved: bool = False) -> list[Message]:

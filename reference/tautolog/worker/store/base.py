@@ -13,20 +13,19 @@ import json
 import math
 import re
 from abc import ABC, abstractmethod
-from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from contextvars import ContextVar
 from enum import IntEnum
 from hashlib import blake2b
-from operator import attrgetter
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
-from attrs import Factory, asdict, define, fields_dict, frozen
+from attrs import Factory, asdict, define, field, fields_dict, frozen
 
 from tautolog.worker.errors import Reject
 from tautolog.worker.store.outbox import Entry, Journal, StoredOutbox
+from tautolog.worker.store.ranges import contains, insert, union, without
 
 KEEP_IDS_SECONDS = 14 * 86_400
 """The minimum time for which ids are kept. A message or a dead letter should not be sent again later."""
@@ -36,7 +35,6 @@ OF_ANOTHER_ATTEMPT = (
     "this is the transaction of another message, which a pool or a variable has kept: "
     "use message.transaction, or an engine of tautolog.worker.sqlalchemy"
 )
-_START = attrgetter("start")
 
 
 class StoreError(Exception):
@@ -206,6 +204,8 @@ class Progress:
         replaced: for `Store.save`, the partitions whose state is deleted before the changes are added.
         unfenced: for `Store.save`, no lease protects these changes, so they may come from an expelled worker that has read lost
             records. The store ignores `finished` for a partition if it has a later epoch.
+        inline: the offsets in `attempts` whose count workers up to 0.11 must see, too (`layout.py`).
+        moved: for `Store.save`, the partitions whose inline attempts and notes these changes replace.
 
     """
 
@@ -221,11 +221,13 @@ class Progress:
     epochs: dict[Partition, int] = Factory(dict)
     replaced: list[Partition] = Factory(list)
     unfenced: bool = False
+    inline: dict[Partition, list[int]] = Factory(dict)
+    moved: list[Partition] = Factory(list)
 
     def partitions(self) -> set[Partition]:
         """The partitions with changes."""
         by_offset = *self.finished, *self.attempts, *self.dead, *self.notes, *self.reopened
-        return {*by_offset, *self.open, *self.epochs, *self.replaced}
+        return {*by_offset, *self.open, *self.epochs, *self.replaced, *self.moved}
 
 
 @define
@@ -234,6 +236,8 @@ class Known:
 
     `epoch` is the leader epoch in which these offsets are valid, or -1. Releases before 0.8 store no epoch, and may have read a later
     one. So a store must not return an epoch that was saved before their progress.
+
+    `inline` has the offsets whose attempts or notes are where workers up to 0.11 keep them (`layout.py`).
     """
 
     finished: list[range] = Factory(list)
@@ -242,6 +246,7 @@ class Known:
     notes: dict[int, Note] = Factory(dict)
     open: bool = False
     epoch: int = -1
+    inline: set[int] = field(factory=set, eq=False, repr=False)
 
     @property
     def end(self) -> int:
@@ -272,26 +277,42 @@ class Known:
             replaced=[partition],
         )
 
+    def moving(self, partition: Partition) -> Progress:
+        """The changes that move the inline attempts and notes into rows, so that later saves need not rewrite them."""
+        offsets = sorted({0, *self.inline})
+        return Progress(
+            attempts={partition: {offset: self.attempts[offset] for offset in offsets if offset in self.attempts}},
+            notes={partition: {offset: self.notes[offset] for offset in offsets if offset in self.notes}},
+            moved=[partition],
+        )
+
     def is_finished(self, offset: int) -> bool:
         """Whether the message at this offset needs no more work."""
-        after = bisect_right(self.finished, offset, key=_START)
-        return after > 0 and offset < self.finished[after - 1].stop
+        return contains(self.finished, offset)
 
     def add(self, progress: Progress, partition: Partition) -> None:
         """Add the changes in this partition."""
         epoch = progress.epochs.get(partition, -1)
+        reopened = progress.reopened.get(partition, ())
+        finished = []
         if not (progress.unfenced and 0 <= epoch < self.epoch):
-            self.finished = union(self.finished, progress.finished.get(partition, ()))
-        if reopened := progress.reopened.get(partition):
-            self.finished = _without(self.finished, sorted(reopened))
-        attempts = self.attempts | progress.attempts.get(partition, {})
-        dead = self.dead | progress.dead.get(partition, {})
-        self.attempts = {offset: count for offset, count in attempts.items() if not self.is_finished(offset)}
-        self.dead = {offset: letter for offset, letter in dead.items() if not self.is_finished(offset)}
-        notes = self.notes | progress.notes.get(partition, {})
-        self.notes = {offset: note for offset, note in notes.items() if any(note) and not self.is_finished(offset)}
+            finished = without(union((), progress.finished.get(partition, ())), reopened)
+        if reopened:
+            self.finished = without(self.finished, reopened)
+        insert(self.finished, finished)
+        self._add_entries(self.attempts, progress.attempts.get(partition, {}), finished)
+        self._add_entries(self.dead, progress.dead.get(partition, {}), finished)
+        self._add_entries(self.notes, progress.notes.get(partition, {}), finished)
         self.open = progress.open.get(partition, self.open)
         self.epoch = max(self.epoch, epoch)
+
+    def _add_entries(self, entries: dict[int, Any], new: Mapping[int, Any], finished: Iterable[range]) -> None:
+        _drop(entries, finished)
+        for offset, entry in new.items():
+            if entry == Note() or self.is_finished(offset):
+                entries.pop(offset, None)
+            else:
+                entries[offset] = entry
 
 
 @frozen
@@ -442,6 +463,10 @@ class Store(ABC):
                 return await self.is_finished(partition, offsets.start)
         return True
 
+    def has_lost(self, partition: Partition) -> bool:  # noqa: ARG002  # for subclasses
+        """Whether the store knows that it has lost writes of this partition since this worker has opened it."""
+        return False
+
     async def __aenter__(self) -> Self:
         await self.open()
         return self
@@ -452,35 +477,12 @@ class Store(ABC):
         await self.close()
 
 
-def union(known: Iterable[range], more: Iterable[range]) -> list[range]:
-    """The union of both, as sorted ranges without overlaps. Adjacent ranges are joined.
-
-    >>> union([range(0, 5), range(8, 9)], [range(5, 7), range(20, 22)])
-    [range(0, 7), range(8, 9), range(20, 22)]
-    """
-    joined: list[range] = []
-    for offsets in sorted((*known, *more), key=_START):
-        if joined and offsets.start <= joined[-1].stop:
-            joined[-1] = range(joined[-1].start, max(joined[-1].stop, offsets.stop))
-        elif offsets:
-            joined.append(offsets)
-    return joined
-
-
-def _without(ranges: list[range], offsets: list[int]) -> list[range]:
-    """These ranges without these sorted offsets.
-
-    >>> _without([range(0, 5), range(8, 9)], [0, 2, 6, 8])
-    [range(1, 2), range(3, 5)]
-    """
-    parts = []
-    for whole in ranges:
-        start = whole.start
-        for offset in offsets[bisect_left(offsets, whole.start) : bisect_left(offsets, whole.stop)]:
-            parts.append(range(start, offset))
-            start = offset + 1
-        parts.append(range(start, whole.stop))
-    return [part for part in parts if part]
+def _drop(entries: dict[int, Any], ranges: Iterable[range]) -> None:
+    """Delete the entries of these offsets. A range may be far longer than the dictionary, or far shorter."""
+    for offsets in ranges:
+        candidates = offsets if len(offsets) < len(entries) else [offset for offset in entries if offset in offsets]
+        for offset in candidates:
+            entries.pop(offset, None)
 
 
 def hash_of(one: str) -> int:

@@ -89,7 +89,7 @@ class Commands(Pipeline, Revocable):  # type: ignore[misc]  # the base classes o
         return self
 
 
-class RawPipeline(Pipeline):  # type: ignore[misc]  # the base classes of redis-py disagree
+class RawPipeline(Pipeline):
     """Sends the store's transaction, and neither decodes nor converts the replies to it.
 
     They may have any bytes. An error in reading them would hide which commands Redis has refused.

@@ -1,6 +1,6 @@
 -- Lease names; answer the token of each, 0 where another owner holds it. KEYS[1]: what the group's keys begin with.
 -- ARGV: the owner, milliseconds, 1 to take leases from their holders, names …
--- `lease:NAME` expires. `holder:NAME` stays, and changes only with the holder: transactions watch it.
+-- `lease:NAME` expires. `holder:NAME` stays, and is written only for a new holder or opening: transactions watch it.
 local group, owner, milliseconds, force = KEYS[1], ARGV[1], ARGV[2], ARGV[3] == '1'
 local tokens = {}
 -- Only a relay can free the memory of a full outbox. A full Redis lets a script go on that has begun with a deletion.
@@ -15,6 +15,8 @@ for place = 4, #ARGV do
       token = redis.call('INCR', group .. 'token')
       redis.call('SET', holder, token .. ' ' .. owner)
     end
+  elseif force then -- the worker opens the partition again, so a transaction that it has given up must not arrive later
+    redis.call('SET', holder, token .. ' ' .. owner)
   end
   if token ~= 0 then redis.call('SET', lease, '', 'PX', milliseconds) end
   -- Nobody releases the long leases of redriven messages, and no transaction watches them.

@@ -52,20 +52,22 @@ from tautolog.worker.store.base import (
     WorkerStatus,
     hash_of,
     refuse_later_version,
-    union,
     without_login,
 )
+from tautolog.worker.store.layout import AttemptRow, inline_attempts, rows_of, with_rows
 from tautolog.worker.store.postgresql_connection import ENDED, SESSION_TIMED_OUT, UNMARKED, WAS_RESET, Attempt
+from tautolog.worker.store.postgresql_expected import ExpectedOffsets
 from tautolog.worker.store.postgresql_outbox import PostgresqlOutbox
 from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection, checked, conninfo_of, described
 from tautolog.worker.store.postgresql_settings import NOTE_ROLE, RESTORE_ROLE, is_direct
 from tautolog.worker.store.postgresql_spares import Spare, Spares
 from tautolog.worker.store.postgresql_text import literal, numbers, stored, texts
+from tautolog.worker.store.ranges import singles
 
 log = logging.getLogger("tautolog.worker")
 
 SCHEMA = Path(__file__).with_name("postgresql.sql")
-VERSION, REVISION = 1, 5
+VERSION, REVISION = 1, 6
 """The results of `tautolog_version()` and `tautolog_revision()` in `SCHEMA`. A worker refuses another version.
 
 A revision only adds to the tables, so workers of earlier releases can still run and start.
@@ -73,6 +75,8 @@ A revision only adds to the tables, so workers of earlier releases can still run
 OUTBOX_REVISION = 2
 """The revision that has added the outbox and the claims of ids."""
 EPOCH_REVISION = 4
+ADDED_TABLES = {"tautolog_outbox": OUTBOX_REVISION, "tautolog_attempts": 6}
+"""The revision that has added each table. A worker can do without them."""
 FIRST_TABLES = {f"tautolog_{name}" for name in ("partitions", "commits", "ids", "leases", "workers")}
 OLDEST_SERVER = 14
 OWN_CONNECTIONS = 3
@@ -115,7 +119,7 @@ class Committed:
 
     Attributes:
         opened: The number of opened connections when `finished` was last compared with the database.
-        partition, finished: The offsets that the database must have. Each save under this lease checks them.
+        partition, finished: The offsets that the database must have. A save under this lease checks them.
         held, time: The leases of the last commit, and when it was sent.
         server: What `lease` knew of the server when it last compared `finished` with the database.
         epoch: The highest leader epoch that this worker has saved under this lease.
@@ -124,7 +128,7 @@ class Committed:
 
     opened: int
     partition: Partition | None = None
-    finished: list[range] = Factory(list)
+    finished: ExpectedOffsets = Factory(ExpectedOffsets)
     held: Mapping[str, int] | None = None
     time: float = 0.0
     server: tuple[str, int] | None = None
@@ -146,6 +150,7 @@ class PostgresqlStore(Store):
         self._schema = ""
         self._fenced = ""  # the first arguments of the functions that lock the group
         self._commit_timeout = ""  # the statement that sets it, unless the sessions have a shorter one
+        self._has_attempts = False  # whether this user can use `tautolog_attempts`; otherwise everything is inline
         self._own: ConnectionPool
         self._handlers: ConnectionPool
         self._spares: Spares
@@ -182,11 +187,17 @@ class PostgresqlStore(Store):
             self._spares.close()
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
-        """Read both tables in one statement, because a save moves offsets from one to the other."""
+        """Read all tables in one statement, because a save moves offsets from one to another."""
         wanted = list(partitions)
         topics, places = texts(one.topic_id for one in wanted), numbers(one.number for one in wanted)
+        attempts = "NULL"
+        if self._has_attempts:  # a worker of 0.11 deletes only the row of the partition
+            attempts = f"""(
+                SELECT json_agg(json_build_array(place, attempts, note)) FROM {self._schema}.tautolog_attempts
+                WHERE grp = known.grp AND topic_id = known.topic_id AND number = known.number
+            )"""
         rows = await self._rows(f"""
-            SELECT coalesce(finished, '{{}}') + coalesce((
+            SELECT {attempts}, coalesce(finished, '{{}}') + coalesce((
                 SELECT range_agg(int8range(start, stop)) FROM {self._schema}.tautolog_commits
                 WHERE grp = {self._group} AND topic_id = wanted.topic_id AND number = wanted.number
             ), '{{}}'), unfinished, open, to_jsonb(known) ->> 'leader_epoch' -- earlier revisions lack this column
@@ -195,7 +206,22 @@ class PostgresqlStore(Store):
                 ON grp = {self._group} AND known.topic_id = wanted.topic_id AND known.number = wanted.number
             ORDER BY place
         """)
-        return {partition: _known(*row) for partition, row in zip(wanted, rows, strict=True)}
+        loaded = {partition: _known(*row) for partition, row in zip(wanted, rows, strict=True)}
+        if not self._has_attempts:
+            for known in loaded.values():
+                known.inline.clear()  # there is no place to which they could move
+        return loaded
+
+    async def is_finished(self, partition: Partition, offset: int) -> bool:
+        where = self._of_partition(partition)
+        ((is_finished,),) = await self._rows(f"""
+            SELECT EXISTS (
+                SELECT FROM {self._schema}.tautolog_partitions WHERE {where} AND finished @> {offset:d}::bigint
+            ) OR EXISTS (
+                SELECT FROM {self._schema}.tautolog_commits WHERE {where} AND start <= {offset:d} AND stop > {offset:d}
+            )
+        """)
+        return is_finished == "t"
 
     async def forget(self, partition: Partition) -> None:
         self._expect_nothing([partition])
@@ -206,6 +232,12 @@ class PostgresqlStore(Store):
         for name in map(str, partitions):
             if name in self._committed:
                 self._committed[name] = Committed(self._handlers.opened)
+
+    def _expected(self, progress: Progress, held: Mapping[str, int]) -> dict[Partition, ExpectedOffsets]:
+        """What a save checks. One that has only failures calls nothing finished, so it can hide no loss."""
+        if (progress.attempts or progress.notes or progress.dead) and not progress.finished and not progress.reopened:
+            return {}
+        return {seen.partition: seen.finished for seen in map(self._committed.get, held) if seen and seen.partition}
 
     async def seen(self, ids: Collection[str]) -> set[str]:
         if not ids:
@@ -224,13 +256,16 @@ class PostgresqlStore(Store):
         the worker opens the partition again, and continues at what the database has.
         """
         self._expect_nothing(progress.replaced)
+        checks = [(expected, expected.witnessed) for expected in self._expected(progress, held or {}).values()]
         await self._rows(f"{self._saving(progress, held or {})};{self._adding_ids(progress.ids)}")
+        for expected, witnessed in checks:
+            expected.confirm(witnessed)
         for partition, epoch in progress.epochs.items():
             if committed := self._committed.get(str(partition)):
                 committed.epoch = max(committed.epoch, epoch)
         for partition, finished in progress.finished.items():
             if committed := self._committed.get(str(partition)):
-                committed.finished = union(committed.finished, finished)
+                committed.finished.add_saved(finished)
         self._expect_nothing(progress.reopened)
         if (now := asyncio.get_running_loop().time()) >= self._next_cleaning:
             self._next_cleaning = now + CLEAN_SECONDS
@@ -298,10 +333,11 @@ class PostgresqlStore(Store):
                 following = next(self._tickets)  # the next attempt is probably of this partition, too
                 spare = Spare(link, following, ";".join(["BEGIN", *self._beginning([following, *locks], None)]), sent)
                 statements += f";{spare.statements}"
+            generation = committed.finished.generation if committed else 0
             await self._commit(link, statements, ticket, progress)
             if committed:
                 ((committed.partition, finished),) = progress.finished.items()
-                committed.finished = union(committed.finished, finished)
+                committed.finished.add_committed(finished, sent_in=generation)
                 committed.held, committed.time = held, sent
         except Exception as error:
             attempt.seal()
@@ -419,10 +455,10 @@ class PostgresqlStore(Store):
         if (major := int(server) // 10_000) < OLDEST_SERVER:
             raise StoreError(f"{self._name} is PostgreSQL {major}: the worker needs {OLDEST_SERVER} or newer")
         revision, tables = await self._look()
-        missing = (FIRST_TABLES | {"tautolog_outbox"}) - tables.keys()
+        missing = {*FIRST_TABLES, *ADDED_TABLES} - tables.keys()
         reason: BaseException | None = None
         if revision < REVISION or (missing and revision == REVISION):
-            dropped = sorted(missing if revision >= OUTBOX_REVISION else missing & FIRST_TABLES) if revision else []
+            dropped = sorted(table for table in missing if revision >= ADDED_TABLES.get(table, 1))
             try:
                 await self._rows(SCHEMA.read_text(encoding="utf-8"))
             except StoreUnavailable as error:
@@ -449,6 +485,13 @@ class PostgresqlStore(Store):
             log.warning(
                 "%s has the tables of an earlier release, so workers may skip new messages after Kafka has lost records: "
                 "let an administrator run %s",
+                *(self._name, SCHEMA),
+            )
+        self._has_attempts = revision >= ADDED_TABLES["tautolog_attempts"] and tables.get("tautolog_attempts") == "rw"
+        if not self._has_attempts and revision >= EPOCH_REVISION and tables["tautolog_partitions"] == "rw":
+            log.warning(
+                "%s has no table tautolog_attempts that this user may write, so waiting retries slow each save down: "
+                "let an administrator run %s, and grant that table",
                 *(self._name, SCHEMA),
             )
         self.claims_ids = revision >= OUTBOX_REVISION
@@ -568,6 +611,11 @@ class PostgresqlStore(Store):
                 raise self._refusal_of_commit(error) from None
             if not await self._was_committed(ticket, progress):
                 raise RolledBack(error) from None
+        except Exception as error:  # it is not the server's, which may still be committing
+            link.close()
+            if not await self._was_committed(ticket, progress):
+                raise
+            log.warning("%s has committed a transaction, but its response cannot be read: %r", self._name, error)
 
     def _refusal_of_commit(self, error: psycopg.Error) -> Exception:
         if _is_passing(error) or error.sqlstate in TIMED_OUT:
@@ -579,15 +627,10 @@ class PostgresqlStore(Store):
         while True:
             try:
                 await self._rows(self._call("end", str(ticket)))
-                known = await self.load(progress.finished)
-            except (
-                StoreError
-            ):  # whatever the reason: without the result, the message can neither run again nor be finished
+                return await self._has_transaction(progress)
+            # Whatever the reason: without the result, the message can neither run again nor be finished.
+            except StoreError:
                 await asyncio.sleep(RETRY_SECONDS)
-            else:
-                return all(
-                    union(known[one].finished, new) == known[one].finished for one, new in progress.finished.items()
-                )
 
     def _abandon(self, ticket: int, attempt: Attempt) -> None:
         """Close the connection of an attempt. The server notices this only after a running statement, so that needs `tautolog_end`."""
@@ -632,14 +675,22 @@ class PostgresqlStore(Store):
     def _adding_ids(self, ids: Collection[str]) -> str:
         return self._call("add_ids", self._group, numbers(map(_hash, ids)), str(KEEP_IDS_SECONDS)) if ids else ""
 
+    def _of_partition(self, partition: Partition) -> str:
+        topic_id = literal(stored(partition.topic_id))
+        return f"grp = {self._group} AND topic_id = {topic_id} AND number = {partition.number:d}"
+
     def _deleting(self, partition: Partition) -> str:
-        where = f"grp = {self._group} AND topic_id = {literal(stored(partition.topic_id))} AND number = {partition.number:d}"
-        tables = "tautolog_partitions", "tautolog_commits"
-        return ";".join(f"DELETE FROM {self._schema}.{table} WHERE {where}" for table in tables)
+        tables = ["tautolog_partitions", "tautolog_commits"]
+        if self._has_attempts:
+            tables.append("tautolog_attempts")
+        return ";".join(f"DELETE FROM {self._schema}.{table} WHERE {self._of_partition(partition)}" for table in tables)
 
     def _saving(self, progress: Progress, held: Mapping[str, int]) -> str:
-        expected = {one.partition: one.finished for one in map(self._committed.get, held) if one and one.partition}
-        changes = [_change(progress, one, expected.get(one, [])) for one in progress.partitions().union(expected)]
+        expected = {partition: offsets.ranges() for partition, offsets in self._expected(progress, held).items()}
+        changes = [
+            _change(progress, partition, expected.get(partition, []), has_rows=self._has_attempts)
+            for partition in progress.partitions().union(expected)
+        ]
         saving = self._call("save", self._fenced, texts(held), numbers(held.values()), literal(json.dumps(changes)))
         return ";".join([*map(self._deleting, progress.replaced), saving])
 
@@ -720,39 +771,40 @@ def _hash(one: str) -> int:
     return hash_of(one) - (1 << 63)
 
 
-def _change(progress: Progress, partition: Partition, expected: list[range]) -> dict[str, Any]:
+def _change(progress: Progress, partition: Partition, expected: list[range], *, has_rows: bool) -> dict[str, Any]:
     """An entry for `tautolog_save`. Dead letters and notes are JSON in a text, because `jsonb` refuses NUL and infinity."""
-    unfinished: dict[str, object] = {
-        f"attempts:{at}": count for at, count in progress.attempts.get(partition, {}).items()
-    }
+    attempts = inline_attempts(progress, partition) if has_rows else progress.attempts.get(partition, {})
+    unfinished: dict[str, object] = {f"attempts:{offset}": count for offset, count in attempts.items()}
     for offset, letter in progress.dead.get(partition, {}).items():
         unfinished[f"dead:{offset}"] = json.dumps(letter)
-    for offset, note in progress.notes.get(partition, {}).items():
-        unfinished[f"notes:{offset}"] = json.dumps(note) if any(note) else None
+    if not has_rows:
+        for offset, note in progress.notes.get(partition, {}).items():
+            unfinished[f"notes:{offset}"] = json.dumps(note) if any(note) else None
     return {
         "topic_id": stored(partition.topic_id),
         "number": partition.number,
         "finished": _ranges(progress.finished.get(partition, ())),
-        "reopened": _ranges(range(offset, offset + 1) for offset in progress.reopened.get(partition, ())),
+        "reopened": _ranges(singles(progress.reopened.get(partition, ()))),
         "expected": _ranges(expected),
         "unfinished": unfinished,
         "open": progress.open.get(partition),
         "leader_epoch": progress.epochs.get(partition, -1),
         "unfenced": progress.unfenced,
+        "rows": rows_of(progress, partition) if has_rows else None,
+        "is_moved": has_rows and partition in progress.moved,
     }
 
 
-def _known(finished: str, unfinished: str, is_open: str, epoch: str) -> Known:
+def _known(rows: str, finished: str, unfinished: str, is_open: str, epoch: str) -> Known:
     ranges = [range(int(start), int(stop)) for start, stop in re.findall(r"(-?\d+),(-?\d+)", finished)]
     known = Known(ranges, open=is_open == "t", epoch=int(epoch or -1))
     for key, value in json.loads(unfinished or "{}").items():
         kind, _, text = key.partition(":")
-        if known.is_finished(offset := int(text)):
-            continue
+        offset = int(text)
         if kind == "attempts":
             known.attempts[offset] = value
         elif kind == "dead":
             known.dead[offset] = DeadLetter(*json.loads(value))
         else:
             known.notes[offset] = Note(*json.loads(value))
-    return known
+    return with_rows(known, map(AttemptRow._make, json.loads(rows or "[]")))

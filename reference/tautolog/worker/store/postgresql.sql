@@ -11,18 +11,19 @@ WHERE proname = 'tautolog_version' AND pg_function_is_visible(oid);
 
 -- A worker refuses a version that it does not know. The revision counts additions, which earlier workers ignore.
 CREATE OR REPLACE FUNCTION tautolog_version() RETURNS integer LANGUAGE sql AS 'SELECT 1';
-CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 5';
+CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 6';
 
 -- | table | one row for each | deleted |
 -- |---|---|---|
--- | tautolog_partitions | partition, with its finished offsets as ranges, its failed attempts and their leader epoch | when its offset is reset |
--- | tautolog_commits | transaction of a handler | by the next save, five times a second |
+-- | tautolog_partitions | partition, with finished ranges, leader epoch and dead letters | when its offset is reset |
+-- | tautolog_commits | transaction of a handler, or range after a partition's first 100 | by a save that covers it |
+-- | tautolog_attempts | message that has failed, with its attempts and its note | when it is finished |
 -- | tautolog_ids | id of a message, as a hash | after 14 days |
 -- | tautolog_outbox | record that waits for the relay | when Kafka has acknowledged it |
 -- | tautolog_leases | lease | at its release, or a day after it has expired |
 -- | tautolog_workers | running worker, with its latest report | a minute after it has expired |
 
--- `unfinished` has the keys attempts:OFFSET, dead:OFFSET and notes:OFFSET.
+-- `unfinished` has the keys attempts:OFFSET, dead:OFFSET and notes:OFFSET. layout.py says which are in use.
 CREATE TABLE IF NOT EXISTS tautolog_partitions (
     grp text, topic_id text, number integer,
     finished int8multirange NOT NULL DEFAULT '{}', unfinished jsonb NOT NULL DEFAULT '{}', open boolean NOT NULL DEFAULT false,
@@ -126,6 +127,25 @@ BEGIN
         ALTER TABLE tautolog_partitions ADD leader_epoch integer NOT NULL DEFAULT -1;
         PERFORM set_config('lock_timeout', usual, true);
     END IF;
+END $$;
+
+-- Revision 6. `place` is the offset. Users who have a right for tautolog_commits get it for this table, too.
+DO $$
+DECLARE
+    given record;
+BEGIN
+    CREATE TABLE tautolog_attempts (
+        grp text, topic_id text, number integer, place bigint, attempts integer, note text,
+        PRIMARY KEY (grp, topic_id, number, place)
+    ) WITH (vacuum_truncate = false);
+    FOR given IN
+        SELECT privilege_type, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END AS name
+        FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE oid = 'tautolog_commits'::regclass
+    LOOP
+        EXECUTE format('GRANT %s ON tautolog_attempts TO %s', given.privilege_type, given.name);
+    END LOOP;
+EXCEPTION WHEN duplicate_table THEN
+    NULL;
 END $$;
 
 -- A `lock` is the key of an advisory lock, which the worker derives from the name of the group or of a partition. Calls that each
@@ -261,8 +281,24 @@ BEGIN
     END LOOP;
 END $$;
 
+-- One statement for each range, because the plan of a join may read all rows of the partition.
+CREATE OR REPLACE FUNCTION tautolog_drop_attempts(_grp text, _topic_id text, _number integer, _offsets int8multirange)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    offsets int8range;
+BEGIN
+    FOR offsets IN SELECT unnest(_offsets) LOOP
+        DELETE FROM tautolog_attempts
+        WHERE grp = _grp AND topic_id = _topic_id AND number = _number
+            AND place >= lower(offsets) AND place < upper(offsets);
+    END LOOP;
+END $$;
+
 -- Merges changes into the rows of partitions. `expected` has the offsets whose commit the worker has seen.
 -- Workers before 0.8 send no `leader_epoch`, so their save makes it unknown. They always save before their first handler runs.
+--
+-- Workers after 0.11 send `rows` for tautolog_attempts. Their saves leave only the first ranges in the row of the
+-- partition, because PostgreSQL rewrites it whole. The others go to tautolog_commits, which each release reads.
 CREATE OR REPLACE FUNCTION tautolog_save(_grp text, _lock bigint, _names text[], _tokens bigint[], _changes jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -273,12 +309,13 @@ DECLARE
     moved int8range[];
     stored int8multirange;
     merged int8multirange;
+    kept int8multirange;
 BEGIN
     PERFORM tautolog_fence(_grp, _lock, _names, _tokens);
     FOR change IN
         SELECT * FROM jsonb_to_recordset(_changes) AS (
             topic_id text, number integer, finished int8multirange, reopened int8multirange, expected int8multirange,
-            unfinished jsonb, open boolean, leader_epoch integer, unfenced boolean
+            unfinished jsonb, open boolean, leader_epoch integer, unfenced boolean, rows jsonb, is_moved boolean
         ) ORDER BY topic_id, number
     LOOP
         SELECT * INTO known FROM tautolog_partitions
@@ -286,6 +323,13 @@ BEGIN
         IF NOT FOUND THEN
             INSERT INTO tautolog_partitions AS old VALUES (_grp, change.topic_id, change.number)
             ON CONFLICT (grp, topic_id, number) DO UPDATE SET open = old.open RETURNING * INTO known;
+            -- A worker of 0.11 deletes a partition without its attempts. Its user may lack the right for them.
+            IF has_table_privilege(to_regclass('tautolog_attempts'), 'SELECT')
+                AND has_table_privilege(to_regclass('tautolog_attempts'), 'DELETE')
+            THEN
+                DELETE FROM tautolog_attempts
+                WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number;
+            END IF;
         END IF;
         IF change.unfenced AND change.leader_epoch >= 0 AND change.leader_epoch < known.leader_epoch THEN
             change.finished := '{}';  -- an expelled worker may have read records that are lost
@@ -309,15 +353,44 @@ BEGIN
             END LOOP;
         END LOOP;
         stored := known.finished + int8multirange(VARIADIC moved);
-        IF NOT stored @> change.expected THEN
-            RAISE 'the database has lost committed transactions of %:%', change.topic_id, change.number USING ERRCODE = 'TL002';
-        END IF;
+        FOR offsets IN SELECT unnest(change.expected - stored) LOOP -- it may be part of a row that begins earlier
+            PERFORM FROM tautolog_commits
+            WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number
+                AND start <= lower(offsets) AND stop >= upper(offsets)
+            ORDER BY start DESC LIMIT 1;
+            IF NOT FOUND THEN
+                RAISE 'the database has lost committed transactions of %:%', change.topic_id, change.number
+                    USING ERRCODE = 'TL002';
+            END IF;
+        END LOOP;
         merged := stored + change.finished - change.reopened;
-        UPDATE tautolog_partitions SET finished = merged, open = coalesce(change.open, open), unfinished = (
-            SELECT coalesce(jsonb_object_agg(key, value), '{}')
-            FROM jsonb_each(known.unfinished || change.unfinished), CAST(split_part(key, ':', 2) AS bigint) place
-            WHERE value <> 'null' AND NOT merged @> place AND (change.unfinished ? key OR NOT stored @> place)
-        ), leader_epoch = CASE WHEN change.leader_epoch IS NULL THEN -1 ELSE greatest(leader_epoch, change.leader_epoch) END
+        kept := merged;
+        IF change.rows IS NOT NULL THEN
+            kept := coalesce((SELECT range_agg(head) FROM (SELECT unnest(merged) AS head LIMIT 100) AS heads), '{}');
+            INSERT INTO tautolog_commits AS old
+            SELECT _grp, change.topic_id, change.number, lower(rest), upper(rest) FROM unnest(merged - kept) AS rest
+            ON CONFLICT (grp, topic_id, number, start) DO UPDATE SET stop = greatest(old.stop, excluded.stop);
+            PERFORM tautolog_drop_attempts(_grp, change.topic_id, change.number, change.reopened * stored);
+            INSERT INTO tautolog_attempts AS old
+            SELECT _grp, change.topic_id, change.number, (entry ->> 0)::bigint, (entry ->> 1)::integer, entry ->> 2
+            FROM jsonb_array_elements(change.rows) AS entry
+            ON CONFLICT (grp, topic_id, number, place) DO UPDATE
+            SET attempts = coalesce(excluded.attempts, old.attempts), note = coalesce(excluded.note, old.note);
+            PERFORM tautolog_drop_attempts(_grp, change.topic_id, change.number, change.finished - change.reopened);
+        END IF;
+        UPDATE tautolog_partitions SET finished = kept, open = coalesce(change.open, open), unfinished = CASE
+            WHEN change.unfinished = '{}' AND isempty(change.finished + change.reopened) AND change.is_moved IS FALSE
+            THEN unfinished
+            ELSE (
+                SELECT coalesce(jsonb_object_agg(key, value), '{}')
+                FROM jsonb_each(known.unfinished || change.unfinished), CAST(split_part(key, ':', 2) AS bigint) place
+                WHERE value <> 'null' AND NOT merged @> place AND (
+                    change.unfinished ? key
+                    OR NOT stored @> place AND (change.is_moved IS NOT TRUE OR starts_with(key, 'dead:'))
+                )
+            )
+        END,
+        leader_epoch = CASE WHEN change.leader_epoch IS NULL THEN -1 ELSE greatest(leader_epoch, change.leader_epoch) END
         WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number;
     END LOOP;
 END $$;

@@ -42,10 +42,12 @@ from tautolog.worker.store.base import (
     refuse_later_version,
 )
 from tautolog.worker.store.commands import Commands, Queue, RawPipeline
+from tautolog.worker.store.layout import AttemptRow, inline_attempts, rows_of, with_rows
+from tautolog.worker.store.ranges import text_contains
 from tautolog.worker.store.redis_errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
 from tautolog.worker.store.redis_outbox import RedisOutbox, member
 from tautolog.worker.store.redis_primary import primary_of
-from tautolog.worker.store.redis_writes import Writes
+from tautolog.worker.store.redis_writes import EMPTIED, Writes
 
 log = logging.getLogger("tautolog.worker")
 
@@ -105,16 +107,20 @@ class RedisStore(Store):
         await self._primary.close()
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
-        fields = ["finished", "attempts", "dead", "notes", "open", "epoch", "finished_with_epoch"]
         async with self._server() as client, client.pipeline(transaction=False) as pipe:
             for partition in partitions:
-                pipe.hmget(self._key("partition", partition), fields)
-            rows = await pipe.execute()
-        return {partition: _known(row) for partition, row in zip(partitions, rows, strict=True)}
+                pipe.hgetall(self._key("partition", partition))
+            hashes = await pipe.execute()
+        return {partition: _known(fields) for partition, fields in zip(partitions, hashes, strict=True)}
+
+    async def is_finished(self, partition: Partition, offset: int) -> bool:
+        async with self._server() as client:
+            finished = await client.hget(self._key("partition", partition), "finished")
+        return text_contains(str(finished or "[]"), offset)
 
     async def forget(self, partition: Partition) -> None:
         async with self._server() as client:
-            await client.delete(self._key("partition", partition))
+            await client.delete(self._key("partition", partition), self._key("waiting", partition))
 
     async def seen(self, ids: Collection[str]) -> set[str]:
         if not ids:
@@ -126,8 +132,11 @@ class RedisStore(Store):
     async def save(self, progress: Progress, held: Mapping[str, int] | None = None) -> None:
         """Check the leases and save the progress in one script. Also raises `LeaseLost` if Redis has lost writes."""
         expected = self._expected(held or {})
-        response = await self._run(self._save, *_arguments(progress, held or {}, expected))
+        response = await self._run(self._save, *_arguments(progress, held or {}, expected, tidies=True))
         if isinstance(response, str):
+            await self._with_lost_writes(
+                expected
+            )  # the lease may be gone with other data, which the operator must know
             raise LeaseLost(f"the lease on {response} is held by another worker")
         if older := self._compare(expected, response, progress):
             raise LeaseLost(f"{self._name} has lost writes of {older[0]}")
@@ -197,7 +206,8 @@ class RedisStore(Store):
             async with self._server(client):
                 replies: list[Any] = await pipe.execute(raise_on_error=False)
                 if all(isinstance(reply, Exception) and code_of(reply) in PASSING for reply in replies):
-                    raise replies[-1]  # Redis refuses scripts only when they try to write
+                    # Redis refuses scripts only when they try to write.
+                    raise replies[-1]  # noqa: TRY301  # `_server` converts it
                 return replies
         except (StoreUnavailable, exceptions.WatchError):
             if not await self._was_executed(ticket, progress, held):
@@ -311,6 +321,9 @@ class RedisStore(Store):
 
     def _compare(self, expected: Mapping[str, int], counts: list[int], progress: Progress) -> list[str]:
         """Note the response of `save.lua` to this progress. Return the partitions whose writes Redis has lost."""
+        emptied = {name for name, count in zip(expected, counts, strict=True) if count == EMPTIED}
+        self._note_emptied(expected, emptied)
+        counts = [expected[name] if name in emptied else count for name, count in zip(expected, counts, strict=True)]
         older = [name for name, count in zip(expected, counts, strict=True) if count < expected[name]]
         written = set(map(str, progress.partitions()))
         for name, count in zip(expected, counts, strict=True):
@@ -323,6 +336,24 @@ class RedisStore(Store):
             else:
                 writes.see(count)
         return older
+
+    def _note_emptied(self, compared: Iterable[str], emptied: Collection[str]) -> None:
+        names = chain(self._held, emptied)  # one line for all partitions
+        if emptied and not any(self._writes[name].is_emptied for name in names if name in self._writes):
+            log.error(
+                "%s has been emptied, as by a restart without persistence or by FLUSHALL: the earlier writes of "
+                "handlers are lost, and the worker does not repeat them. To get them back, stop the workers, "
+                "and restore a backup of Redis, or empty it again and run `tautolog group reset` for the group %s; "
+                "set appendonly yes",
+                self._name,
+                self.group,
+            )
+        for name in compared:
+            self._writes[name].is_emptied = name in emptied
+
+    def has_lost(self, partition: Partition) -> bool:
+        writes = self._writes.get(str(partition))
+        return writes is not None and (writes.is_lost or writes.is_emptied)
 
     def _distrust(self) -> None:
         """Treat the server as a new primary at the next call."""
@@ -411,24 +442,32 @@ def _refusal(queue: Queue, answers: list[Any]) -> PartlyRefused | None:
 
 
 def _arguments(
-    progress: Progress, held: Mapping[str, int], writes: Mapping[str, int], hold: str | None = None
+    progress: Progress,
+    held: Mapping[str, int],
+    writes: Mapping[str, int],
+    hold: str | None = None,
+    *,
+    tidies: bool = False,
 ) -> tuple[str, int]:
-    """The arguments of `save.lua`."""
+    """The arguments of `save.lua`. Only with `tidies` does it drop the inline entries of finished offsets."""
     partitions = {
         str(partition): {
             "finished": sorted((offsets.start, offsets.stop) for offsets in progress.finished.get(partition, ())),
-            "attempts": progress.attempts.get(partition, {}),
+            "attempts": inline_attempts(progress, partition),
             "dead": {offset: letter.stored() for offset, letter in progress.dead.get(partition, {}).items()},
-            "notes": progress.notes.get(partition, {}),
+            "rows": [["" if value is None else str(value) for value in row] for row in rows_of(progress, partition)],
             "reopened": sorted(progress.reopened.get(partition, ())),
             "epoch": progress.epochs.get(partition, -1),
             "replaced": partition in progress.replaced,
+            "moved": partition in progress.moved,
             "unfenced": progress.unfenced,
             **({"open": str(int(progress.open[partition]))} if partition in progress.open else {}),
         }
         for partition in progress.partitions()
     }
     document: dict[str, object] = {"held": held, "partitions": partitions, "ids": list(map(_member, progress.ids))}
+    if tidies:
+        document["tidies"] = True
     if writes:
         document["writes"] = list(writes.items())
     if progress.sent:
@@ -443,13 +482,22 @@ def _member(one: str) -> str:
     return str(hash_of(one) - (1 << 63))
 
 
-def _known(row: list[str | None]) -> Known:
-    finished, attempts, dead, notes, is_open, epoch, finished_with_epoch = row
-    return Known(
-        [range(*ends) for ends in json.loads(finished or "[]")],
-        {int(offset): count for offset, count in json.loads(attempts or "{}").items()},
-        {int(offset): DeadLetter(*letter) for offset, letter in json.loads(dead or "{}").items()},
-        {int(offset): Note(*note) for offset, note in json.loads(notes or "{}").items()},
-        is_open == "1",
-        int(epoch) if epoch and finished_with_epoch == finished else -1,  # `save.lua` says why
+def _known(fields: Mapping[str, str]) -> Known:
+    finished = fields.get("finished", "[]")
+    known = Known(
+        [range(*ends) for ends in json.loads(finished)],
+        {int(offset): count for offset, count in json.loads(fields.get("attempts", "{}")).items()},
+        {int(offset): DeadLetter(*letter) for offset, letter in json.loads(fields.get("dead", "{}")).items()},
+        {int(offset): Note(*note) for offset, note in json.loads(fields.get("notes", "{}")).items()},
+        fields.get("open") == "1",
     )
+    if fields.get("finished_with_epoch") == finished:  # `save.lua` says why
+        known.epoch = int(fields["epoch"])
+    rows = []
+    for name, value in fields.items():
+        kind, _, offset = name.partition(":")
+        if kind == "note":
+            rows.append(AttemptRow(int(offset), None, value))
+        elif kind == "attempts" and offset:
+            rows.append(AttemptRow(int(offset), int(value), None))
+    return with_rows(known, rows)

@@ -16,9 +16,14 @@ before 0.11, which count nothing.
 
 from __future__ import annotations
 
+EMPTIED = -1
+"""In the place of a count: Redis has nothing of the partition. Nothing says what to repeat, so the work goes on."""
+
 
 class Writes:
     """The writes of one partition that Redis must have. `is_lost` is set once it has had fewer.
+
+    `is_emptied` is set while it has none.
 
     Responses arrive in any order, and some never do:
 
@@ -39,6 +44,7 @@ class Writes:
 
     def __init__(self, count: int) -> None:
         self.is_lost = False
+        self.is_emptied = False
         self._highest = count
         self._acknowledged = count
 

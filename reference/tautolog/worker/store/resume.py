@@ -10,8 +10,9 @@ recognises an offset that was reset on purpose:
 | none (it expired, or the group was deleted) | continues after the messages that are finished in the store |
 | from a worker, and the store is behind it | with `inbox`: continues at the offset of the store, because the store has lost effects |
 
-A store without finished offsets may be new, and then Kafka is right. So a worker with `inbox` that begins at offset 0 stores that this
-message has no failed attempt yet. A store that knows this message as unfinished has its offset at 0.
+A store without finished offsets may be new, and then Kafka is right. With `inbox`, the worker warns, because the store
+may also have been emptied. To tell an older state from both, a worker with `inbox` that begins at offset 0 stores that
+this message has no failed attempt yet. A store that knows this message as unfinished has its offset at 0.
 
 If the offset and the store disagree, the worker logs one sentence.
 """
@@ -66,5 +67,12 @@ def start(
         return Start(
             below,
             message=f"the store has lost the effects of {name} from {below} to {committed - 1}: they are processed again",
+        )
+    if inbox and below is None and committed:
+        return Start(
+            committed,
+            message=f"the store has no progress of {name}, but the group has committed offset {committed} and "
+            "continues there: if the store was emptied, the effects of earlier messages are lost; to make them again, "
+            "stop the workers, remove the later effects, and run `tautolog group reset`",
         )
     return Start(committed)

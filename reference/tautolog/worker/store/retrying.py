@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from tautolog.worker.store.base import Known, LeaseLost, Partition, Progress, Store, StoreUnavailable
 from tautolog.worker.store.joining import Connections, JoinedCall
+from tautolog.worker.store.splitting import split
 
 log = logging.getLogger("tautolog.worker")
 
@@ -31,6 +32,7 @@ class RetryingStore:
         self.available.set()
         self.claims_ids = store.claims_ids
         self.outbox = store.outbox if store.outbox and store.outbox.writable else None
+        self.has_lost = store.has_lost
         self._store = store
         connections = Connections(store.connections)
         self._joined_seen = JoinedCall(connections, self._seen_all)
@@ -61,15 +63,16 @@ class RetryingStore:
         await save(Progress(ids=list(ids)), held)
 
     async def save_joined(self, progress: Progress, held: Mapping[str, int]) -> None:
-        """Like `save` with `join`, for progress that has only ids, dead letters and epochs."""
+        """Like `save` with `join`, for progress that neither finishes nor deletes offsets."""
         try:
             await self._repeat(lambda: self._joined_save((progress, held)))
         except LeaseLost:  # it may be the lease of another caller
             await self.save(progress, held)
 
     async def save(self, progress: Progress, held: Mapping[str, int]) -> None:
-        """Save progress. Raises `LeaseLost` if another worker has taken over one of the leases `held`."""
-        await self._repeat(lambda: self._store.save(progress, held))
+        """Save progress, a large one in parts. Raises `LeaseLost` if one of the leases `held` is lost."""
+        for part in split(progress):
+            await self._repeat(partial(self._store.save, part, held))
 
     async def lease(self, names: Collection[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
         """Take or renew leases. Return the fencing token of each granted lease."""
@@ -125,12 +128,20 @@ class RetryingStore:
             progress.ids += part.ids
             for partition, letters in part.dead.items():
                 progress.dead.setdefault(partition, {}).update(letters)
+            for partition, attempts in part.attempts.items():
+                progress.attempts.setdefault(partition, {}).update(attempts)
+            for partition, notes in part.notes.items():
+                progress.notes.setdefault(partition, {}).update(notes)
+            for partition, offsets in part.inline.items():
+                progress.inline.setdefault(partition, []).extend(offsets)
+            progress.open |= part.open
             for partition, epoch in part.epochs.items():
                 progress.epochs[partition] = max(epoch, progress.epochs.get(partition, -1))
             for name, token in held.items():
                 if tokens.setdefault(name, token) != token:
                     raise LeaseLost(f"the lease on {name} was lost and acquired again")
-        await self._store.save(progress, tokens)
+        for part in split(progress):
+            await self._store.save(part, tokens)
 
     async def _lease_all(self, owner: str, seconds: float, requests: list[Collection[str]]) -> dict[str, int]:
         return await self._store.lease([*chain(*requests)], owner, seconds)

@@ -1,5 +1,6 @@
 -- Add progress to what is known, unless a lease was lost: then change nothing and answer its name.
--- Otherwise return the number of writes of each partition in `progress.writes` before this one (redis_writes.py).
+-- Otherwise return the number of writes of each partition in `progress.writes` before this one (redis_writes.py),
+-- or -1 if Redis has nothing of the partition.
 -- KEYS[1]: what the group's keys begin with. ARGV: the progress as JSON, and how many seconds ids are kept.
 local group, progress, keep = KEYS[1], cjson.decode(ARGV[1]), tonumber(ARGV[2])
 
@@ -8,15 +9,16 @@ for name, token in pairs(progress.held) do
   if string.match(holder, '^%d+') ~= string.format('%.0f', token) then return name end
 end
 
-local counts, is_older = {}, false
+local counts, reported, is_older = {}, {}, false
 for index, writes in ipairs(progress.writes or {}) do -- [partition, the number that Redis has acknowledged]
   local count = tonumber(redis.call('GET', group .. 'writes:' .. writes[1]))
-  -- An emptied Redis has nothing to compare, so its count continues.
-  counts[index] = count or redis.call('EXISTS', group .. 'partition:' .. writes[1]) == 0 and writes[2] or 0
+  local is_emptied = not count and redis.call('EXISTS', group .. 'partition:' .. writes[1]) == 0
+  counts[index] = is_emptied and writes[2] or count or 0 -- with nothing to compare, the count continues
+  reported[index] = is_emptied and -1 or counts[index]
   is_older = is_older or counts[index] < writes[2]
 end
 -- A transaction names no lease. The commands of its handler are executed by now, so its progress must follow them.
-if is_older and next(progress.held) then return counts end
+if is_older and next(progress.held) then return reported end
 
 -- The records of a handler: [topic, text]. outbox.lua describes the keys.
 if progress.sent then
@@ -34,8 +36,12 @@ if progress.sent then
   end
 end
 
--- Redis runs nothing else during a script, and a partition may have thousands of ranges and failed attempts. So no
--- function here walks one list for each element of another. All lists of [start, stop) are sorted.
+-- Redis runs nothing else during a script, and a partition may have 50,000 ranges and waiting messages. So a save
+-- decodes only the ranges beside its changes (ranges.py), and a waiting message has fields of its own (layout.py):
+-- `attempts:OFFSET` and `note:OFFSET` in the hash `partition:NAME`. The sorted set `waiting:NAME` has these offsets.
+-- All lists of [start, stop) are sorted.
+
+local function digits(number) return string.format('%.0f', number) end -- cjson and tostring would round large offsets
 
 -- Join two lists of [start, stop), without overlaps.
 local function union(known, more)
@@ -51,8 +57,8 @@ local function union(known, more)
     local last = joined[#joined]
     if last and offsets[1] <= last[2] then
       last[2] = math.max(last[2], offsets[2])
-    else
-      joined[#joined + 1] = offsets
+    elseif offsets[1] < offsets[2] then
+      joined[#joined + 1] = {offsets[1], offsets[2]}
     end
   end
   return joined
@@ -83,33 +89,121 @@ local function contains(finished, offset)
   return finished[low] and finished[low][1] <= offset
 end
 
--- What is known by offset, with what is new, without the offsets that are finished.
-local function unfinished(known, more, finished)
-  known = cjson.decode(known or '{}')
-  for offset, value in pairs(more) do
-    local empty = type(value) == 'table' and value[1] == 0 and value[2] == 0 and value[3] == 0 -- a note that says nothing
-    if empty then known[offset] = nil else known[offset] = value end
+local function singles(offsets)
+  local ranges = {}
+  for index, offset in ipairs(offsets) do ranges[index] = {offset, offset + 1} end
+  return ranges
+end
+
+-- The next range in a JSON list, from a position on: its first and last position, its start and its stop.
+local function range_at(text, position)
+  local first, last, start, stop = string.find(text, '%[(%d+),(%d+)%]', position)
+  if first then return first, last, tonumber(start), tonumber(stop) end
+end
+
+-- From a position on, find the first range with at least this stop, or else the end of the list.
+local function seek(text, min_stop, low)
+  local high = #text
+  while low < high do
+    local middle = (low + high - (low + high) % 2) / 2
+    local _, last, _, stop = range_at(text, middle)
+    if last and stop < min_stop then low = last + 1 else high = middle end
   end
-  for offset in pairs(known) do
-    if contains(finished, tonumber(offset)) then known[offset] = nil end
+  return range_at(text, low) or #text
+end
+
+-- The JSON list with the ranges `added`, and then without the offsets `removed`.
+local function edited(text, added, removed)
+  local pieces, neighbours, position = {}, {}, 1 -- a piece is {its first offset, its text}
+  local function copy_until(limit)
+    local first, _, start = range_at(text, position)
+    if first and first < limit then
+      pieces[#pieces + 1] = {start, string.sub(text, first, limit == #text and limit - 1 or limit - 2)}
+    end
+    position = limit
   end
-  return cjson.encode(known)
+  for _, change in ipairs(union(added, singles(removed))) do
+    copy_until(seek(text, change[1], position))
+    local _, last, start, stop = range_at(text, position)
+    while last and start <= change[2] do
+      neighbours[#neighbours + 1] = {start, stop}
+      position = last + 1
+      _, last, start, stop = range_at(text, position)
+    end
+  end
+  copy_until(#text)
+  for _, offsets in ipairs(without(union(neighbours, added), removed)) do
+    pieces[#pieces + 1] = {offsets[1], '[' .. digits(offsets[1]) .. ',' .. digits(offsets[2]) .. ']'}
+  end
+  table.sort(pieces, function(left, right) return left[1] < right[1] end)
+  local texts = {'['}
+  for index, piece in ipairs(pieces) do
+    if index > 1 then texts[#texts + 1] = ',' end
+    texts[#texts + 1] = piece[2]
+  end
+  texts[#texts + 1] = ']'
+  return table.concat(texts)
+end
+
+local function drop_rows(key, waiting, ranges)
+  for _, offsets in ipairs(ranges) do
+    local start, stop = digits(offsets[1]), '(' .. digits(offsets[2])
+    local members = redis.call('ZRANGEBYSCORE', waiting, start, stop)
+    for _, offset in ipairs(members) do redis.call('HDEL', key, 'attempts:' .. offset, 'note:' .. offset) end
+    if members[1] then redis.call('ZREMRANGEBYSCORE', waiting, start, stop) end
+  end
+end
+
+local function change_inline(key, field, new, dropped)
+  local entries, is_changed = cjson.decode(redis.call('HGET', key, field) or '{}'), next(new)
+  for offset, entry in pairs(new) do entries[offset] = entry end
+  for offset in pairs(dropped[1] and entries or {}) do
+    if contains(dropped, tonumber(offset)) then entries[offset], is_changed = nil, true end
+  end
+  if is_changed then redis.call('HSET', key, field, next(entries) and cjson.encode(entries) or '{}') end
+end
+
+-- Change the finished ranges and their epoch. Return the ranges that count, and the reopened ones that were finished.
+local function change_ranges(key, new, stored_epoch)
+  local stored = redis.call('HGET', key, 'finished')
+  -- Workers before 0.8 store no epoch. So it has a copy of the finished offsets, and counts only while they are equal.
+  local function has_copy() return stored and redis.call('HGET', key, 'finished_with_epoch') == stored end
+  local epoch = new.epoch < stored_epoch and has_copy() and stored_epoch or new.epoch
+  local finished = without(union({}, new.finished), new.reopened)
+  if new.unfenced and 0 <= new.epoch and new.epoch < epoch then finished = {} end -- these records may be lost
+  local text, outdated = stored or '[]', {}
+  for _, offset in ipairs(new.reopened) do
+    local _, _, start = range_at(text, seek(text, offset + 1, 1))
+    if start and start <= offset then outdated[#outdated + 1] = offset end
+  end
+  text = edited(text, finished, new.reopened)
+  if text ~= stored or epoch ~= stored_epoch or not has_copy() then
+    redis.call('HSET', key, 'finished', text, 'epoch', epoch, 'finished_with_epoch', text)
+  end
+  return finished, singles(outdated)
 end
 
 for partition, new in pairs(progress.partitions) do
-  local key = group .. 'partition:' .. partition
-  if new.replaced then redis.call('DEL', key) end
-  local known = redis.call('HMGET', key, 'finished', 'attempts', 'dead', 'notes', 'epoch', 'finished_with_epoch')
-  -- Workers before 0.8 store no epoch. So it has a copy of the finished offsets, and counts only while they are equal.
-  local epoch = math.max(new.epoch, known[6] == known[1] and tonumber(known[5]) or -1)
-  if new.unfenced and 0 <= new.epoch and new.epoch < epoch then new.finished = {} end -- these records may be lost
-  local finished = without(union(cjson.decode(known[1] or '[]'), new.finished), new.reopened)
-  local texts = {} -- cjson would round large offsets
-  for _, offsets in ipairs(finished) do texts[#texts + 1] = string.format('[%.0f,%.0f]', offsets[1], offsets[2]) end
-  local text = '[' .. table.concat(texts, ',') .. ']'
-  redis.call('HSET', key, 'finished', text, 'epoch', epoch, 'finished_with_epoch', text,
-    'attempts', unfinished(known[2], new.attempts, finished), 'dead', unfinished(known[3], new.dead, finished),
-    'notes', unfinished(known[4], new.notes, finished))
+  local key, waiting = group .. 'partition:' .. partition, group .. 'waiting:' .. partition
+  if new.replaced then redis.call('DEL', key, waiting) end
+  local stored_epoch = tonumber(redis.call('HGET', key, 'epoch'))
+  local finished, outdated = {}, {}
+  local only_failures = (new.rows[1] or next(new.dead)) and not new.finished[1] and not new.reopened[1]
+  if not (only_failures and new.epoch == stored_epoch) then
+    finished, outdated = change_ranges(key, new, stored_epoch or -1)
+  end
+  drop_rows(key, waiting, outdated)
+  if new.moved then redis.call('HDEL', key, 'attempts', 'notes') end
+  for _, row in ipairs(new.rows) do -- [offset, attempts, note]: texts, of which an empty one keeps the stored value
+    if row[2] ~= '' then redis.call('HSET', key, 'attempts:' .. row[1], row[2]) end
+    if row[3] ~= '' then redis.call('HSET', key, 'note:' .. row[1], row[3]) end
+    redis.call('ZADD', waiting, row[1], row[1])
+  end
+  drop_rows(key, waiting, finished)
+  for _, field in ipairs({'attempts', 'dead'}) do
+    if outdated[1] then change_inline(key, field, {}, outdated) end
+    if next(new[field]) or progress.tidies and finished[1] then change_inline(key, field, new[field], finished) end
+  end
   if new.open then redis.call('HSET', key, 'open', new.open) end
 end
 
@@ -139,4 +233,4 @@ for index, writes in ipairs(progress.writes or {}) do
     redis.call('SET', group .. 'writes:' .. writes[1], string.format('%.0f', counts[index] + 1))
   end
 end
-return counts
+return reported

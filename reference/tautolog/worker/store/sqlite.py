@@ -6,6 +6,7 @@ writer at a time, so these transactions run one after another.
 
 Ids are stored as sorted chunks of 64-bit hashes, with 8 bytes for each. A process reads a chunk once. The column `run` numbers the chunks.
 """
+# ruff: noqa: S608  # only constants are put into statements
 
 from __future__ import annotations
 
@@ -37,6 +38,8 @@ from tautolog.worker.store.base import (
     refuse_later_version,
 )
 from tautolog.worker.store.connection import MARKS, ROLLED_BACK, Access, Direct, Transaction
+from tautolog.worker.store.layout import AttemptRow, inline_attempts, rows_of, with_rows
+from tautolog.worker.store.ranges import contains, edited_text, singles, text_contains, union, without
 from tautolog.worker.store.reports import Reports
 from tautolog.worker.store.sqlite_outbox import SCHEMA as OUTBOX
 from tautolog.worker.store.sqlite_outbox import SqliteOutbox
@@ -65,6 +68,17 @@ CREATE TRIGGER IF NOT EXISTS tautolog_epoch_unknown AFTER INSERT ON tautolog_par
 END;
 """
 """Workers before 0.8 store no epoch. They save with `REPLACE`, which fires the trigger, whereas later workers update the row."""
+ATTEMPTS = """
+CREATE TABLE IF NOT EXISTS tautolog_attempts (
+    grp TEXT, topic_id TEXT, number INTEGER, place INTEGER, attempts INTEGER, note TEXT,
+    PRIMARY KEY (grp, topic_id, number, place)
+) WITHOUT ROWID;
+CREATE TRIGGER IF NOT EXISTS tautolog_attempts_forgotten AFTER DELETE ON tautolog_partitions BEGIN
+    DELETE FROM tautolog_attempts WHERE grp = old.grp AND topic_id = old.topic_id AND number = old.number;
+END;
+"""
+"""The rows of `layout.py`. `place` is the offset."""
+OF_PARTITION = "grp = ?1 AND topic_id = ?2 AND number = ?3"
 VERSION = 1
 """The row of `tautolog_version`. It changes only if workers of an earlier version must not use the tables.
 
@@ -114,6 +128,9 @@ class SqliteStore(Store):
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
         return await self._do(lambda: {partition: self._known(partition) for partition in partitions}, "DEFERRED")
 
+    async def is_finished(self, partition: Partition, offset: int) -> bool:
+        return await self._do(lambda: text_contains(self._finished(partition), offset), "DEFERRED")
+
     async def forget(self, partition: Partition) -> None:
         await self._do(lambda: self._forget(partition))
 
@@ -125,7 +142,7 @@ class SqliteStore(Store):
 
         def add() -> None:
             self._check(held or {})
-            self._add(progress)
+            self._add(progress, tidies=True)
 
         await self._do(add)
 
@@ -231,52 +248,100 @@ class SqliteStore(Store):
         return sqlite3.Cursor(self._connection.real)
 
     def _forget(self, partition: Partition) -> None:
-        self._sql("DELETE FROM tautolog_partitions WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
-        self._sql("DELETE FROM tautolog_notes WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
-        self._sql("DELETE FROM tautolog_epochs WHERE grp = ? AND topic_id = ? AND number = ?", *partition)
+        for table in ("tautolog_partitions", "tautolog_notes", "tautolog_epochs"):  # a trigger deletes the attempts
+            self._sql(f"DELETE FROM {table} WHERE {OF_PARTITION}", *partition)
 
     def _known(self, partition: Partition) -> Known:
-        rows = self._sql(
-            "SELECT finished, attempts, dead, coalesce(leader_epoch, -1) FROM tautolog_partitions "
-            "LEFT JOIN tautolog_epochs USING (grp, topic_id, number) WHERE grp = ? AND topic_id = ? AND number = ?",
-            *partition,
-        )
+        rows = self._sql(f"SELECT finished, attempts, dead FROM tautolog_partitions WHERE {OF_PARTITION}", *partition)
         if not rows:
             return Known()
-        finished, attempts, dead = map(json.loads, rows[0][:3])
+        finished, attempts, dead = map(json.loads, rows[0])
         known = Known(
             [range(*ends) for ends in finished],
             {int(offset): count for offset, count in attempts.items()},
             {int(offset): DeadLetter(*letter) for offset, letter in dead.items()},
-            epoch=rows[0][3],
+            epoch=self._epoch(partition),
         )
-        select = "SELECT notes, open FROM tautolog_notes WHERE grp = ? AND topic_id = ? AND number = ?"
-        for notes, is_open in self._sql(select, *partition):
+        for notes, is_open in self._sql(f"SELECT notes, open FROM tautolog_notes WHERE {OF_PARTITION}", *partition):
             known.notes = {int(offset): Note(*note) for offset, note in json.loads(notes).items()}
             known.open = bool(is_open)
-        return known
+        rows = self._sql(f"SELECT place, attempts, note FROM tautolog_attempts WHERE {OF_PARTITION}", *partition)
+        return with_rows(known, map(AttemptRow._make, rows))
 
-    def _add(self, progress: Progress) -> None:
+    def _finished(self, partition: Partition) -> str:
+        rows = self._sql(f"SELECT finished FROM tautolog_partitions WHERE {OF_PARTITION}", *partition)
+        return str(rows[0][0]) if rows else "[]"
+
+    def _epoch(self, partition: Partition) -> int:
+        rows = self._sql(f"SELECT leader_epoch FROM tautolog_epochs WHERE {OF_PARTITION}", *partition)
+        return int(rows[0][0]) if rows else -1
+
+    def _change(self, progress: Progress, partition: Partition, *, tidies: bool) -> None:
+        """The steps of `layout.py`. Only with `tidies` does the last one read the inline entries."""
+        self._sql("INSERT OR IGNORE INTO tautolog_partitions VALUES (?, ?, ?, '[]', '{}', '{}')", *partition)
+        epoch = progress.epochs.get(partition, -1)
+        stored_epoch = self._epoch(partition)
+        if epoch > stored_epoch:
+            self._sql("REPLACE INTO tautolog_epochs VALUES (?, ?, ?, ?)", *partition, epoch)
+        reopened = progress.reopened.get(partition, ())
+        finished = []
+        if not (progress.unfenced and 0 <= epoch < stored_epoch):
+            finished = without(union((), progress.finished.get(partition, ())), reopened)
+        if finished or reopened:
+            stored = self._finished(partition)
+            if outdated := singles(offset for offset in sorted(reopened) if text_contains(stored, offset)):
+                self._drop_rows(partition, outdated)
+                self._change_inline(partition, {}, {}, outdated)
+            if (edited := edited_text(stored, finished, reopened)) != stored:
+                self._sql(f"UPDATE tautolog_partitions SET finished = ?4 WHERE {OF_PARTITION}", *partition, edited)
+        if partition in progress.moved:
+            self._sql(f"UPDATE tautolog_partitions SET attempts = '{{}}' WHERE {OF_PARTITION}", *partition)
+            self._sql(f"UPDATE tautolog_notes SET notes = '{{}}' WHERE {OF_PARTITION}", *partition)
+        self._write_rows(partition, rows_of(progress, partition))
+        self._drop_rows(partition, finished)
+        attempts = inline_attempts(progress, partition)
+        dead = {offset: letter.stored() for offset, letter in progress.dead.get(partition, {}).items()}
+        if attempts or dead or (tidies and finished):
+            self._change_inline(partition, attempts, dead, finished)
+        if partition in progress.open:
+            self._sql(
+                "INSERT INTO tautolog_notes VALUES (?1, ?2, ?3, '{}', ?4) "
+                "ON CONFLICT (grp, topic_id, number) DO UPDATE SET open = ?4 WHERE open != ?4",
+                *partition,
+                progress.open[partition],
+            )
+
+    def _write_rows(self, partition: Partition, rows: Collection[AttemptRow]) -> None:
+        if rows:
+            self._cursor().executemany(
+                "INSERT INTO tautolog_attempts VALUES (?1, ?2, ?3, ?4, ?5, ?6) "
+                "ON CONFLICT (grp, topic_id, number, place) "
+                "DO UPDATE SET attempts = coalesce(?5, attempts), note = coalesce(?6, note)",
+                [(self.group, *partition, *row) for row in rows],
+            )
+
+    def _drop_rows(self, partition: Partition, ranges: Iterable[range]) -> None:
+        delete = f"DELETE FROM tautolog_attempts WHERE {OF_PARTITION} AND place >= ?4 AND place < ?5"
+        for offsets in ranges:
+            self._sql(delete, *partition, offsets.start, offsets.stop)
+
+    def _change_inline(
+        self, partition: Partition, attempts: Mapping[int, int], dead: Mapping[int, object], dropped: list[range]
+    ) -> None:
+        (stored,) = self._sql(f"SELECT attempts, dead FROM tautolog_partitions WHERE {OF_PARTITION}", *partition)
+        columns = []
+        for text, new in zip(stored, (attempts, dead), strict=True):
+            entries = json.loads(text) | {str(offset): entry for offset, entry in new.items()}
+            columns.append(json.dumps({key: entries[key] for key in entries if not contains(dropped, int(key))}))
+        if tuple(columns) != stored:
+            update = f"UPDATE tautolog_partitions SET attempts = ?4, dead = ?5 WHERE {OF_PARTITION}"
+            self._sql(update, *partition, *columns)
+
+    def _add(self, progress: Progress, *, tidies: bool) -> None:
         for partition in progress.replaced:
             self._forget(partition)
         for partition in progress.partitions():
-            known = self._known(partition)
-            before, epoch = (known.notes, known.open), known.epoch
-            known.add(progress, partition)
-            finished = [(offsets.start, offsets.stop) for offsets in known.finished]
-            dead = {offset: letter.stored() for offset, letter in known.dead.items()}
-            columns = map(json.dumps, (finished, known.attempts, dead))
-            self._sql(
-                "INSERT INTO tautolog_partitions VALUES (?1, ?2, ?3, ?4, ?5, ?6) "
-                "ON CONFLICT (grp, topic_id, number) DO UPDATE SET finished = ?4, attempts = ?5, dead = ?6",
-                *partition,
-                *columns,
-            )
-            if epoch != known.epoch:
-                self._sql("REPLACE INTO tautolog_epochs VALUES (?, ?, ?, ?)", *partition, known.epoch)
-            if before != (known.notes, known.open):
-                row = json.dumps(known.notes), known.open
-                self._sql("REPLACE INTO tautolog_notes VALUES (?, ?, ?, ?, ?)", *partition, *row)
+            self._change(progress, partition, tidies=tidies)
         if progress.ids:
             self._add_ids(progress.ids)
         if progress.sent:
@@ -359,7 +424,7 @@ class SqliteStore(Store):
             try:
                 self._connection.execute("PRAGMA journal_mode = WAL")
                 self._check_version()
-                self._connection.executescript(f"{SCHEMA}{NOTES};{EPOCHS}{OUTBOX}{MARKS}")
+                self._connection.executescript(f"{SCHEMA}{NOTES};{EPOCHS}{ATTEMPTS}{OUTBOX}{MARKS}")
                 self._reports = Reports(self.path, self.group, BUSY_SECONDS)
             except (sqlite3.Error, StoreError):
                 self._connection.close()
@@ -391,7 +456,7 @@ class SqliteStore(Store):
     def _commit(self, access: Access, progress: Progress) -> None:
         if "ROLLBACK" in self._take_back(access) or not self._connection.in_transaction:
             raise StoreError(ROLLED_BACK)
-        self._add(progress)
+        self._add(progress, tidies=False)
         self._retire_if_kept()
         self._connection.commit()
 
