@@ -17,6 +17,24 @@ def spread(items, holders):
     return max(counts[holder] for holder in holders) - min(counts[holder] for holder in holders)
 
 
+def lowest_squares_by_topic(choices):
+    """The lowest sum of the `squares` of all topics, and the lowest `squares` in total that it allows.
+
+    `choices` has for each partition the brokers of which it needs one.
+    """
+    topic_weight = len(choices) ** 2 + 1
+    graph = nx.MultiDiGraph()
+    graph.add_node("end", demand=len(choices))
+    for (topic, index), brokers in choices.items():
+        graph.add_node((topic, index, None), demand=-1)
+        for node_id in brokers:
+            graph.add_edge((topic, index, None), (topic, node_id), capacity=1)
+            in_topic = graph.number_of_edges((topic, node_id), node_id)
+            graph.add_edge((topic, node_id), node_id, capacity=1, weight=(2 * in_topic + 1) * topic_weight)
+            graph.add_edge(node_id, "end", capacity=1, weight=2 * graph.number_of_edges(node_id, "end") + 1)
+    return divmod(nx.min_cost_flow_cost(graph), topic_weight)
+
+
 @st.composite
 def racks_of_brokers(draw, min_brokers=1):
     """The rack of each of up to twelve brokers: none, equally large ones, or any."""

@@ -1,5 +1,6 @@
 """The plans of `balance`, `drain` and `resize`, for random clusters. Small ones are compared with a search through all placements."""
 
+import math
 from collections import Counter
 from itertools import combinations
 
@@ -7,6 +8,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
+from support.evenness import lowest_squares, lowest_squares_by_topic, racks_of_brokers, squares
 from tautolog.client.admin import placement
 from tautolog.core.free_space import FreeSpace
 from tautolog.protocol.messages import describe_log_dirs as dirs
@@ -36,11 +38,6 @@ def after(assignment, moves):
     return assignment | {move.topic_partition: move.after for move in moves}
 
 
-def squares(items):
-    """The smaller this is, the more evenly the items occur."""
-    return sum(number**2 for number in Counter(items).values())
-
-
 def crowding(replicas, racks):
     return squares(racks[node_id] for node_id in replicas)
 
@@ -60,6 +57,19 @@ def most_even(choices):
 
 def all_replicas(assignment):
     return [node_id for replicas in assignment.values() for node_id in replicas]
+
+
+def assert_most_even(result, changeable, place):
+    """No order of the `changeable` partitions spreads this place better: first in each topic, and then in total."""
+    chosen = [(topic, replicas[place]) for (topic, _), replicas in result.items()]
+    choices = {at: replicas[place : None if at in changeable else place + 1] for at, replicas in result.items()}
+    assert (squares(chosen), squares(node_id for _, node_id in chosen)) == lowest_squares_by_topic(choices)
+
+
+def assert_successors_are_most_even(result, changeable):
+    for leader in {replicas[0] for replicas in result.values() if replicas[1:]}:
+        led = {at: replicas for at, replicas in result.items() if replicas[0] == leader and replicas[1:]}
+        assert_most_even(led, changeable, 1)
 
 
 def copied(moves):
@@ -82,8 +92,7 @@ def test_no_placement_is_more_even_than_that_of_balance(cluster):
     result = after(assignment, placement.balance(assignment, racks, racks))
     choices = [best_for_racks(list(combinations(racks, len(one))), racks) for one in assignment.values()]
     assert squares(all_replicas(result)) == most_even(choices)
-    leaders = [[(node_id,) for node_id in replicas] for replicas in result.values()]
-    assert squares(replicas[0] for replicas in result.values()) == most_even(leaders)
+    assert_most_even(result, result, 0)
 
 
 @given(clusters(with_racks=False))
@@ -180,3 +189,69 @@ def test_balance_fills_no_disk(cluster, random):
     assert {len(one) for one in after(assignment, moves).values()} == {len(one) for one in assignment.values()}
     for node_id in racks:
         assert sum(sizes[move.topic_partition] for move in moves if node_id in move.added) <= free[node_id]
+
+
+@st.composite
+def large_clusters(draw):
+    """Many small topics and a large one on the first of up to twelve brokers, and the racks."""
+    racks = draw(racks_of_brokers(min_brokers=2))
+    used = list(racks)[: draw(st.integers(1, len(racks)))]
+    random = draw(st.randoms(use_true_random=True))
+    sizes = {"large": draw(st.integers(1, 36))} | dict(zip("abcdefgh", draw(st.lists(st.integers(1, 4))), strict=False))
+    factors = {topic: random.randint(1, min(3, len(used))) for topic in sizes}
+    partitions = [(topic, index) for topic, size in sizes.items() for index in range(size)]
+    return {partition: tuple(random.sample(used, factors[partition[0]])) for partition in partitions}, racks
+
+
+@given(large_clusters())
+def test_balance_spreads_leaders_and_successors_in_each_topic_and_then_in_total(cluster):
+    assignment, racks = cluster
+    result = after(assignment, placement.balance(assignment, racks, racks))
+    assert_most_even(result, result, 0)
+    assert_successors_are_most_even(result, result)
+    assert placement.balance(result, racks, racks) == []
+
+
+@given(large_clusters())
+def test_drain_spreads_the_leaders_and_successors_of_the_partitions_that_it_moves(cluster):
+    assignment, racks = cluster
+    assume(max(map(len, assignment.values())) < len(racks))
+    result = after(assignment, placement.drain(assignment, racks, racks, [1]))
+    moved = {partition for partition, replicas in assignment.items() if 1 in replicas}
+    assert_most_even(result, moved, 0)
+    assert_successors_are_most_even(result, moved)
+
+
+@given(racks_of_brokers(min_brokers=3), st.integers(1, 40), st.integers(2, 3))
+def test_more_replicas_are_as_even_as_the_racks_allow(racks, partitions, factor):
+    assignment = {("t", index): (1 + index % len(racks),) for index in range(partitions)}
+    result = after(assignment, placement.resize(assignment, racks, racks, "t", factor, assignment))
+    assert squares(all_replicas(result)) == lowest_squares(racks, factor, list(assignment.values()))
+    assert_successors_are_most_even(result, result)
+
+
+def most_taken_over(assignment, brokers):
+    """How many partitions of one stopped leader a survivor takes at most, beyond an equal share."""
+    pairs = Counter(replicas[:2] for replicas in assignment.values())
+    led = Counter(replicas[0] for replicas in assignment.values())
+    return max(count - math.ceil(led[leader] / (brokers - 1)) for (leader, _), count in pairs.items())
+
+
+@pytest.mark.parametrize(("topics", "partitions"), [(1, 60), (1, 240), (10, 12), (120, 1)])
+@pytest.mark.parametrize("brokers", [4, 6, 9, 12])
+def test_survivors_share_a_failover_after_replicas_or_brokers_were_added(brokers, topics, partitions):
+    names = [(f"t{number}", index) for number in range(topics) for index in range(partitions)]
+    single = {partition: (1 + number % brokers,) for number, partition in enumerate(names)}
+    for factor in (2, 3):
+        moves = placement.replicate(single, {}, range(1, brokers + 1), factor)
+        assert most_taken_over(after(single, moves), brokers) <= (0 if topics == 1 else 2)
+    on_three = dict(zip(names, round_robin("", len(names)).values(), strict=True))
+    assert most_taken_over(after(on_three, placement.balance(on_three, {}, range(1, brokers + 1))), brokers) <= 2
+
+
+def test_new_broker_leads_its_part_of_each_of_six_topics():
+    assignment = {at: replicas for topic in "abcdef" for at, replicas in round_robin(topic, 12).items()}
+    moves = placement.balance(assignment, {}, [1, 2, 3, 4])
+    assert copied(moves) == 6 * 9
+    leaders = Counter((topic, replicas[0]) for (topic, _), replicas in after(assignment, moves).items())
+    assert list(leaders.values()) == [3] * 24

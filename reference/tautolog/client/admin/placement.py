@@ -4,9 +4,14 @@ A plan has these goals, and an earlier one wins:
 
 1. A partition keeps its number of replicas, unless the plan is to change it.
 2. The replicas of a partition are spread evenly over the racks. Brokers without a rack count as one rack.
-3. The brokers have equally many replicas, and equally many first replicas, which are the preferred leaders.
+3. The brokers have equally many replicas.
 4. Few replicas move.
 5. Each topic is spread over the brokers, because the partitions of one topic usually have a similar load.
+6. The partitions of one leader get different followers, so that all survivors share its work when it stops.
+
+Then the replicas are ordered, which spreads the preferred leaders and their successors
+(`tautolog.client.admin.ordering`). `balance` may reorder each partition, and the others only those that they change.
+Only `balance` and `drain` choose leaders.
 
 Sizes do not count: they change while a plan runs, and a command that is run again would then choose other moves. Only if a plan does not
 fit on the disks does the caller ask again with their `space`. Then a broker gets no replica that it has no room for, while another has.
@@ -17,10 +22,15 @@ When the replication factor is lowered, the replicas that are not in sync leave 
 from __future__ import annotations
 
 import heapq
-from collections import Counter, deque
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from operator import itemgetter
+from random import Random
 from typing import NamedTuple, TypeAlias
 
+from tautolog.client.admin.ordering import even_out_leaders, even_out_successors
+from tautolog.common.leveling import level
 from tautolog.core.free_space import FreeSpace
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -64,7 +74,8 @@ def balance(
         layout.spread_over_racks(partition)
     layout.even_out_replicas(only_new=True)  # these are copied anyway
     layout.even_out_replicas(only_new=False)
-    layout.even_out_leaders(layout.replicas)
+    even_out_leaders(layout.replicas, sorted(brokers), layout.replicas)
+    even_out_successors(layout.replicas, sorted(brokers), layout.replicas)
     return layout.moves()
 
 
@@ -84,9 +95,7 @@ def drain(
             layout.remove(partition, node_id)
         for place in places:
             layout.add_best(partition, place)
-    layout.even_out_replicas(only_new=True)
-    layout.even_out_leaders([move.topic_partition for move in layout.moves()])
-    return layout.moves()
+    return layout.finish(chooses_leaders=True)
 
 
 def resize(
@@ -109,8 +118,7 @@ def resize(
                 layout.add_best(partition, len(replicas))
             while len(replicas) > factor:
                 layout.remove_worst(partition, in_sync.get(partition, ()))
-    layout.even_out_replicas(only_new=True)
-    return layout.moves()
+    return layout.finish(chooses_leaders=False)
 
 
 def replicate(
@@ -121,8 +129,7 @@ def replicate(
     for partition, replicas in layout.replicas.items():
         while len(replicas) < factor:
             layout.add_best(partition, len(replicas))
-    layout.even_out_replicas(only_new=True)
-    return layout.moves()
+    return layout.finish(chooses_leaders=False)
 
 
 class _Layout:
@@ -137,9 +144,34 @@ class _Layout:
         self._brokers = sorted(brokers)
         self.replicas = {partition: list(replicas) for partition, replicas in self._before.items()}
         self._load = _Load()
+        self._followers: defaultdict[int, _Load] = defaultdict(_Load)
+        """For each preferred leader, how many of its partitions each broker follows."""
         for partition, replicas in self.replicas.items():
+            self._count_followers(partition, 1)
             for node_id in replicas:
                 self._load.count(partition, node_id, 1)
+
+    def _count_followers(self, partition: TopicPartition, change: int) -> None:
+        replicas = self.replicas[partition]
+        for node_id in replicas[1:]:
+            self._followers[replicas[0]].count(partition, node_id, change)
+
+    def _following(self, partition: TopicPartition, node_id: int) -> tuple[int, int]:
+        """How often a broker follows the preferred leader of a partition: first in this topic, then in all."""
+        replicas = self.replicas[partition]
+        return self._followers[replicas[0]].of(partition, node_id) if replicas else (0, 0)
+
+    def finish(self, *, chooses_leaders: bool) -> list[Move]:
+        """Even out the new replicas, order the partitions that have changed, and return the moves."""
+        changed = dict.fromkeys(move.topic_partition for move in self.moves())
+        for topic, partitions in groupby(changed, key=itemgetter(0)):
+            loads = {node_id: self._load.by_topic[topic, node_id] for node_id in self._brokers}
+            self._balancer(list(partitions), only_new=True).run(loads)
+        self.even_out_replicas(only_new=True)
+        if chooses_leaders:
+            even_out_leaders(self.replicas, self._brokers, changed)
+        even_out_successors(self.replicas, self._brokers, changed)
+        return self.moves()
 
     def moves(self) -> list[Move]:
         """The partitions that have changed."""
@@ -155,7 +187,9 @@ class _Layout:
 
     def _replace(self, partition: TopicPartition, giver: int, taker: int) -> None:
         replicas = self.replicas[partition]
+        self._count_followers(partition, -1)
         replicas[replicas.index(giver)] = taker
+        self._count_followers(partition, 1)
         self._plan_copy(partition, giver, -1)
         self._plan_copy(partition, taker, 1)
 
@@ -165,28 +199,47 @@ class _Layout:
         return sum(self._racks.get(other) == rack for other in self.replicas[partition])
 
     def _best(self, partition: TopicPartition) -> int | None:
-        """The broker for one more replica."""
-        return min(
-            (node_id for node_id in self._brokers if node_id not in self.replicas[partition]),
-            key=lambda one: (
-                not self._fits(partition, one),
-                self._in_rack(partition, one),
-                self._load.of(partition, one),
-            ),
-            default=None,
-        )
+        """The broker for one more replica.
+
+        The emptiest broker is often the one that followed this leader the last time. So a broker with one more replica
+        of the topic may be taken instead, and what remains of that is evened out later.
+        """
+        ranks = {
+            node_id: (
+                not self._fits(partition, node_id),
+                self._in_rack(partition, node_id),
+                self._load.by_topic[partition[0], node_id],
+            )
+            for node_id in self._brokers
+            if node_id not in self.replicas[partition]
+        }
+        if not ranks:
+            return None
+        lacks_room, crowding, load = min(ranks.values())
+
+        def drawbacks(node_id: int) -> tuple[int, ...]:
+            follows_in_topic, follows = self._following(partition, node_id)
+            in_topic, total = self._load.of(partition, node_id)
+            return follows_in_topic, follows + in_topic, total
+
+        suitable = (node_id for node_id, rank in ranks.items() if rank <= (lacks_room, crowding, load + 1))
+        return min(suitable, key=drawbacks)
 
     def add_best(self, partition: TopicPartition, place: int) -> None:
         """Add a replica in the emptiest rack."""
         node_id = self._best(partition)
         if node_id is None:
             raise ValueError(f"topic {partition[0]} has too many replicas")
+        self._count_followers(partition, -1)
         self.replicas[partition].insert(place, node_id)
+        self._count_followers(partition, 1)
         self._load.count(partition, node_id, 1)
         self._plan_copy(partition, node_id, 1)
 
     def remove(self, partition: TopicPartition, node_id: int) -> None:
+        self._count_followers(partition, -1)
         self.replicas[partition].remove(node_id)
+        self._count_followers(partition, 1)
         self._load.count(partition, node_id, -1)
 
     def remove_worst(self, partition: TopicPartition, in_sync: Collection[int]) -> None:
@@ -195,7 +248,9 @@ class _Layout:
 
         def reasons(node_id: int) -> tuple[object, ...]:
             crowded = self._in_rack(partition, node_id)
-            return node_id not in in_sync, crowded, node_id != replicas[0], self._load.of(partition, node_id)
+            in_topic, total = self._load.of(partition, node_id)
+            load = in_topic + self._following(partition, node_id)[0], total
+            return node_id not in in_sync, crowded, node_id != replicas[0], load
 
         self.remove(partition, max(replicas, key=reasons))
 
@@ -211,7 +266,11 @@ class _Layout:
 
     def even_out_replicas(self, *, only_new: bool) -> None:
         """Move replicas from full brokers to empty ones, as far as the racks allow."""
+        partitions = [move.topic_partition for move in self.moves()] if only_new else list(self.replicas)
+        loads = {node_id: self._load.total[node_id] for node_id in self._brokers}
+        self._balancer(partitions, only_new=only_new).run(loads)
 
+    def _balancer(self, partitions: Sequence[TopicPartition], *, only_new: bool) -> _LoadBalancer:
         def allowed(partition: TopicPartition, giver: int, taker: int) -> bool:
             replicas = self.replicas[partition]
             if giver not in replicas or taker in replicas or (only_new and giver in self._before[partition]):
@@ -220,27 +279,11 @@ class _Layout:
             keeps_racks = same_rack or self._in_rack(partition, taker) < self._in_rack(partition, giver)
             return keeps_racks and self._fits(partition, taker)
 
-        partitions = [move.topic_partition for move in self.moves()] if only_new else list(self.replicas)
-        _LoadBalancer(self._load, self._brokers, partitions, allowed, self._replace).run()
-
-    def even_out_leaders(self, partitions: Collection[TopicPartition]) -> None:
-        """Change which replica of these partitions is the first."""
-        load = _Load()
-        for partition, replicas in self.replicas.items():
-            load.count(partition, replicas[0], 1)
-
-        def allowed(partition: TopicPartition, giver: int, taker: int) -> bool:
-            return self.replicas[partition][0] == giver and taker in self.replicas[partition]
-
-        def move(partition: TopicPartition, giver: int, taker: int) -> None:
-            replicas = self.replicas[partition]
-            replicas[replicas.index(taker)], replicas[0] = giver, taker
-
-        _LoadBalancer(load, self._brokers, list(partitions), allowed, move).run()
+        return _LoadBalancer(self._load, partitions, allowed, self._replace)
 
 
 class _Load:
-    """Counts the replicas or the leaders of each broker, in all and by topic."""
+    """Counts the replicas of each broker, in all and by topic."""
 
     def __init__(self) -> None:
         self.total: Counter[int] = Counter()
@@ -263,57 +306,30 @@ class _Load:
 
 
 class _LoadBalancer:
-    """Shifts load until no broker can pass any to one that has at least two less.
-
-    If the fullest broker has nothing that an empty one may take, a chain can help: it gives to a third broker, which gives another
-    partition to the empty one. These chains are the augmenting paths of a flow, so the result is as even as `allowed` permits. The
-    steps of a shortest chain do not disturb each other, even within one partition.
-    """
+    """Moves replicas between brokers, until they are as even as `allowed` permits (`tautolog.common.leveling`)."""
 
     def __init__(
         self,
         load: _Load,
-        brokers: Sequence[int],
         partitions: Sequence[TopicPartition],
         allowed: Callable[[TopicPartition, int, int], bool],
         move: Callable[[TopicPartition, int, int], None],
     ) -> None:
         self._load = load
-        self._brokers = list(brokers)
         self._partitions = partitions
         self._allowed = allowed
         self._move = move
         self._offers: dict[tuple[int, int], _MovablePartitions] = {}
 
-    def run(self) -> None:
-        """Take all steps."""
-        total = self._load.total
-        while self._brokers:
-            self._brokers.sort(key=lambda node_id: (total[node_id], node_id))
-            fullest = self._brokers[-1]
-            if total[fullest] < total[self._brokers[0]] + 2:
-                return
-            chains: dict[int, list[_Step]] = {}
-            for taker, chain in self._chains(fullest):
-                chains[taker] = chain
-                if total[taker] + 2 <= total[fullest]:
-                    for step in chain:
-                        self._take(step)
-                    break
-            else:  # these brokers are nearly as full as the fullest, and can give only to each other
-                self._brokers = [one for one in self._brokers if one != fullest and one not in chains]
+    def run(self, loads: dict[int, int]) -> None:
+        """Even out `loads`, which counts the replicas of the brokers that may give and take."""
 
-    def _chains(self, first: int) -> Iterator[tuple[int, list[_Step]]]:
-        """The shortest chain to each broker that `first` can reach. Short chains come first, and among them empty brokers."""
-        found: dict[int, list[_Step]] = {first: []}
-        givers = deque([first])
-        while givers:
-            giver = givers.popleft()
-            for taker in self._brokers:
-                if taker not in found and (partition := self._offers_of(giver, taker).best()) is not None:
-                    found[taker] = [*found[giver], (partition, giver, taker)]
-                    givers.append(taker)
-                    yield taker, found[taker]
+        def offers(giver: int) -> Iterator[tuple[int, _Step]]:
+            for taker in sorted(loads, key=loads.__getitem__):
+                if taker != giver and (partition := self._offers_of(giver, taker).best()) is not None:
+                    yield taker, (partition, giver, taker)
+
+        level(loads, offers, self._take)
 
     def _offers_of(self, giver: int, taker: int) -> _MovablePartitions:
         if (giver, taker) not in self._offers:
@@ -322,7 +338,10 @@ class _LoadBalancer:
                 lambda partition: self._allowed(partition, giver, taker),
                 lambda topic: by_topic[topic, taker] - by_topic[topic, giver],
             )
-            for partition in self._partitions:
+            # With one order for all, a few takers would get the same partitions, and succeed only each other.
+            movable = [partition for partition in self._partitions if self._allowed(partition, giver, taker)]
+            Random(f"{giver} {taker}").shuffle(movable)  # noqa: S311  # the order is no secret
+            for partition in movable:
                 offers.add(partition)
         return self._offers[giver, taker]
 
@@ -342,29 +361,29 @@ class _MovablePartitions:
     def __init__(self, allowed: Callable[[TopicPartition], bool], rank: Callable[[str], int]) -> None:
         self._allowed = allowed
         self._rank = rank
-        self._indexes: dict[str, list[int]] = {}
-        self._topics: list[tuple[int, str]] = []
+        self._indexes: dict[str, dict[int, None]] = {}
+        self._topics: list[tuple[int, int, str]] = []
 
     def add(self, partition: TopicPartition) -> None:
         """Note a partition, if it may be given now."""
         if self._allowed(partition):
             topic, index = partition
             if topic not in self._indexes:
-                heapq.heappush(self._topics, (self._rank(topic), topic))
-            self._indexes.setdefault(topic, []).append(index)
+                heapq.heappush(self._topics, (self._rank(topic), len(self._topics), topic))
+            self._indexes.setdefault(topic, {})[index] = None
 
     def best(self) -> TopicPartition | None:
         """Return a partition that may be given now, or None."""
         while self._topics:
-            rank, topic = self._topics[0]
+            rank, turn, topic = self._topics[0]
             indexes = self._indexes[topic]
             if not indexes:
                 heapq.heappop(self._topics)
                 del self._indexes[topic]
             elif rank != self._rank(topic):
-                heapq.heapreplace(self._topics, (self._rank(topic), topic))
-            elif self._allowed((topic, indexes[-1])):
-                return topic, indexes[-1]
+                heapq.heapreplace(self._topics, (self._rank(topic), turn, topic))
+            elif self._allowed(partition := (topic, next(reversed(indexes)))):
+                return partition
             else:
-                indexes.pop()
+                indexes.popitem()
         return None
