@@ -8,8 +8,8 @@ The goals: time grows at most 13 times, and no step takes more than 100 ms. The 
 
 The large sizes include 2,000 topics, 5,000 groups, 500,000 compacted keys and 1,000 connections without real sockets. A broker serves no
 requests during a step, and would be fenced after 9 s. The scenarios with many topics and many aborted transactions can slightly exceed the
-factor. These operations are not split into shorter steps: applying a decoded metadata change, fencing a broker, running a partition
-assignor, encoding a response, and a full garbage collection, which happens after about 20 million new objects.
+factor. These operations are not split into shorter steps: applying a decoded metadata change, fencing a broker, placing
+new partitions, encoding a response, and a full garbage collection, which happens after about 20 million new objects.
 """
 
 from __future__ import annotations

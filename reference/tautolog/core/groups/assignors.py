@@ -4,18 +4,22 @@
     range      each member gets a range of the partitions of each topic, in the order of the members
     simple     for share groups: if there are more members than partitions, several members get the same partition
 
-The result depends only on the arguments, not on the order in which members joined.
+The result depends only on the arguments, not on the order in which members joined. The assignors are generators, so
+that a large group gets its assignment in slices (`tautolog.core.groups.target_jobs`).
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Collection, Mapping
-from itertools import islice
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping
+from itertools import groupby, islice
+from operator import itemgetter
 from typing import Final, TypeAlias
 
+from tautolog.core.groups.division import PARTITION, divide
 from tautolog.core.groups.epoch_member import by_topic
 from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.slices import Work
 from tautolog.protocol.topic_partition import TopicIdPartition
 
 CHANGES = Part.GROUPS
@@ -29,38 +33,57 @@ Sizes: TypeAlias = Mapping[bytes, int]
 Target: TypeAlias = Mapping[str, frozenset[TopicIdPartition]]
 """The partitions of each member."""
 
+Assigning: TypeAlias = Generator[int, None, Target]
+"""The work of an assignor. It yields its costs (`tautolog.core.runtime.slices`), and returns the target."""
 
-def _by_topic(readers: Readers) -> dict[bytes, list[str]]:
+_LOOKUPS: Final = 4
+"""So many members are looked up for one unit of cost."""
+
+
+def _by_topic(readers: Readers) -> Generator[int, None, dict[bytes, list[str]]]:
     """Return the members that read each topic, in their order. The topics are sorted."""
     members: dict[bytes, list[str]] = {}
     for member, topics in readers.items():
         for topic in topics:
             members.setdefault(topic, []).append(member)
+        yield len(topics) // _LOOKUPS
     return dict(sorted(members.items()))
 
 
-def assign_ranges(readers: Readers, sizes: Sizes, before: Target) -> Target:  # noqa: ARG001  # all assignors are called alike
+def _frozen(given: Mapping[str, Iterable[TopicIdPartition]]) -> Assigning:
+    target = {}
+    for member, partitions in given.items():
+        target[member] = frozenset(partitions)
+        yield 1 + len(target[member]) // _LOOKUPS
+    return target
+
+
+def assign_ranges(readers: Readers, sizes: Sizes, before: Target) -> Assigning:  # noqa: ARG001  # like the others
     """Divide the partitions of each topic into ranges. The first members get one partition more.
 
+    >>> from tautolog.core.runtime.slices import finish
     >>> ids = {"a": frozenset([b"t"]), "b": frozenset([b"t"])}
-    >>> {member: sorted(partitions) for member, partitions in assign_ranges(ids, {b"t": 3}, {}).items()}
+    >>> {member: sorted(partitions) for member, partitions in finish(assign_ranges(ids, {b"t": 3}, {})).items()}
     {'a': [(b't', 0), (b't', 1)], 'b': [(b't', 2)]}
     """
     target: dict[str, list[TopicIdPartition]] = {member: [] for member in readers}
-    for topic, members in _by_topic(readers).items():
+    subscribers = yield from _by_topic(readers)
+    for topic, members in subscribers.items():
         size = sizes.get(topic, 0)
         indexes = iter(range(size))
-        for number, member in enumerate(members):
+        for number, member in enumerate(members[:size]):
             share = size // len(members) + (number < size % len(members))
             target[member] += [(topic, index) for index in islice(indexes, share)]
-    return {member: frozenset(partitions) for member, partitions in target.items()}
+        yield PARTITION * size
+    return (yield from _frozen(target))
 
 
-def assign_evenly(readers: Readers, sizes: Sizes, before: Target) -> Target:
+def assign_evenly(readers: Readers, sizes: Sizes, before: Target) -> Assigning:
     """Give each member the same number of partitions, and move as few as possible.
 
+    >>> from tautolog.core.runtime.slices import finish
     >>> ids = {"a": frozenset([b"t"]), "b": frozenset([b"t"])}
-    >>> target = assign_evenly(ids, {b"t": 4}, {"a": frozenset((b"t", index) for index in range(4))})
+    >>> target = finish(assign_evenly(ids, {b"t": 4}, {"a": frozenset((b"t", index) for index in range(4))}))
     >>> {member: sorted(partitions) for member, partitions in target.items()}
     {'a': [(b't', 0), (b't', 1)], 'b': [(b't', 2), (b't', 3)]}
     """
@@ -70,7 +93,7 @@ def assign_evenly(readers: Readers, sizes: Sizes, before: Target) -> Target:
     return _different_topics(readers, sizes, before)
 
 
-def _same_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
+def _same_topics(readers: Readers, sizes: Sizes, before: Target) -> Assigning:
     """All members read the same topics, so each can get each partition."""
     topics = next(iter(readers.values()))
     free = {(topic, index): None for topic in sorted(topics & sizes.keys()) for index in range(sizes[topic])}
@@ -83,6 +106,7 @@ def _same_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
         target[member] = kept[: share + keeps_more]
         for partition in target[member]:
             del free[partition]
+        yield PARTITION * len(kept)
     rest = iter(free)
     for partitions in target.values():
         partitions.extend(islice(rest, max(share - len(partitions), 0)))
@@ -90,51 +114,65 @@ def _same_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
         [partitions for partitions in target.values() if len(partitions) == share], rest, strict=False
     ):
         partitions.append(partition)
-    return {member: frozenset(partitions) for member, partitions in target.items()}
+    return (yield from _frozen(target))
 
 
-def _different_topics(readers: Readers, sizes: Sizes, before: Target) -> Target:
+def _different_topics(readers: Readers, sizes: Sizes, before: Target) -> Assigning:
     """Members read different topics. Give free partitions to the members with the fewest, and then move some to such members."""
-    able = {topic: members for topic, members in _by_topic(readers).items() if topic in sizes}
-    held: dict[bytes, dict[str, list[int]]] = {topic: {member: [] for member in able[topic]} for topic in able}
+    subscribers = yield from _by_topic(readers)
+    able = {topic: members for topic, members in subscribers.items() if topic in sizes}
+    held: dict[bytes, dict[str, list[int]]] = {topic: {} for topic in able}
     loads = dict.fromkeys(readers, 0)
     taken: set[TopicIdPartition] = set()  # after a crash between two batches, `before` can have a partition twice
     for member, topics in readers.items():
         for topic, index in sorted(before.get(member, ())):
             if topic in topics and 0 <= index < sizes.get(topic, 0) and (topic, index) not in taken:
                 taken.add((topic, index))
-                held[topic][member].append(index)
+                held[topic].setdefault(member, []).append(index)
                 loads[member] += 1
+        yield PARTITION * loads[member]
     for topic, members in sorted(able.items(), key=lambda item: len(item[1])):
-        queue = [(loads[member], member) for member in members]
-        heapq.heapify(queue)
-        for index in range(sizes[topic]):
-            if (topic, index) not in taken:
-                _, member = queue[0]
-                held[topic][member].append(index)
-                loads[member] += 1
-                heapq.heapreplace(queue, (loads[member], member))
-    while sum(_level(here, loads) for here in held.values()):
-        pass
+        free = [index for index in range(sizes[topic]) if (topic, index) not in taken]
+        queue = _emptiest_first(members, loads) if free else []
+        for index in free:
+            _, member = queue[0]
+            held[topic].setdefault(member, []).append(index)
+            loads[member] += 1
+            heapq.heapreplace(queue, (loads[member], member))
+        yield PARTITION * sizes[topic] + len(queue) // _LOOKUPS
+    has_moved = True
+    while has_moved:
+        has_moved = False
+        for topic, here in held.items():
+            moved = _level(here, able[topic], loads)
+            has_moved |= moved > 0
+            yield PARTITION * (1 + moved) + len(able[topic]) // _LOOKUPS
     target: dict[str, list[TopicIdPartition]] = {member: [] for member in readers}
     for topic, here in held.items():
         for member, indexes in here.items():
             target[member] += [(topic, index) for index in indexes]
-    return {member: frozenset(partitions) for member, partitions in target.items()}
+        yield sizes[topic]
+    return (yield from _frozen(target))
 
 
-def _level(here: dict[str, list[int]], loads: dict[str, int]) -> int:
+def _emptiest_first(members: list[str], loads: Mapping[str, int]) -> list[tuple[int, str]]:
+    queue = list(zip(map(loads.__getitem__, members), members, strict=True))
+    heapq.heapify(queue)
+    return queue
+
+
+def _level(here: dict[str, list[int]], members: list[str], loads: dict[str, int]) -> int:
     """Move partitions of one topic to members with at least two partitions less. Return how many were moved.
 
     A move updates each member only in its own queue. The caller repeats this until nothing moves, and so sees what that has missed.
     """
-    givers = [(-loads[member], member) for member, indexes in here.items() if indexes]
-    takers = [(loads[member], member) for member in here]
-    heapq.heapify(givers)
-    heapq.heapify(takers)
+    givers = sorted((-loads[member], member) for member, indexes in here.items() if indexes)
+    if not givers or loads[givers[0][1]] < min(map(loads.__getitem__, members)) + 2:
+        return 0
+    takers = _emptiest_first(members, loads)
     moved = 0
     while givers and loads[most := givers[0][1]] - loads[least := takers[0][1]] >= 2:
-        here[least].append(here[most].pop())
+        here.setdefault(least, []).append(here[most].pop())
         loads[most] -= 1
         loads[least] += 1
         heapq.heapreplace(takers, (loads[least], least))
@@ -146,32 +184,52 @@ def _level(here: dict[str, list[int]], loads: dict[str, int]) -> int:
     return moved
 
 
-def assign_shared(readers: Readers, partitions: Collection[TopicIdPartition], before: Target) -> Target:
+def assign_shared(readers: Readers, partitions: Collection[TopicIdPartition], before: Target) -> Assigning:
     """Give each partition to the same number of members, and each member the same number of partitions, plus or minus one.
 
-    If the members read different topics, this applies to each topic. Move as few partitions as possible.
+    If the members read different topics, this applies to each topic. Move as few partitions as possible. Within that
+    limit, members that read the same topics get equally much of each (`tautolog.core.groups.division`).
 
+    >>> from tautolog.core.runtime.slices import finish
     >>> readers = dict.fromkeys("abc", frozenset([b"t"]))
-    >>> target = assign_shared(readers, [(b"t", 0), (b"t", 1)], {})
+    >>> target = finish(assign_shared(readers, [(b"t", 0), (b"t", 1)], {}))
     >>> {member: sorted(partitions) for member, partitions in target.items()}
     {'a': [(b't', 0), (b't', 1)], 'b': [(b't', 0)], 'c': [(b't', 1)]}
     """
-    target: dict[str, set[TopicIdPartition]] = {member: set() for member in readers}
-    if len(set(readers.values())) == 1:
-        topics = next(iter(readers.values()))
-        _share(list(readers), sorted(partition for partition in partitions if partition[0] in topics), before, target)
-    else:
-        indexes = by_topic(partitions)
-        had = {member: by_topic(before.get(member, ())) for member in readers}
-        for topic, members in _by_topic(readers).items():
-            here = {member: frozenset((topic, index) for index in had[member].get(topic, ())) for member in members}
-            _share(members, [(topic, index) for index in indexes.get(topic, ())], here, target)
-    return {member: frozenset(given) for member, given in target.items()}
+    if len(set(readers.values())) > 1:
+        return (yield from _share_each_topic(readers, partitions, before))
+    topics = frozenset().union(*islice(readers.values(), 1))
+    wanted = sorted(partition for partition in partitions if partition[0] in topics)
+    if 0 < len(readers) <= len(wanted) and len(topics) > 1:
+        owners = ((partition, member) for member in readers for partition in sorted(before.get(member, ())))
+        holdings = yield from divide(dict.fromkeys(readers, 0), wanted, owners)
+        return (yield from _frozen({member: holdings.of(member) for member in readers}))
+    target: dict[str, list[TopicIdPartition]] = {member: [] for member in readers}
+    yield from _share(list(readers), wanted, before, target)
+    return (yield from _frozen(target))
+
+
+def _share_each_topic(readers: Readers, partitions: Collection[TopicIdPartition], before: Target) -> Assigning:
+    indexes = by_topic(partitions)
+    had: dict[bytes, dict[str, tuple[TopicIdPartition, ...]]] = {topic: {} for topic in indexes}
+    for member in readers:
+        for topic, same in groupby(sorted(before.get(member, ())), key=itemgetter(0)):
+            if topic in had:
+                had[topic][member] = tuple(same)
+        yield PARTITION * len(before.get(member, ()))
+    target: dict[str, list[TopicIdPartition]] = {member: [] for member in readers}
+    subscribers = yield from _by_topic(readers)
+    for topic, members in subscribers.items():
+        yield from _share(members, [(topic, index) for index in indexes.get(topic, ())], had.pop(topic, {}), target)
+    return (yield from _frozen(target))
 
 
 def _share(
-    members: list[str], partitions: list[TopicIdPartition], before: Target, target: dict[str, set[TopicIdPartition]]
-) -> None:
+    members: list[str],
+    partitions: list[TopicIdPartition],
+    before: Mapping[str, Collection[TopicIdPartition]],
+    target: dict[str, list[TopicIdPartition]],
+) -> Work:
     """Divide `partitions` among `members`, and add the result to `target`.
 
     Each of these members can read each of these partitions.
@@ -189,6 +247,7 @@ def _share(
         given[member] = set(kept[: share + keeps_more])
         for partition in given[member]:
             held[partition] += 1
+        yield PARTITION + len(kept)
     queue = [(count, partition) for partition, count in held.items() if count < holders]
     heapq.heapify(queue)
     for member, own in given.items():
@@ -205,10 +264,11 @@ def _share(
                 heapq.heappush(queue, (count + 1, partition))
         for item in passed:
             heapq.heappush(queue, item)
-        target[member] |= own
+        target[member] += own
+        yield PARTITION * len(own)
 
 
-ASSIGNORS: Final[Mapping[str, Callable[[Readers, Sizes, Target], Target]]] = {
+ASSIGNORS: Final[Mapping[str, Callable[[Readers, Sizes, Target], Assigning]]] = {
     "uniform": assign_evenly,
     "range": assign_ranges,
 }

@@ -142,14 +142,16 @@ class EpochGroup(Group):
         """Count a member that comes or goes, so that no heartbeat must look at all members."""
         count(self.topics, member.topics, step)
 
-    def set_target(self, member_id: str, partitions: frozenset[TopicIdPartition] | None) -> None:
-        """Change the target assignment of one member."""
+    def set_target(
+        self, member_id: str, partitions: frozenset[TopicIdPartition] | None, record: Pair | None = None
+    ) -> None:
+        """Change the target assignment of one member. The caller may have encoded its `record` already."""
         self._changing(partial(self.set_target, member_id, self.targets.get(member_id)))
         if partitions is None:
             self.targets.pop(member_id, None)
         else:
             self.targets[member_id] = partitions
-        self.unwritten.append(self.records.target_record(self.group_id, member_id, partitions))
+        self.unwritten.append(record or self.records.target_record(self.group_id, member_id, partitions))
 
     def set_assignment_epoch(self, epoch: int, wall_ms: int) -> None:
         """The target assignment is now the one for this group epoch."""

@@ -12,6 +12,7 @@ takes several batches. The assignment epoch comes after the targets, so a coordi
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Generator
 from contextlib import suppress
 from hashlib import blake2b
 from typing import ClassVar, Final, Generic, NamedTuple, TypeVar, cast
@@ -22,11 +23,12 @@ from tautolog.core.configs.definitions import Resource, Value
 from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.coordinator.journal import Journal
 from tautolog.core.errors import IllegalChange
-from tautolog.core.groups.assignors import Readers, Target
+from tautolog.core.groups.assignors import Assigning, Readers
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import Subscription
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.table import Groups
+from tautolog.core.groups.target_jobs import TargetJob
 from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.runtime.reloading import Part
@@ -77,6 +79,7 @@ class HeartbeatSteps(ABC, Generic[G]):
         self._groups = groups
         self._journal = journal
         self._sessions = Sessions(runtime, self._expired)
+        self._jobs: dict[str, TargetJob] = {}
         self._checked: set[str] = set()  # groups whose topics were compared since the last change of the metadata
 
     # -- step 1: the member and its subscription
@@ -126,26 +129,47 @@ class HeartbeatSteps(ABC, Generic[G]):
     def _assign(self, group: G) -> None:
         """Compute the target assignment (`compute_target_assignment` in the model), unless members have a very young one."""
         now_ms = self._runtime.now.wall_ms
-        interval_ms = self._setting(group.group_id, self.configs.assignment_interval)
-        if group.epoch == group.assignment_epoch or (group.targets and 0 <= now_ms - group.assigned_ms < interval_ms):
-            return
+        job = self._jobs.get(group.group_id)
+        if job is None or job.group is not group or job.epoch <= group.assignment_epoch:
+            self._cancel_job(group)
+            interval_ms = self._setting(group.group_id, self.configs.assignment_interval)
+            is_young = bool(group.targets) and 0 <= now_ms - group.assigned_ms < interval_ms
+            if group.epoch == group.assignment_epoch or is_young:
+                return
+            job = self._jobs[group.group_id] = TargetJob(group, self._targets(group), self._runtime.slices)
+        if job.is_done:
+            del self._jobs[group.group_id]
+            job.store(now_ms)
+            if job.is_sliced:
+                self._checked.discard(
+                    group.group_id
+                )  # the last check may have relied on an assignment that was to come
+
+    def _cancel_job(self, group: G) -> None:
+        if group.group_id in self._jobs:
+            self._jobs.pop(group.group_id).cancel()
+
+    def _topic_ids(self, group: G) -> dict[str, bytes]:
+        """Return the ids of the subscribed topics that exist."""
         topics = self._metadata.image.topics
-        readers = {
-            member_id: frozenset(topics[name].topic_id for name in group.topics_of(member) if name in topics)
-            for member_id, member in sorted(group.members.items(), key=_order)
-        }
-        for member_id, partitions in self._targets(group, readers).items():
-            if partitions != group.targets.get(member_id):
-                group.set_target(member_id, partitions)
-        group.set_assignment_epoch(group.epoch, now_ms)
+        return {name: topics[name].topic_id for name in group.subscribed() if name in topics}
+
+    def _readers(self, group: G) -> Generator[int, None, Readers]:
+        """Return the topics that each member reads."""
+        topic_ids = self._topic_ids(group)
+        readers = {}
+        for member_id, member in sorted(group.members.items(), key=_order):
+            readers[member_id] = frozenset(topic_ids[name] for name in group.topics_of(member) if name in topic_ids)
+            yield 1 + len(readers[member_id]) // 4
+        return readers
 
     def _assignor_configs(self, group: G) -> str:  # noqa: ARG002  # subclasses use it
         """Return the configs whose change needs another target assignment, as a text."""
         return ""
 
     @abstractmethod
-    def _targets(self, group: G, readers: Readers) -> Target:
-        """Return the partitions that each member should get."""
+    def _targets(self, group: G) -> Assigning:
+        """Return the partitions that each member should get. The group may change after the first `yield`."""
 
     # -- the end of a membership
 
@@ -196,6 +220,7 @@ class HeartbeatSteps(ABC, Generic[G]):
 
     def unloaded(self, group: G) -> None:
         """Another broker coordinates the group now, or it was deleted."""
+        self._cancel_job(group)
         self._checked.discard(group.group_id)
         for member_id in group.members:
             self._forget(group.group_id, member_id)
@@ -227,6 +252,9 @@ class HeartbeatSteps(ABC, Generic[G]):
 
     def _undo(self, group: G) -> None:
         group.undo()
+        job = self._jobs.get(group.group_id)
+        if job is not None and job.epoch > group.epoch:  # another change will get the number of its epoch
+            self._cancel_job(group)
         self._checked.discard(group.group_id)
 
     def _setting(self, group_id: str, name: str) -> int:

@@ -24,7 +24,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator
 from functools import cached_property, partial
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, TypeVar, cast
 
 from tautolog.core.runtime.disk_reads import DiskReads, Pause
 from tautolog.core.runtime.ports import Instant
@@ -35,6 +35,17 @@ PAUSE_MS: Final = 1
 
 Work: TypeAlias = Generator[int, None, None]
 Contain: TypeAlias = Callable[[str, Exception], None]
+
+_Result = TypeVar("_Result")
+
+
+def finish(work: Generator[int, None, _Result]) -> _Result:
+    """Do all of `work` at once, and return its result. This is for callers outside of a node."""
+    while True:
+        try:
+            next(work)
+        except StopIteration as end:
+            return cast("_Result", end.value)
 
 
 class Job:

@@ -14,6 +14,7 @@ from support.groups.group_world import GroupWorld
 from tautolog.core.groups.assignors import ASSIGNORS
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.slices import finish
 
 NAMES = "abcd"
 EVENTS = st.lists(
@@ -108,14 +109,14 @@ def test_assignors_give_each_partition_to_one_subscriber(name, sizes, before, af
     def known(readers):
         return {member: frozenset(topics & sizes.keys()) for member, topics in readers.items()}
 
-    first = ASSIGNORS[name](known(before), sizes, {})
-    second = ASSIGNORS[name](known(after), sizes, first)
+    first = finish(ASSIGNORS[name](known(before), sizes, {}))
+    second = finish(ASSIGNORS[name](known(after), sizes, first))
     for readers, target in ((before, first), (after, second)):
         places = [place for places in target.values() for place in places]
         wanted = {topic for topics in readers.values() for topic in topics if topic in sizes}
         assert sorted(places) == [(topic, index) for topic in sorted(wanted) for index in range(sizes[topic])]
         assert all(topic in readers[member] for member, places in target.items() for topic, _ in places)
-    assert ASSIGNORS[name](dict(known(after)), sizes, second) == second, "a second assignment moves partitions"
+    assert finish(ASSIGNORS[name](dict(known(after)), sizes, second)) == second, "a second assignment moves partitions"
     if name == "uniform" and len(set(known(after).values())) == 1:
         loads = [len(places) for places in second.values()]
         assert max(loads) - min(loads) <= 1

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tautolog.core.groups.assignors import assign_shared
+from tautolog.core.runtime.slices import finish
 
 TOPICS = st.frozensets(st.sampled_from([b"s", b"t", b"u"]), min_size=1)
 
@@ -28,7 +29,7 @@ def situations(draw):
 @given(situations())
 def test_each_partition_has_a_member_and_the_load_is_even(situation):
     readers, places, before = situation
-    target = assign_shared(readers, places, before)
+    target = finish(assign_shared(readers, places, before))
     assert target.keys() == readers.keys()
     for member, given_places in target.items():
         assert given_places <= {place for place in places if place[0] in readers[member]}
@@ -43,5 +44,5 @@ def test_each_partition_has_a_member_and_the_load_is_even(situation):
 @given(situations())
 def test_assignment_is_stable(situation):
     readers, places, before = situation
-    target = assign_shared(readers, places, before)
-    assert assign_shared(readers, places, target) == target
+    target = finish(assign_shared(readers, places, before))
+    assert finish(assign_shared(readers, places, target)) == target

@@ -15,6 +15,7 @@ from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import TaskCandidate, assign_tasks, task
 from tautolog.core.log.config import LogConfig
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
+from tautolog.core.runtime.slices import finish
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
@@ -162,7 +163,7 @@ def standbys(size):
     members = {
         str(number): TaskCandidate(str(number // 2), frozenset([("zone", str(number % 3))])) for number in range(size)
     }
-    target = assign_tasks(members, [task("0", number) for number in range(size)], [], 1, {})
+    target = finish(assign_tasks(members, [task("0", number) for number in range(size)], [], 1, {}))
     assert sum(map(len, target.values())) == 2 * size
 
 
@@ -174,7 +175,7 @@ def mixed(size):
 
 
 def uniform(size):
-    assert set(map(len, assignors.assign_evenly(*mixed(size)).values())) == {3}
+    assert set(map(len, finish(assignors.assign_evenly(*mixed(size))).values())) == {3}
 
 
 def deleted_topics(size):

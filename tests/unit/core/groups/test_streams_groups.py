@@ -16,6 +16,7 @@ from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import STANDBY, TaskCandidate, assign_tasks, task
 from tautolog.core.groups.streams.topology import StatusCode
 from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.runtime.slices import finish
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
 from tautolog.protocol.messages.streams_group_heartbeat import (
@@ -198,12 +199,12 @@ def test_task_goes_to_a_member_with_its_state():
         "c": TaskCandidate("c", stored={one: 9}),
     }
     for before, owner in (({"a": {standby}, "b": {one}}, "b"), ({"b": {standby}}, "b"), ({}, "c")):
-        assert assign_tasks(members, [one], [], 0, before)[owner] == {one}
+        assert finish(assign_tasks(members, [one], [], 0, before))[owner] == {one}
 
 
 def test_standby_task_prefers_another_zone():
     members = {name: TaskCandidate(name, frozenset([("zone", name[0])])) for name in ("a1", "a2", "b1")}
-    assert assign_tasks(members, [task("0", 0)], [], 1, {})["b1"] == {task("0", 0, STANDBY)}
+    assert finish(assign_tasks(members, [task("0", 0)], [], 1, {}))["b1"] == {task("0", 0, STANDBY)}
 
 
 def test_assignment_stays_if_nothing_changes():
@@ -212,8 +213,8 @@ def test_assignment_stays_if_nothing_changes():
         members = {str(number): TaskCandidate(random.choice("abcd")) for number in range(random.randint(1, 7))}
         tasks = [[task(name, index) for index in range(random.randrange(12))] for name in "01"]
         assign = partial(assign_tasks, members, *tasks, random.randrange(3))
-        target = assign({})
-        assert assign(target) == target
+        target = finish(assign({}))
+        assert finish(assign(target)) == target
 
 
 WRITTEN_BY_KAFKA = {

@@ -11,7 +11,7 @@ from typing import Final, cast
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.coordinator.journal import TOO_LARGE, Journal
-from tautolog.core.groups.assignors import ASSIGNORS, Readers, Target
+from tautolog.core.groups.assignors import ASSIGNORS, Assigning
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.classic.records import group_value
@@ -225,10 +225,13 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
 
     # -- step 2: the target assignment
 
-    def _targets(self, group: ConsumerGroup, readers: Readers) -> Target:
+    def _targets(self, group: ConsumerGroup) -> Assigning:
         by_id = self._metadata.image.by_id
-        sizes = {topic: len(by_id[topic].partitions) for topic in sorted(frozenset().union(*readers.values()))}
-        return ASSIGNORS[self.assignor(group)](readers, sizes, group.targets)
+        sizes = {topic: len(by_id[topic].partitions) for topic in sorted(self._topic_ids(group).values())}
+        assign = ASSIGNORS[self.assignor(group)]
+        before = dict(group.targets)
+        readers = yield from self._readers(group)
+        return (yield from assign(readers, sizes, before))
 
     def assignor(self, group: ConsumerGroup) -> str:
         """Return the name of the assignor of a group."""

@@ -21,7 +21,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.coordinator.backlog import Attempt, Backlog
 from tautolog.core.coordinator.journal import Journal
 from tautolog.core.coordinator.partitioned import unlink
-from tautolog.core.groups.assignors import Readers, Target, assign_shared
+from tautolog.core.groups.assignors import Assigning, assign_shared
 from tautolog.core.groups.epoch_member import LEFT, NOTHING, Subscription, by_topic
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, HeartbeatSteps, Refused
 from tautolog.core.groups.records import too_long
@@ -194,8 +194,11 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         by_id = self._metadata.image.by_id
         return {partition for partition in group.partitions.initialized if partition[0] in by_id}
 
-    def _targets(self, group: ShareGroup, readers: Readers) -> Target:
-        return assign_shared(readers, self._assignable(group), group.targets)
+    def _targets(self, group: ShareGroup) -> Assigning:
+        partitions = self._assignable(group)
+        before = dict(group.targets)
+        readers = yield from self._readers(group)
+        return (yield from assign_shared(readers, partitions, before))
 
     # -- the states of the share-partitions
 

@@ -13,7 +13,7 @@ from typing import Final, cast
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.coordinator.journal import Journal
-from tautolog.core.groups.assignors import Readers, Target
+from tautolog.core.groups.assignors import Assigning
 from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.epoch_member import LEFT_FOR_A_MOMENT, Process, Subscription
@@ -223,7 +223,7 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
         if self._runtime.now.monotonic_ms >= group.first_assignment_ms:
             super()._assign(group)
 
-    def _targets(self, group: StreamsGroup, readers: Readers) -> Target:  # noqa: ARG002  # all members can run all tasks
+    def _targets(self, group: StreamsGroup) -> Assigning:
         names = self._tags(group)
         members = {
             member_id: TaskCandidate(
@@ -234,7 +234,7 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
             for member_id, member in group.members.items()
         }
         tasks = group.configured
-        return assign_tasks(members, tasks.stateful, tasks.stateless, self._standbys(group), group.targets)
+        return assign_tasks(members, tasks.stateful, tasks.stateless, self._standbys(group), dict(group.targets))
 
     def assignor(self, group: StreamsGroup) -> str:
         """Return the name of the assignor of a group. The config allows only one."""
