@@ -309,11 +309,14 @@ class QuorumTrace:
                 return False
             return change.action != "grant_vote" or change.candidate == saved.voted_id
 
-        self._forgotten += [change for change in self._changes if not kept(change)]
+        lost = [change for change in self._changes if not kept(change)]
+        self._forgotten += lost
         self._changes = [change for change in self._changes if kept(change)]
         known.election = ElectionState(min(saved.epoch, known.election.epoch), NOBODY, saved.voted_id)
-        grants = (change for change in self._changes if change.action == "grant_pre_vote")
-        known.gave_up = max((change.epoch for change in grants if change.voter == quorum.node_id), default=-1)
+        known.gave_up = min(known.gave_up, saved.epoch)
+        if lost:  # it may have given up only in a lost epoch
+            grants = (change for change in self._changes if change.action == "grant_pre_vote")
+            known.gave_up = max((change.epoch for change in grants if change.voter == quorum.node_id), default=-1)
 
     def _last_lasting_epoch(self, quorum: Quorum, known: Voter) -> int:
         """The last epoch that counts of a single voter, which has just elected itself again.

@@ -60,7 +60,7 @@ NOTHING_STORED: Final = "a client has committed a transaction of which no batch 
 OPERATOR: Final = "an operator has written a marker that the coordinator has not decided"
 
 
-class Asked(NamedTuple):
+class ClientRequest(NamedTuple):
     """The request of a client that has caused a change. `commits` is what an EndTxn has asked for."""
 
     epoch: int
@@ -68,7 +68,7 @@ class Asked(NamedTuple):
     commits: bool | None = None
 
 
-_NO_REQUEST: Final = Asked(-1, is_version_1=False)
+_NO_REQUEST: Final = ClientRequest(-1, is_version_1=False)
 
 
 class Written(NamedTuple):
@@ -93,7 +93,7 @@ class Changed:
     node: str
     written: Written
     transaction: Transaction
-    asked: Asked
+    asked: ClientRequest
 
 
 @attrs.frozen
@@ -250,30 +250,30 @@ class _CoordinatorRequests:
     def __init__(self, broker: Any) -> None:
         self._checked: dict[str, int] = {}
         """The epoch in the last request that may add partitions, by transactional id."""
-        self._ends: dict[str, Asked] = {}
+        self._ends: dict[str, ClientRequest] = {}
         """The last EndTxn, as its client has sent it."""
-        self._current: dict[str, Asked] = {}
+        self._current: dict[str, ClientRequest] = {}
         probes.BROKER_RECEIVE.before(broker, self._receive)
         probes.TRANSACTIONS_CHECK.before(broker.transactions, self._check)
         probes.TRANSACTIONS_ADD.around(broker.transactions, self._add)
         probes.TRANSACTIONS_END.around(broker.transactions, self._end)
         probes.PRODUCER_IDS_TAKE.around(broker.producer_ids, self._take_id)
 
-    def take(self, name: str) -> Asked:
+    def take(self, name: str) -> ClientRequest:
         """Return the request that has caused a write. A request causes at most one."""
         return self._current.pop(name, _NO_REQUEST)
 
     def _receive(self, _now: Instant, _sender: Peer, request: Request) -> None:
         if type(body := request.body) is EndTxnRequest:
             is_version_1 = request.version < END_WITH_EPOCH
-            self._ends[body.transactional_id] = Asked(body.producer_epoch, is_version_1, body.committed)
+            self._ends[body.transactional_id] = ClientRequest(body.producer_epoch, is_version_1, body.committed)
 
     def _check(self, name: str, _producer_id: int, epoch: int) -> None:
         self._checked[name] = epoch
 
     def _add(self, add: Callable[..., Any], transaction: Transaction, partitions: Any, *, new_epochs: bool) -> Any:
         name = transaction.transactional_id
-        asked = Asked(self._checked.get(name, -1), is_version_1=not new_epochs)
+        asked = ClientRequest(self._checked.get(name, -1), is_version_1=not new_epochs)
         return self._within({name: asked}, add, transaction, partitions, new_epochs=new_epochs)
 
     def _end(self, end: Callable[..., None], name: str, *arguments: Any, **options: Any) -> None:
@@ -283,7 +283,9 @@ class _CoordinatorRequests:
         """A decision may wait for a new producer id. A timeout that comes in the meantime is not its effect."""
         take(partial(self._within, self._current, then))
 
-    def _within(self, current: dict[str, Asked], work: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    def _within(
+        self, current: dict[str, ClientRequest], work: Callable[..., Any], *arguments: Any, **options: Any
+    ) -> Any:
         outer, self._current = self._current, current
         try:
             return work(*arguments, **options)
@@ -504,7 +506,7 @@ class _TransactionWriter:
             for partition in self._in_trace(epoch, self._sent.get(epoch, ())):
                 yield "send_batch", {"transaction": number, "partition": self._partition(partition)}
 
-    def _changed(self, new: Transaction, request: Asked) -> Iterator[Step]:
+    def _changed(self, new: Transaction, request: ClientRequest) -> Iterator[Step]:
         """The coordinator has a new state."""
         old = self._state
         asked = self._epoch(request.epoch) if request.epoch >= 0 else -1

@@ -151,6 +151,14 @@ def test_voter_may_learn_the_epoch_of_a_lost_candidacy_but_not_vote_for_it(resta
     assert script.check(2).reason.partition("(")[0] == rejected
 
 
+def test_voter_that_has_lost_an_epoch_may_give_up_its_earlier_leader():
+    script = with_candidate()
+    script.show(5, 2, 3)
+    lose_epoch(script, 5)
+    script.show(5, 2, 3, vote=5)
+    assert script.check().verdict == "holds"
+
+
 @pytest.mark.parametrize("vote", [2, 5])
 def test_power_cut_may_keep_a_vote_and_take_the_records_that_it_has_compared(vote):
     script = Script({4: 3, 5: 3})
