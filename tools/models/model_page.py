@@ -12,6 +12,7 @@ from tautolog_spec.language.lint import cycles
 from tautolog_spec.language.models import Action, Invariant, Lemma, Model
 from tautolog_spec.language.words import formula_text, update_text
 from tautolog_spec.models import load
+from tautolog_spec.models.reasons import BY_CONSTRUCTION
 from tautolog_spec.models.replication import actions as replication_actions
 from tautolog_spec.models.requests import REQUESTS
 from tools.markdown import table
@@ -277,17 +278,25 @@ def overview(models: list[Model]) -> str:
     """The overview: which guarantees are proved, and which are explored."""
     rows = []
     for model in models:
-        safety = [one.name for one in model.invariants if one.is_safety]
+        safety = [_labelled(invariant) for invariant in model.invariants if invariant.is_safety]
         liveness = [one.name for one in model.liveness]
         proved, explored = (safety, liveness) if model.proved else ([], safety + liveness)
         rows.append((f"`{model.name}`", model.title, ", ".join(proved), ", ".join(explored)))
     every = sum(_obligations(model) for model in models if model.proved)
     closing = (
         f"The tests check all {every:,} obligations. The result `unknown` counts as a failure. "
-        "Mutation tests remove each part of a model, and show which check needs it."
+        "Mutation tests remove each part of a model, and show which check needs it. "
+        "A guarantee that is *true by construction* holds even if no action has a guard, so its proof says little. "
+        "For each other guarantee, a test finds a violation without the guards, and if necessary without the fixes."
     )
     listed = table(("model", "subject", "proved", "only explored"), rows)
     return f"{OVERVIEW}\n\n{_example()}\n\n{ASSUMPTIONS}\n\n{listed}\n\n{closing}\n"
+
+
+def _labelled(guarantee: Invariant) -> str:
+    if BY_CONSTRUCTION in guarantee.meaning:
+        return f"{guarantee.name} ({BY_CONSTRUCTION.lower()})"
+    return guarantee.name
 
 
 def _example() -> str:

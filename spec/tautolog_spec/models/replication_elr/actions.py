@@ -391,6 +391,8 @@ def advance_high_watermark(
         return follows(one, replica) & fenced_epoch & has(one, offset)
 
     has_group = forall(Replica, lambda r: member(group, r) >> leader_isr(replica, r))
+    # The ghost looks at the logs, and does not trust the guard. Otherwise `committed_to_min_isr` could not fail.
+    is_in_all_logs = forall(Replica, lambda r: member(group, r) >> log(r, offset, written))
     return Step(
         requires=(
             leads(replica, epoch),
@@ -402,7 +404,7 @@ def advance_high_watermark(
         updates=(
             below_hw.insert(replica, offset),
             commitment.insert(offset, written, epoch),
-            held_by.insert(offset, epoch, group),
+            held_by.insert(offset, epoch, group, where=lambda: is_in_all_logs),
         ),
     )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tautolog_spec.language import Invariant, auxiliary, exists, forall, safety
+from tautolog_spec.models.reasons import BY_CONSTRUCTION
 from tautolog_spec.models.share.actions import (
     Count,
     Epoch,
@@ -74,7 +75,8 @@ GUARANTEES: tuple[Invariant, ...] = (
     safety(
         "start_never_falls",
         forall(Offset, lambda o: was_below_start(o) >> below_start(o)),
-        meaning="A leader never decreases the start offset.",
+        meaning="A leader never decreases the start offset. "
+        f"{BY_CONSTRUCTION}: only the bug KAFKA-19859 adds an action that does so.",
         source="KIP-932",
     ),
     safety(

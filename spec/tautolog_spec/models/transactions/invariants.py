@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tautolog_spec.language import Formula, Invariant, Variable, auxiliary, exists, forall, safety
+from tautolog_spec.models.reasons import BY_CONSTRUCTION
 from tautolog_spec.models.transactions.actions import (
     Epoch,
     Offset,
@@ -135,7 +136,8 @@ GUARANTEES: tuple[Invariant, ...] = (
     safety(
         "decided_once",
         forall(Transaction, Partition, lambda t, q: ~(committed(t, q) & aborted(t, q))),
-        meaning="A batch does not change between visible and not visible. Valid for every version.",
+        meaning="A batch does not change between visible and not visible. Valid for every version. "
+        f"{BY_CONSTRUCTION}: a marker ends only open batches.",
         source="KIP-98",
     ),
 )
