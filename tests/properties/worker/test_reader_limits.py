@@ -159,7 +159,8 @@ class Readers(PartScenario):
         await asyncio.sleep(0.3)
         await self._read(_OTHER, 100)
         taken, fetched = self._next[SOURCE] - first, source.backlog.position - self._next[SOURCE]
-        if not 2 <= taken <= (3 if self.variant[0] == "count" else 5) or fetched > 4:
+        # Messages have room for 9, of which 2.25 are reserved for the other topic. The last one may pass the limit.
+        if not 2 <= taken <= (3 if self.variant[0] == "count" else 7) or fetched > 4:
             self.broken(f"a full partition has {taken} messages and {fetched} batches ({self.variant})")
         self.expect(
             "the list of the topics that wait for an answer", [one.topic for one in self._reader.answers()], [_OTHER]
