@@ -9,15 +9,17 @@ import ast
 import runpy
 import sys
 import traceback
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Final
 
 import attrs
 
-from tautolog_spec.language import LanguageError, Model
+from tautolog_spec.language import Action, Invariant, LanguageError, Liveness, Model, Relation
+from tautolog_spec.language.formulas import without_truth_values
 from tautolog_spec.language.models import Facts, InvalidPartError, Sizes
+from tautolog_spec.language.relations import Kind
 
 DEFAULT_VARIABLE: Final = "MODEL"
 
@@ -32,8 +34,10 @@ def names_a_file(name: str) -> bool:
     return name.endswith(".py") or name.rpartition(":")[0].endswith(".py")
 
 
-def load_file(name: str) -> Model:
+def load_file(name: str, warn: Callable[[str], None]) -> Model:
     """Run the file, and return the model in the variable NAME, or else in `MODEL`, or else the only one.
+
+    `warn` gets a line for each action and guarantee that the file defines, but that none of its models lists.
 
     Raises:
         LanguageError: the file cannot be read, raises any exception, or has no such model.
@@ -50,16 +54,68 @@ def load_file(name: str) -> Model:
     with _mistakes_of(path, source):
         variables = runpy.run_path(str(path))
     model = _chosen(file, variables, variable)
-    if (frame := model.frame) is None:
+    _refuse_dropped_parts(file, source, variables)
+    for line, part in _unlisted_parts(source, variables):
+        warn(f"{file}: line {line}: warning: {part} is left out, because no model lists it")
+    rigid = {relation.name: relation for relation in model.relations if relation.kind is Kind.RIGID}
+    if model.frame is None and not rigid:
         return model
 
     def checked_frame(sizes: Sizes) -> tuple[Sizes, Facts]:
         """The frame is the only code of the file that runs later."""
         with _mistakes_of(path, source):
-            further_sizes, facts = frame(sizes)
-            return dict(further_sizes), {relation: frozenset(rows) for relation, rows in facts.items()}
+            if model.frame is None:
+                raise LanguageError(f"the model needs a `frame` that fills its rigid relations: {', '.join(rigid)}")
+            further_sizes, facts = model.frame(sizes)
+            frozen = {relation: frozenset(rows) for relation, rows in facts.items()}
+            _check_facts(frozen, rigid)
+            return dict(further_sizes), frozen
 
     return attrs.evolve(model, frame=checked_frame)
+
+
+def _check_facts(facts: Mapping[str, frozenset[object]], rigid: Mapping[str, Relation]) -> None:
+    """A rigid relation that is empty by mistake disables the actions that need it, and then each guarantee holds."""
+    for name, rows in facts.items():
+        if name not in rigid:
+            raise LanguageError(f"`frame` fills {name}, which is no rigid relation of the model")
+        for row in rows:
+            if not isinstance(row, tuple) or list(map(type, row)) != [int] * len(rigid[name].sorts):
+                raise LanguageError(f"`frame` gives {rigid[name]} the row {row!r}: expected a tuple of its elements")
+
+
+def _refuse_dropped_parts(file: str, source: bytes, variables: Mapping[str, object]) -> None:
+    """The statement `r.insert(x)` looks like a change of the state, but only builds an update and drops it."""
+    for statement in ast.walk(ast.parse(source)):
+        match statement:
+            case ast.Expr(value=value) if isinstance(variables.get(_leftmost_name(value)), Relation):
+                raise LanguageError(
+                    f"{file}: line {statement.lineno}: `{ast.unparse(value)}` has no effect here; "
+                    "put it into the `requires` or `updates` of a Step"
+                )
+
+
+def _leftmost_name(expression: ast.expr) -> str:
+    match expression:
+        case ast.Name(id=name):
+            return name
+        case ast.Call(func=inner) | ast.Attribute(value=inner) | ast.UnaryOp(operand=inner) | ast.BinOp(left=inner):
+            return _leftmost_name(inner)
+    return ""
+
+
+def _unlisted_parts(source: bytes, variables: Mapping[str, object]) -> list[tuple[int, str]]:
+    """The line and the description of each. Imported parts are left out, because a model may want only some of them."""
+    models = [value for value in variables.values() if isinstance(value, Model)]
+    listed = {action.name for model in models for action in model.actions}
+    listed |= {invariant.name for model in models for invariant in model.invariants}
+    listed |= {guarantee.name for model in models for guarantee in model.liveness}
+    lines = _definitions(source)
+    return [
+        (lines[part.name], f"the {type(part).__name__.lower()} {part.name}")
+        for part in variables.values()
+        if isinstance(part, Action | Invariant | Liveness) and part.name in lines and part.name not in listed
+    ]
 
 
 def _chosen(file: str, variables: Mapping[str, object], wanted: str | None) -> Model:
@@ -79,7 +135,7 @@ def _chosen(file: str, variables: Mapping[str, object], wanted: str | None) -> M
 def _mistakes_of(path: Path, source: bytes) -> Iterator[None]:
     """Run the user's code, and name the place of its exception. Its output must not get into that of `--json`."""
     try:
-        with _importing_from(path.resolve().parent), redirect_stdout(sys.stderr):
+        with _importing_from(path.resolve().parent), redirect_stdout(sys.stderr), without_truth_values():
             yield
     except SyntaxError as error:
         place = f"{error.filename or path}: line {error.lineno or 1}"

@@ -15,8 +15,9 @@ from tautolog_modelcheck.explore.compiled import Compiled
 from tautolog_modelcheck.explore.ground import Ground
 from tautolog_modelcheck.explore.symmetry import canonical
 from tautolog_modelcheck.traces import Trace
-from tautolog_spec.language.formulas import Formula
-from tautolog_spec.language.models import Liveness, Model
+from tautolog_spec.language.formulas import Formula, Quantified, both, relations_in
+from tautolog_spec.language.models import Liveness, Model, Reachable
+from tautolog_spec.language.relations import Kind
 
 
 @attrs.frozen
@@ -102,6 +103,19 @@ def explore(
         return found
     violated = next(name for name, formula in wanted.items() if not compiled.predicate(formula)(state))
     return attrs.evolve(found, violated=violated, trace=search.trace(state))
+
+
+def with_reachable_actions(model: Model) -> Model:
+    """Add a reachability property for each action, because guarantees hold easily if an action never happens."""
+    choices = {relation.name for relation in model.relations if relation.kind is Kind.CHOICE}
+    properties = list(model.reachable)
+    for action in model.actions:
+        # A choice is no part of the state, so the conjuncts that read one count as true.
+        guard = both(*(conjunct for conjunct in action.requires if choices.isdisjoint(relations_in(conjunct))))
+        if action.parameters:
+            guard = Quantified(every=False, variables=action.parameters, body=guard)
+        properties.append(Reachable(f"action {action.name}", guard, "It never happens."))
+    return attrs.evolve(model, reachable=tuple(properties))
 
 
 def with_liveness(

@@ -14,6 +14,14 @@ from tautolog_spec.language.formulas import Not
 from tautolog_spec.language.models import Invariant, Model
 
 
+def has_contradictory_axioms(model: Model, timeout_ms: int | None = None) -> bool:
+    """Whether the solver shows that no instance satisfies the axioms. Then there is no trace, and so no violation."""
+    translation = Translation(model.without())
+    solver = limited_solver(translation.context, timeout_ms)
+    solver.add(translation.background())
+    return bool(solver.check() == z3.unsat)
+
+
 def shortest_violation(model: Model, broken: Invariant, steps: int, timeout_ms: int | None = None) -> Trace | str:
     """The shortest trace of at most `steps` steps that violates an invariant; "unsat" if there is none, or "unknown"."""
     translation = Translation(model.without())

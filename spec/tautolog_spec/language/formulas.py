@@ -8,8 +8,10 @@ because `a and b` or `x < y < z` would silently drop a part of the formula.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from enum import Enum
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 import attrs
 
@@ -53,6 +55,29 @@ def check_sorts(where: str, sorts: tuple[object, ...]) -> None:
     for sort in sorts:
         if not isinstance(sort, Sort):
             raise LanguageError(f"{where} takes sorts, such as Sort('Node'), but has got {sort!r}")
+
+
+_REFUSES_TRUTH: Final = ContextVar("refuses_truth", default=False)
+
+
+@contextmanager
+def without_truth_values() -> Iterator[None]:
+    """Make `and`, `or` and `if` on a part of a model an error, because `flag and r(x)` silently drops `flag`.
+
+    This is for code that defines a model. A program that only inspects one may ask `if action:`.
+    """
+    token = _REFUSES_TRUTH.set(True)
+    try:
+        yield
+    finally:
+        _REFUSES_TRUTH.reset(token)
+
+
+def truth_of(part: str, advice: str) -> bool:
+    """The value of `bool(…)` for a part of a model that is no formula."""
+    if _REFUSES_TRUTH.get():
+        raise LanguageError(f"{part} has no truth value in Python: {advice}")
+    return True
 
 
 class Symbol(Protocol):
@@ -142,6 +167,9 @@ class Variable:
         return Not(AtMost(self, _like(self, other, ">")))
 
     __hash__ = object.__hash__
+
+    def __bool__(self) -> bool:
+        return truth_of(f"the variable {self.name}", "use it in a formula, or test a default with `is None`")
 
     def __str__(self) -> str:
         return self.name

@@ -28,6 +28,7 @@ from tautolog_spec.language.formulas import (
     free_variables,
     relations_in,
     resolve,
+    truth_of,
     walk,
 )
 from tautolog_spec.language.relations import Effect, Kind, Relation, Update
@@ -92,6 +93,9 @@ class Action:
     fix: str | None = None
     with_fix: bool = True
 
+    def __bool__(self) -> bool:
+        return truth_of(f"the action {self.name}", "separate actions with commas")
+
     @property
     def guard(self) -> Formula:
         """The conjunction of `requires`."""
@@ -129,6 +133,8 @@ def action(
     The function's name and docstring become those of the action.
     """
     check_sorts("@action(…)", sorts)
+    if only_with and only_without:
+        raise LanguageError("@action(…) takes only_with or only_without, not both; use `when` for the second fix")
 
     def make(function: Callable[..., Step]) -> Action:
         name = function.__name__
@@ -179,6 +185,9 @@ class Invariant:
     source: str
     is_safety: bool
     only_for: tuple[str, ...] | None = None
+
+    def __bool__(self) -> bool:
+        return truth_of(f"the invariant {self.name}", "separate invariants with commas")
 
 
 def safety(
@@ -376,7 +385,9 @@ class Model:
     @property
     def fixes(self) -> tuple[str, ...]:
         """The names of all fixes in the model, sorted."""
-        found: set[str] = set()
+        found = {update.fix for update in self.initial if update.fix is not None}
+        for update in self.initial:
+            found |= fixes_in(update.condition)
         for act in self.actions:
             found |= {fix for fix in (act.fix, *(one.fix for one in act.updates)) if fix is not None}
             for formula in act.formulas():
@@ -394,7 +405,9 @@ class Model:
         left = {act.name for act in actions}  # fairness needs existing actions
         liveness = [attrs.evolve(one, fair=tuple(name for name in one.fair if name in left)) for one in self.liveness]
         lemmas = tuple(one for one in self.lemmas if one.action in left)
-        return attrs.evolve(self, actions=actions, liveness=tuple(liveness), lemmas=lemmas)
+        resolved = (update.resolve(off) for update in self.initial)
+        initial = tuple(update for update in resolved if update is not None)
+        return attrs.evolve(self, initial=initial, actions=actions, liveness=tuple(liveness), lemmas=lemmas)
 
     def without_history(self) -> Model:
         """The model without its history relations and the invariants that read them. It has the same behaviours."""
@@ -632,7 +645,7 @@ def _check_action(act: Action, declared: Mapping[str, Relation]) -> None:
         if update.relation.kind in {Kind.RIGID, Kind.CHOICE}:
             raise LanguageError(f"{what}: a {update.relation.kind.value} relation cannot be updated")
         if any(_both_happen(update, other) for other in act.updates[:number]):
-            raise LanguageError(f"{what}: there are two updates of one relation; write them as one")
+            raise LanguageError(f"{what}: there are two updates of one relation; use one `replace` or `assign`")
         known = (*act.parameters, *update.ranging)
         _check_formula(what, update.condition, known, declared)
         loose = [one for one in update.arguments if not any(one is other for other in known)]

@@ -23,6 +23,7 @@ from tautolog_spec.language.formulas import (
     check_name,
     check_sorts,
     resolve,
+    truth_of,
 )
 
 
@@ -85,6 +86,9 @@ class Update:
     condition: Formula
     fix: str | None = None
     with_fix: bool = True
+
+    def __bool__(self) -> bool:
+        return truth_of(f"the update of {self.relation.name}", "separate updates with commas")
 
     def new_value(self) -> tuple[Formula, Formula]:
         """Two formulas for a tuple that matches: new value = first | (old value & second)."""
@@ -178,6 +182,9 @@ class Relation:
             raise LanguageError(f"{self}: argument {position} is {argument!r}, which is not a variable")
         if argument.sort != sort:
             raise LanguageError(f"{self}: argument {position} is `{argument!r}`, expected an element of {sort}")
+
+    def __bool__(self) -> bool:
+        return truth_of(f"the relation {self.name}", f"write the formula {self.name}(…), and & | ~ for and, or, not")
 
     def __str__(self) -> str:
         return f"{self.name}({', '.join(map(str, self.sorts))})"

@@ -1,5 +1,6 @@
 """`prove`, `explore` and `conform` take a user's model from a file, and name the line of each mistake in it."""
 
+import importlib.util
 import inspect
 import json
 import re
@@ -11,7 +12,9 @@ from click.testing import CliRunner
 
 from tautolog.cli.errors import USAGE
 from tautolog.cli.main import tautolog
+from tautolog_modelcheck.model_files import load_file
 from tautolog_spec import language
+from tautolog_spec.models import MODULES
 
 LOCK = '''\
 from tautolog_spec.language import *
@@ -131,6 +134,14 @@ def test_trace_never_runs_a_file(model, monkeypatch, tmp_path):
         ('"exclusive", one_holder', '"exclusive", True', 18, "invariant exclusive: expected a formula"),
         ("holds.remove(node)", "free.remove()", 13, "action give_back, update of free: there are two updates"),
         ("holds.remove(node)", "holds.remove(..., where=lambda n: True)", 13, "action give_back, update of holds: exp"),
+        ("(holds(node),), up", "(free and holds(node),), up", 15, "the relation free has no truth value in Python"),
+        ("(holds(node),), up", "(TRUE if node else FALSE,), up", 15, "the variable node has no truth value in Python"),
+        ("holds.remove(node), free", "holds.remove(node) and free", 15, "the update of holds has no truth value"),
+        ("(take, give_back)", "(take and give_back,)", 23, "the action take has no truth value in Python"),
+        ("(exclusive, taken)", "(taken or exclusive,)", 23, "the invariant taken has no truth value in Python"),
+        ('returns the lock."""', 'returns the lock."""\n    free.remove()', 15, "`free.remove()` has no effect here"),
+        ('returns the lock."""', 'returns the lock."""\n    ~free()', 15, "`~free()` has no effect here"),
+        ("@action(Node)\ndef take", "@action(Node, only_with='A', only_without='B')\ndef take", 7, "@action(…) takes"),
         ('Node = Sort("Node")', "raise SystemExit(0)", 3, "SystemExit: 0"),
     ],
 )
@@ -171,6 +182,106 @@ def test_wrong_choice_of_a_model_is_explained(source, arguments, problem):
     code, message = run(*PROVE, *arguments)
     assert code == USAGE
     assert problem in message
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "problem"),
+    [("(exclusive, taken)", "(taken,)", "list a guarantee"), ("(take, give_back)", "()", "lists no `actions`")],
+)
+def test_exploration_of_nothing_does_not_hold(right, wrong, problem):
+    write("lock.py", LOCK.replace(right, wrong))
+    code, message = run("explore", "lock.py", "Node=2")
+    assert (code, problem in message) == (USAGE, True)
+    assert run("explore", "lock.py", "Node=2", "--walk", "1")[0] == 0
+
+
+def with_rigid_relation(arguments):
+    source = LOCK.replace("one_holder =", 'boss = rigid("boss", Node, meaning="it goes first")\none_holder =')
+    write("lock.py", source.replace("(holds, free)", "(holds, free, boss)").replace("actions=", f"{arguments}actions="))
+
+
+@pytest.mark.parametrize(
+    ("facts", "problem"),
+    [
+        (None, "needs a `frame` that fills its rigid relations: boss"),
+        ("{'boss': [], 'holds': [(0,)]}", "`frame` fills holds, which is no rigid relation"),
+        ("{'boss': [0]}", "`frame` gives boss(Node) the row 0"),
+        ("{'boss': [(0, 1)]}", "`frame` gives boss(Node) the row (0, 1)"),
+        ("{'boss': [('0',)]}", "`frame` gives boss(Node) the row ('0',)"),
+    ],
+)
+def test_rigid_relation_is_not_empty_by_mistake(facts, problem):
+    with_rigid_relation(f"frame=lambda sizes: ({{}}, {facts}), " if facts else "")
+    for command in COMMANDS[2:]:
+        code, message = run(*command)
+        assert (code, problem in message) == (USAGE, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("frame", ["", "frame=lambda sizes: ({}, {'boss': [(0,)]}), "])
+def test_proof_needs_no_frame(frame):
+    with_rigid_relation(frame)
+    assert run("prove", "lock.py", "--jobs", "2")[0] == 0
+
+
+def test_bounded_check_does_not_hold_because_the_axioms_contradict_each_other():
+    with_rigid_relation("axioms=(exists(Node, lambda n: boss(n)), forall(Node, lambda n: ~boss(n))), ")
+    code, message = run("prove", "lock.py", "--bounded", "2", "--without", "ASK")
+    assert (code, "contradict each other" in message) == (USAGE, True)
+
+
+@pytest.mark.parametrize(
+    ("guard", "unreached"),
+    [("holds(node)", []), ("picked(node)", []), ("holds(node), picked(node), free()", ["action give_back"])],
+)
+def test_exploration_names_an_action_that_never_happens(guard, unreached):
+    source = LOCK.replace("(holds(node),), up", f"(holds(node), {guard}), up").replace("free), (", "free, picked), (")
+    write("lock.py", source.replace("free = ", 'picked = choice("picked", Node, meaning="any nodes")\nfree = '))
+    code, output = run("explore", "lock.py", "Node=2", "--json")
+    assert (code, json.loads(output)["unreached"]) == (0, unreached)
+
+
+@pytest.mark.parametrize(
+    "update", ["only_without('WAIT', free.insert())", "free.insert(where=lambda: when('WAIT', FALSE))"]
+)
+def test_fix_may_change_the_initial_state(update):
+    write("lock.py", LOCK.replace("(free.insert(),),", f"({update},),"))
+    results = [run("explore", "lock.py", "Node=2", "--json", *options) for options in ([], ["--without", "WAIT"])]
+    assert [json.loads(output)["distinct"] for _, output in results] == [1, 3]
+
+
+def warnings_of(*arguments):
+    return CliRunner().invoke(tautolog, arguments, standalone_mode=False).stderr.splitlines()
+
+
+def test_part_that_no_model_lists_gets_a_warning():
+    write("lock.py", LOCK + WEAK)
+    assert warnings_of("explore", "lock.py:WEAK", "Node=2") == []
+    write("lock.py", LOCK.replace("(take, give_back)", "(take,)").replace("(exclusive, taken)", "(exclusive,)"))
+    assert warnings_of("explore", "lock.py", "Node=2") == [
+        "lock.py: line 13: warning: the action give_back is left out, because no model lists it",
+        "lock.py: line 19: warning: the invariant taken is left out, because no model lists it",
+    ]
+
+
+def test_proof_says_that_it_leaves_out_liveness():
+    write("lock.py", LOCK.replace("actions=", "liveness=(Liveness('never', TRUE, FALSE, (), 'No.', ''),), actions="))
+    (warning,) = warnings_of("prove", "lock.py", "--bounded", "0")
+    assert warning == "lock.py: warning: only `tautolog explore` checks the liveness guarantee never"
+
+
+def test_program_may_still_ask_whether_it_has_a_part():
+    model = load_file("lock.py", pytest.fail)
+    action = model.actions[0]
+    assert all([action, *action.parameters, *action.updates, *model.relations, *model.invariants])
+
+
+@pytest.mark.slow
+def test_each_shipped_model_is_a_valid_file():
+    for name, module in MODULES.items():
+        model = load_file(importlib.util.find_spec(f"tautolog_spec.models.{module}").origin, print)
+        assert model.name == name
+        model.bound_names()  # it calls the frame
 
 
 def test_each_file_imports_its_own_neighbours():

@@ -14,7 +14,7 @@ import click
 
 from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.evidence.models import events, load_model, parse_bounds, sentences, write
+from tautolog.cli.evidence.models import events, load_model, parse_bounds, refuse_empty, sentences, write
 from tautolog.cli.printing import count, show, show_json
 
 if TYPE_CHECKING:
@@ -71,6 +71,7 @@ def explore(
     Exit codes: 0 all guarantees hold, 1 one is violated, 2 there are too many states.
     """
     from tautolog_modelcheck.explore import search
+    from tautolog_modelcheck.model_files import names_a_file
 
     text = load_model(model, without)
     with sentences():
@@ -81,6 +82,10 @@ def explore(
         return _walk(text, wanted, steps or STEPS, walk, out)
     if steps is not None:
         raise Usage("--steps needs --walk; for a search with limited depth use `tautolog prove --bounded`")
+    if names_a_file(model):
+        has_safety = any(invariant.is_safety for invariant in text.invariants)
+        refuse_empty(model, text, "check", has_guarantee=has_safety or bool(text.liveness or text.reachable))
+        text = search.with_reachable_actions(text)
 
     def searched(instance: dict[str, int]) -> Exploration:
         with sentences():

@@ -38,8 +38,19 @@ def load_model(name: str, without: tuple[str, ...] | None) -> Model:
     from tautolog_modelcheck.model_files import load_file, names_a_file
 
     with sentences():
-        model = load_file(name) if names_a_file(name) else shipped_model(name, "for your own, write FILE.py")
+        if names_a_file(name):
+            model = load_file(name, warn=lambda warning: printing.line(warning, err=True))
+        else:
+            model = shipped_model(name, "for your own, write FILE.py")
         return model if without is None else model.without(*without)
+
+
+def refuse_empty(name: str, model: Model, verb: str, *, has_guarantee: bool) -> None:
+    """A user's model that lacks its guarantees or its actions must not pass for correct."""
+    if not has_guarantee:
+        raise Usage(f"{name} has nothing to {verb}: list a guarantee, made with `safety`, in its `invariants`")
+    if not model.actions:
+        raise Usage(f"{name} has nothing to {verb}, because it lists no `actions`")
 
 
 def shipped_model(name: str, advice: str) -> Model:

@@ -13,7 +13,7 @@ import click
 
 from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.evidence.models import events, load_model, sentences
+from tautolog.cli.evidence.models import events, load_model, refuse_empty, sentences
 from tautolog.cli.printing import show, show_json
 from tautolog.common.extras import how_to_install
 
@@ -137,7 +137,8 @@ def _bounded(
     names: tuple[str, ...], without: tuple[str, ...], steps: int, timeout_ms: int | None, *, as_json: bool
 ) -> int:
     """Check every guarantee in the first steps from the initial state, for any number of elements of every sort."""
-    from tautolog_modelcheck.prove.bounded import shortest_violation
+    from tautolog_modelcheck.model_files import names_a_file
+    from tautolog_modelcheck.prove.bounded import has_contradictory_axioms, shortest_violation
     from tautolog_modelcheck.traces import Trace, trace_lines
 
     if not names:
@@ -147,6 +148,8 @@ def _bounded(
     lines: list[str] = []
     for name in names:
         model = _provable(name, without)
+        if names_a_file(name) and has_contradictory_axioms(model, timeout_ms):
+            raise Usage(f"the axioms of {name} contradict each other, so any guarantee would hold")
         for one in model.invariants:
             if not one.is_safety:
                 continue
@@ -189,16 +192,16 @@ def _chosen(names: tuple[str, ...], without: tuple[str, ...]) -> list[Model]:
 
 
 def _provable(name: str, without: tuple[str, ...]) -> Model:
-    """Load a model. A user's model that lacks its guarantees or its actions must not pass for proved."""
+    """Load a model. For a user's model, say what a proof would not cover."""
     from tautolog_modelcheck.model_files import names_a_file
 
     model = load_model(name, without)
     if not names_a_file(name):
         return model
-    if not any(invariant.is_safety for invariant in model.invariants):
-        raise Usage(f"{name} has nothing to prove: list a guarantee, made with `safety`, in its `invariants`")
-    if not model.actions:
-        raise Usage(f"{name} has nothing to prove, because it lists no `actions`")
+    refuse_empty(name, model, "prove", has_guarantee=any(invariant.is_safety for invariant in model.invariants))
+    for guarantee in model.liveness:
+        warning = f"only `tautolog explore` checks the liveness guarantee {guarantee.name}"
+        printing.line(f"{name}: warning: {warning}", err=True)
     return model
 
 
