@@ -68,10 +68,12 @@ def continues_remote(partition: Partition) -> bool:
 def _continues_across_gap(partition: Partition) -> bool:
     """`continues_remote` for a log that only guesses the epoch of its record at the end of the remote segments."""
     log, remote = partition.log, partition.remote
-    if first_difference(log, remote) < remote.end_offset:
-        return False
+    # The proof comes first, because a compaction before the upload can make equal histories look different: the first
+    # epoch of a remote segment also covers the removed records before its first batch.
     if _has_record_of_remote_history(partition):
         return True
+    if first_difference(log, remote) < remote.end_offset:
+        return False
     # The records in the gap were committed here. So the store has them, unless an election before the upload was not
     # clean, and chose a log without them. A log that ends in an epoch of the later records here has them.
     later_epochs = _known_epochs_from(log, remote.end_offset)

@@ -5,6 +5,7 @@ import pytest
 from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
 from tautolog.core.log.epochs import FILE as EPOCHS
 from tautolog.protocol.records.control import ControlType
+from tautolog.sim import requests
 
 pytestmark = pytest.mark.slow
 
@@ -91,6 +92,32 @@ def test_gap_across_the_remote_end_keeps_the_records_after_it():
     path, disk = max(name for name in removed if name.endswith(".log")), world.processes[1].disk
     world.restart(1, meanwhile=lambda: disk.append(path, removed[path]))
     assert_whole(world)
+
+
+def test_newest_records_stay_if_only_the_uploader_has_compacted_the_records_before_the_gap():
+    """Nothing is left of epoch 0 in the store, so the metadata names a later epoch for its offsets."""
+    world = ModelledCluster(brokers=2, min_insync_replicas=1, log_cleaner_backoff_ms=300, **WITH_STORE)
+
+    def alter(configs):
+        assert world.ask(world.first, requests.alter_configs("t", configs), 1).responses[0].error_code == 0
+        world.run(3000)
+
+    fill(world)
+    world.processes[world.first].settings["log.cleaner.enable"] = "false"
+    new_epoch(world)
+    fill(world)
+    world.elect(world.second)
+    alter({"cleanup.policy": "compact"})
+    alter({"cleanup.policy": "delete"})
+    world.upload()
+    assert world.partition.remote.epoch_at(1) > world.log(world.first).epochs.epoch_at(1)
+    world.append()
+    world.holds_repairs = True
+    remove(world, EPOCHS, *segments(2))
+    world.holds_repairs = False
+    assert world.run(30_000, lambda: world.is_healthy)
+    assert not any(map(world.kinds, world.processes))
+    assert world.consume(3, committed=True) == ([3, 4], None)
 
 
 def test_records_can_be_deleted_up_to_a_missing_segment_that_waits_for_its_upload():
