@@ -268,6 +268,9 @@ def _continues(log: ReportedLog, base: ReportedLog, doubts: Doubts) -> bool:
     start = _point_at(log, log.start_offset)
     if end_offset < log.start_offset and start[0] > epoch and doubts.gave_up(*start):
         return False  # it has deleted that offset in a history that the partition has left
+    is_guess = end_offset > log.start_offset and _point_at(log, end_offset)[0] == NO_EPOCH
+    if is_guess and doubts.gave_up(*end_of(log)):
+        return False  # its records there were committed, but perhaps only in such a history
     return _has(log, (epoch, end_offset)) and (epoch != NO_EPOCH or log.high_watermark >= end_offset)
 
 

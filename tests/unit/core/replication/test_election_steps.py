@@ -147,6 +147,12 @@ def test_move_from_an_only_replica_does_not_hide_its_loss(before, unclean, candi
             2,
             id="and so are those that an unclean election has given up",
         ),
+        pytest.param(
+            partition(crashed=[2], unclean=DoubtfulElection(3, 0, 2)),
+            logs("0--1|", "00|"),
+            2,
+            id="also if their epochs are only guessed",
+        ),
     ],
 )
 def test_most_complete_log_wins(before, candidates, leader):
