@@ -85,6 +85,21 @@ def _continues_across_gap(partition: Partition) -> bool:
     )
 
 
+def recall_commit_of_gap(partition: Partition) -> None:
+    """For an elected replica: let the high watermark reach the remote end, if a gap hides the record there.
+
+    `_continues_across_gap` needs the high watermark, which a log can lose with its checkpoint. But the remote records
+    are committed, and a replica that each election since their upload has trusted has had all committed records.
+    """
+    log, remote = partition.log, partition.remote
+    is_unaware = log.high_watermark < remote.end_offset <= log.end_offset
+    if is_unaware and remote.segments and log.epochs.guess_at(remote.end_offset - 1):
+        upload_epoch = remote.segments[-1].leader_epoch
+        later = [election for election in partition.doubts.elections if election.leader_epoch > upload_epoch]
+        if all(partition.node_id in election.trusted for election in later):
+            log.local.set_high_watermark(remote.end_offset)
+
+
 def _has_record_of_remote_history(partition: Partition) -> bool:
     """Whether a record after the remote segments is from a leader that had them. That proves all records before it.
 

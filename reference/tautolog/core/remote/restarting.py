@@ -32,7 +32,7 @@ from tautolog.core.metadata import image
 from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
 from tautolog.core.partition.losses.truncation_guard import reason_for, was_behind
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.tiered_epochs import continues_remote, first_difference
+from tautolog.core.partition.tiered_epochs import continues_remote, first_difference, recall_commit_of_gap
 from tautolog.core.remote.cache import called_back, loading
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.segments import RemoteSegment
@@ -98,6 +98,7 @@ class Restarts:
         if state.leader != partition.node_id or (partition.leads and state.leader_epoch <= partition.leader_epoch):
             return False
         partition.remote, partition.doubts = state.remote, state.doubts
+        recall_commit_of_gap(partition)
         return partition in self._writing or not continues_remote(partition) or bool(self._unended(partition))
 
     def begin(self, partition: Partition, leader_start: int = -1) -> None:

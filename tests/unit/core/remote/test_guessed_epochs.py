@@ -3,6 +3,7 @@
 import pytest
 
 from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
+from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT
 from tautolog.core.log.epochs import FILE as EPOCHS
 from tautolog.protocol.records.control import ControlType
 from tautolog.sim import requests
@@ -23,7 +24,7 @@ def new_epoch(world):
     world.elect(world.first)
 
 
-def remove(world, *suffixes):
+def remove(world, *suffixes, keeps_manifest=True):
     """Restart the whole cluster, and let the first broker lead without the files with these suffixes."""
     disk, folder = world.processes[world.first].disk, world.log(world.first).folder
     world.run(1000)
@@ -33,6 +34,9 @@ def remove(world, *suffixes):
     for path in [f"{folder}/{name}" for name in disk.list(folder) if name.endswith(suffixes)]:
         removed[path] = bytes(disk.read(path, 0, disk.size(path)))
         disk.remove(path)
+    for name in disk.list(""):
+        if name.startswith("manifest") and not keeps_manifest:
+            disk.remove(name)
     for process in world.processes.values():
         process.start()
     assert world.run(20_000, lambda: all(process.ready for process in world.processes.values()))
@@ -70,6 +74,18 @@ def test_newest_records_stay_if_the_uploaded_segments_are_removed(brokers, tail)
     world.holds_repairs = True
     remove(world, EPOCHS, *segments(0, 2))
     world.holds_repairs = False
+    assert_whole(world)
+
+
+def test_newest_records_stay_if_the_high_watermark_is_lost_too():
+    world = ModelledCluster(brokers=1, **WITH_STORE)
+    fill(world)
+    new_epoch(world)
+    world.append()
+    new_epoch(world)
+    world.upload()
+    assert world.partition.remote.end_offset == 2
+    remove(world, EPOCHS, CHECKPOINT, *segments(0), keeps_manifest=False)
     assert_whole(world)
 
 
