@@ -63,6 +63,23 @@ async def test_next_owner_retries_a_failed_batch_as_a_whole(world, tmp_path):
 
 
 @calm
+async def test_next_owner_does_not_repeat_the_first_attempt_of_a_halved_batch(world, tmp_path):
+    bootstrap, calls = await filled(world, [None] * 32), []
+
+    async def upload(events):
+        calls.append((events[0].attempt, len(events)))
+        if len(calls) == 1:
+            raise Reject
+
+    for count in (1, 2):
+        worker = Worker("crm", bootstrap=bootstrap, store=f"sqlite:///{tmp_path}/worker.sqlite")
+        worker.on("events", batch=32, rate=0.05)(upload)  # the stop comes before the first half
+        async with running(worker):
+            await world.until(lambda count=count: len(calls) >= count)
+    assert calls == [(1, 32), (2, 32)]
+
+
+@calm
 async def test_stop_between_two_parts_neither_loses_nor_repeats_a_transactional_record(world):
     """Offset 5 waits for offset 0, and then for its own retry. A part with 4 and 6 would lie across the commit."""
     bootstrap = await filled(world, ["a", None, None, None, None, "a", None, None])
@@ -73,9 +90,9 @@ async def test_stop_between_two_parts_neither_loses_nor_repeats_a_transactional_
         calls.append(offsets)
         if len(offsets) == 8:
             raise Reject
-        if offsets[0] == 0 and events[0].attempt == 1:
+        if offsets[0] == 0 and events[0].attempt == 2:
             raise Retry(after=1)
-        if 5 in offsets and events[0].attempt == 1:
+        if 5 in offsets and events[0].attempt == 2:
             raise Retry(after=20)
         for offset in offsets:
             events[0].transaction.send("copies", offset)

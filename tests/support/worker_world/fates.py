@@ -156,6 +156,8 @@ def next_attempts(attempt: int, messages: int, *, is_final: bool, is_asked: bool
     The halves of a batch keep its number. `is_final` means `Reject` or the last attempt, and `is_asked` a `Retry`
     with a time.
     """
+    if attempt == 1:  # halving begins the second
+        return (2,)
     if messages > 1 and is_final:
         return (attempt,)
     if messages == 1 or is_asked:

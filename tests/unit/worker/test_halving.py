@@ -69,13 +69,35 @@ def keys_of(count, kinds):
 
 @pytest.mark.parametrize("kinds", [None, 1, 20])
 @pytest.mark.parametrize("bad", [0, 300, 499])
-@pytest.mark.parametrize(("error", "retries", "attempt"), [(Reject, 5, 1), (OSError, 0, 1), (OSError, 1, 2)])
-def test_final_failure_is_halved_in_order_and_in_the_same_attempt(error, retries, attempt, bad, kinds):
+@pytest.mark.parametrize(("error", "retries", "whole_calls"), [(Reject, 5, 1), (OSError, 0, 1), (OSError, 1, 2)])
+def test_final_failure_is_halved_in_order_and_in_one_attempt(error, retries, whole_calls, bad, kinds):
     calls, letters = run(keys_of(500, kinds), failing([bad], error), retries=retries)
-    assert letters == {bad: attempt}
+    assert letters == {bad: 2}
     assert handled(calls) == [offset for offset in range(500) if offset != bad]
-    assert {call.attempt for call in calls[attempt:]} == {attempt}
-    assert len(calls[attempt:]) <= 18
+    assert {call.attempt for call in calls[whole_calls:]} == {2}
+    assert len(calls[whole_calls:]) <= 18
+
+
+@pytest.mark.parametrize(("error", "retries"), [(Reject, 5), (Reject, 1), (OSError, 0)])
+def test_handler_that_looks_for_its_earlier_effects_only_in_a_retry_doubles_none(error, retries):
+    effects = []
+
+    def error_of(offsets, attempt):
+        for offset in offsets:
+            if offset == 11:
+                return error()
+            if attempt == 1 or offset not in effects:
+                effects.append(offset)
+        return None
+
+    run(keys_of(16, None), error_of, retries=retries)
+    assert effects == [offset for offset in range(16) if offset != 11]
+
+
+def test_batch_without_retries_that_fails_only_in_its_first_attempt_has_no_dead_letter():
+    calls, letters = run(keys_of(16, None), lambda _, attempt: OSError() if attempt == 1 else None, retries=0)
+    assert handled(calls) == list(range(16))
+    assert not letters
 
 
 @pytest.mark.parametrize("kinds", [None, 1, 20])
@@ -135,7 +157,7 @@ def test_error_of_wait_on_halves_neither_a_batch_nor_a_part(retries):
         return KeyError() if len(offsets) == 8 else ConnectionError() if 0 in offsets else None
 
     calls, letters = run(keys_of(8, None), error_of, retries=retries, wait_on=ConnectionError)
-    assert [call[:2] for call in calls if 0 in call.offsets][-2:] == [(max(retries, 1), [0, 1, 2, 3])] * 2
+    assert [call[:2] for call in calls if 0 in call.offsets][-2:] == [(2, [0, 1, 2, 3])] * 2
     assert handled(calls) == [4, 5, 6, 7]
     assert not letters
 
@@ -145,8 +167,8 @@ def test_message_that_fails_beside_a_rejected_one_has_its_own_retries():
         return Reject() if 3 in offsets else OSError() if 40 in offsets else None
 
     calls, letters = run(keys_of(64, None), error_of, retries=3)
-    assert letters == {3: 1, 40: 4}
-    assert [call.offsets for call in calls if call.attempt > 1] == [[40]] * 3
+    assert letters == {3: 2, 40: 4}
+    assert [call.offsets for call in calls if call.attempt > 2] == [[40]] * 2
 
 
 ERRORS = {"reject": Reject, "error": OSError, "asks": lambda: Retry(after=1)}
@@ -169,7 +191,7 @@ def test_each_message_ends_as_it_would_alone_and_in_the_order_of_its_key(message
     calls, letters = run(keys, error_of, guarantee, retries=retries)
     assert sorted(handled(calls)) == [offset for offset in range(len(keys)) if offset not in bad]
     assert letters.keys() == bad.keys()
-    assert all(letters[offset] == retries + 1 for offset in bad if bad[offset] != "reject")
+    assert all(letters[offset] == max(retries, 1) + 1 for offset in bad if bad[offset] != "reject")
     alone = Counter((call.offsets[0], call.attempt) for call in calls if len(call.offsets) == 1)
     assert set(alone.values()) <= {1}, "halving has granted a retry"
     last_call = {offset: number for number, call in enumerate(calls) for offset in call.offsets}
@@ -177,7 +199,7 @@ def test_each_message_ends_as_it_would_alone_and_in_the_order_of_its_key(message
     for number, call in enumerate(calls):
         assert call.offsets == sorted(call.offsets)
         for offset in call.offsets:
-            assert attempts[offset] <= call.attempt <= min(attempts[offset], retries) + 1
+            assert attempts[offset] <= call.attempt <= min(attempts[offset], max(retries, 1)) + 1
             attempts[offset] = call.attempt
         for other in (other for other in last_call if last_call[other] > number and other not in call.offsets):
             later = [offset for offset in call.offsets if offset > other]

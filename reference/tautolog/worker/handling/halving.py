@@ -1,6 +1,7 @@
-"""Finds the bad messages of a failed batch by halving it. Its *parts* run in the attempt that has failed.
+"""Finds the bad messages of a failed batch by halving it.
 
-There are two ways, and `RetryPolicy` says when each begins:
+Its *parts* run in the attempt that has failed, or in the second one if that was the first. There are two ways, and
+`RetryPolicy` says when each begins:
 
 * `Search` runs in the attempt before the last one, so that the good messages keep a retry. It follows one failure, and
   gives up at two, because the cause is then probably an outage. Whatever is left has its last attempt.

@@ -454,9 +454,17 @@ def _attempt_of(partition: Assigned, messages: Sequence[Message]) -> int:
 
 
 def _continue_attempt(partition: Assigned, messages: Sequence[Message]) -> None:
-    """The halves of these messages are due at once, and have the same attempt."""
-    pending = Pending(_attempt_of(partition, messages))
-    partition.pending |= {message.offset: pending for message in messages}
+    """The halves of these messages are due at once, and have the same attempt, unless that is the first.
+
+    A handler may rely on attempt 1 to mean that no call with these messages has failed and left effects behind.
+    """
+    offsets = [message.offset for message in messages]
+    attempt = _attempt_of(partition, messages)
+    if attempt == 1:
+        attempt = 2
+        partition.unsaved.attempts |= dict.fromkeys(offsets, 1)
+        partition.unsaved.notes |= dict.fromkeys(offsets, Note(due=time.time()))  # a new owner keeps them together
+    partition.pending |= dict.fromkeys(offsets, Pending(attempt))
 
 
 def _parts_around_letters(partition: Assigned, messages: Sequence[Message]) -> list[Part]:
