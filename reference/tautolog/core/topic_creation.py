@@ -156,10 +156,12 @@ class TopicCreation:
         """Return the replicas of an internal topic. The only broker has no other place for one, so it asks for one.
 
         But it may only be the first of several to start. So a configured factor holds, and the creation waits for more
-        brokers, unless this node is the whole cluster: its only broker and its only voter.
+        brokers, unless this node is the whole cluster: its only broker and its only voter. The default factor holds,
+        too, if other topics get several replicas, because few files of a cluster repeat Kafka's default.
         """
         is_only_broker = len(self._metadata.image.brokers) == 1
         is_only_voter = list(self._quorum.voters.ids) == [self._quorum.node_id]
-        if is_only_broker and (is_only_voter or not self._config.is_set(name)):
+        expects_brokers = self._config.is_set(name) or self._config.get_int(DEFAULT_FACTOR) > 1
+        if is_only_broker and (is_only_voter or not expects_brokers):
             return 1
         return self._config.get_int(name)

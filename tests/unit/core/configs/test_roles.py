@@ -75,6 +75,10 @@ def test_first_broker_waits_for_the_configured_replicas_of_an_internal_topic(top
     [
         ("broker", [CONTROLLER], {}, (1, 1)),
         (BOTH, [1], {"offsets.topic.replication.factor": "3"}, (1, 1)),
+        ("broker", [CONTROLLER], {"default.replication.factor": "1"}, (1, 1)),
+        ("broker", [CONTROLLER], {"default.replication.factor": "3"}, None),
+        ("broker", [CONTROLLER], {"default.replication.factor": "3", "offsets.topic.replication.factor": "1"}, (1, 1)),
+        (BOTH, [1], {"default.replication.factor": "3"}, (1, 1)),
         (BOTH, [1, CONTROLLER], {}, (1, 1)),
         (BOTH, [1, CONTROLLER], {"offsets.topic.replication.factor": "3"}, None),
     ],
@@ -84,6 +88,26 @@ def test_only_a_whole_cluster_gets_fewer_replicas_than_its_config_asks_for(roles
     world.voters = [world.voter(node_id) for node_id in voters]
     world.add(*sorted({1, *voters})).find_coordinator(0, "readers")
     assert world.shape(OFFSETS_TOPIC) == shape
+
+
+@pytest.mark.parametrize(("topic", "prefix", "key_type", "key"), INTERNAL)
+def test_client_that_waits_for_a_new_cluster_causes_no_single_replica(topic, prefix, key_type, key):
+    """As in the files of `deploy`, the three nodes have both roles, and only `default.replication.factor` is set."""
+    request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
+
+    def first_broker(seed):
+        world = ClusterWorld(seed, **{f"{prefix}.num.partitions": 1})
+        for process in world.processes.values():
+            process.start()
+        assert world.run(30_000, lambda: any(process.ready for process in world.processes.values()))
+        return world, next(process for process in world.processes.values() if process.ready)
+
+    starts = map(first_broker, range(20))
+    world, first = next((world, first) for world, first in starts if len(first.broker.image.brokers) == 1)
+    for _ in range(2):
+        world.ask(first.node_id, request, 6)
+        world.run(3000)
+    assert len(first.broker.image.topics[topic].partitions[0].replicas) == 3
 
 
 @pytest.mark.parametrize(
