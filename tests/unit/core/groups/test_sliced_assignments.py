@@ -10,7 +10,7 @@ from support.groups.group_world import GroupWorld
 from support.groups.share_states import ShareMember
 from tautolog.core.groups import target_jobs
 from tautolog.core.groups.assignors import assign_evenly, assign_ranges, assign_shared
-from tautolog.core.groups.streams.tasks import TaskCandidate, assign_tasks
+from tautolog.core.groups.streams.tasks import TaskCandidate, assign_tasks, task
 from tautolog.core.runtime.limits import NodeLimits
 
 SETTINGS = {
@@ -110,3 +110,20 @@ def test_work_between_two_pauses_does_not_grow_with_members_times_topics(name):
         return max(counts)
 
     assert longest(100) < 6 * longest(20)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("unequal", ["zones", "processes"])
+def test_standby_tasks_that_cannot_be_even_do_not_cost_members_times_tasks(unequal):
+    """A quarter of the members must keep the copies of all others, so they cannot give any to an emptier member."""
+
+    def candidate(number):
+        side = str(number % 4 == 0)
+        return TaskCandidate(str(number), frozenset([("zone", side)])) if unequal == "zones" else TaskCandidate(side)
+
+    def cost(size):
+        members = {str(number): candidate(number) for number in range(size)}
+        tasks = [task(str(subtopology), index) for subtopology in range(10) for index in range(size)]
+        return sum(assign_tasks(members, tasks, [], 1, {}))
+
+    assert cost(80) < 13 * cost(8)

@@ -321,11 +321,11 @@ def _owned(group: StreamsGroup, body: StreamsGroupHeartbeatRequest) -> frozenset
         return None
     owned = frozenset(tasks_in(body.active_tasks, ACTIVE) + tasks_in(body.standby_tasks, STANDBY))
     tasks = group.configured
-    unknown = {in_role(task, ACTIVE) for task in owned}.difference(tasks.stateful, tasks.stateless)
     current = group.assignments.get(body.member_id)
-    if unknown and current is not None and tasks.status is None:
-        unknown -= {in_role(task, ACTIVE) for task in (*current.assigned, *current.revoking)}
-        if unknown:
+    if current is not None and tasks.status is None:
+        given = {in_role(task, ACTIVE) for task in (*current.assigned, *current.revoking)}
+        others = {in_role(task, ACTIVE) for task in owned} - given
+        if others and others.difference(tasks.stateful, tasks.stateless):  # a usual heartbeat need not read all tasks
             raise Refused(ErrorCode.INVALID_REQUEST, "Invalid heartbeat: a task is not in the topology.")
     return owned
 

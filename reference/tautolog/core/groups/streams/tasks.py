@@ -22,7 +22,7 @@ from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice, takewhile
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.groups.assignors import Assigning, Target
 from tautolog.core.groups.division import PARTITION, Holdings, divide
@@ -40,6 +40,8 @@ _CHOICES: Final = 4
 """A new standby task goes to one of so many emptiest members: to that with the fewest tasks of its subtopology."""
 _MEMBER: Final = 5
 """The cost of checking one member for a standby task."""
+
+_Tags: TypeAlias = frozenset[tuple[str, str]]
 
 
 def task(subtopology_id: str, index: int, role: bytes = ACTIVE) -> TopicIdPartition:
@@ -130,7 +132,7 @@ class _Standbys:
         """The members that have each task, starting with the active one."""
         self._sizes = Counter(subtopology for subtopology, _ in self._copies)
         self.holdings = Holdings(dict.fromkeys(members, 0))
-        self._queues: dict[frozenset[tuple[str, str]], list[tuple[int, int, str]]] = {}
+        self._queues: dict[_Tags, list[tuple[int, int, str]]] = {}
         """The members with the same tags, starting with the emptiest."""
         for member, candidate in members.items():
             insort(self._queues.setdefault(candidate.tags, []), self._rank(member))
@@ -211,7 +213,20 @@ class _Standbys:
     def _give_one(self, giver: str) -> Generator[int, None, bool]:
         holdings = self.holdings
         limit = holdings.loads[giver] - 2
-        for _, _, taker in takewhile(lambda rank: rank[0] <= limit, heapq.merge(*self._queues.values())):
+        # With unequal zones or processes, most takers fail for the same reason, so only one of each kind is tried.
+        useless_tags: set[_Tags] = set()
+        tried: set[tuple[str, _Tags]] = set()
+
+        def takers(tags: _Tags) -> Iterator[tuple[int, int, str]]:
+            return takewhile(lambda rank: rank[0] <= limit and tags not in useless_tags, self._queues[tags])
+
+        yield len(self._queues)
+        for _, _, taker in heapq.merge(*map(takers, self._queues)):
+            process_id, tags, _ = self._members[taker]
+            if (process_id, tags) in tried:
+                yield 1
+                continue
+            tried.add((process_id, tags))
             surpluses = holdings.surpluses(giver, taker)
             yield _MEMBER + len(surpluses)
             for subtopology in sorted(surpluses, key=surpluses.__getitem__, reverse=True):
@@ -221,6 +236,17 @@ class _Standbys:
                         holdings.move(task, giver, taker)
                     self._copies[task][self._copies[task].index(giver)] = taker
                     return True
+            if not (yield from self._has_suitable_tags(taker, giver)):
+                useless_tags.add(tags)
+        return False
+
+    def _has_suitable_tags(self, taker: str, giver: str) -> Generator[int, None, bool]:
+        """Return whether the taker's tags are as good as the giver's for one of its tasks."""
+        for task in self.holdings.of(giver):
+            others = [member for member in self._copies[task] if member != giver]
+            if self._conflicts(taker, others)[1] <= self._conflicts(giver, others)[1]:
+                return True
+            yield _MEMBER
         return False
 
     def _movable(self, subtopology: bytes, giver: str, taker: str) -> Generator[int, None, TopicIdPartition | None]:
