@@ -35,6 +35,7 @@ SCENARIOS = {
         (groups.groups, 500),
         (groups.classic_members, 50),
         (groups.consumer_members, 50),
+        (groups.streams_members, 50),
         (groups.offsets, 10_000),
         (logs.producer_ids, 2000),
         (transactions.open_transactions, 200),

@@ -51,6 +51,8 @@ SETTINGS = {
     "clock.max.difference.ms": 365 * DAY_MS,  # the scenarios let weeks pass by setting all clocks forward
     "transaction.state.log.num.partitions": 1,  # one coordinator has all, which is the hardest case
     "share.coordinator.state.topic.num.partitions": 1,
+    "group.streams.num.standby.replicas": 2,
+    "group.streams.rack.aware.assignment.tags": "zone",
     "offsets.retention.minutes": 30 * 24 * 60,
     "log.initial.task.delay.ms": CHECK_MS,
     "log.retention.check.interval.ms": CHECK_MS,

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
+from functools import partial
 
 from benchmarks.growth_scenarios.cluster import CHECK_MS, TIMEOUT_MS, Cluster, errors
+from support.groups.streams_members import StreamsMember
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import consumer_group_heartbeat as beating
@@ -17,6 +20,7 @@ from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupReq
 from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from tautolog.protocol.messages.list_groups import ListGroupsRequest
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from tautolog.protocol.messages.streams_group_heartbeat import KeyValue, Subtopology, TopicInfo, Topology
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
 COORDINATOR = OFFSETS_TOPIC, 0
@@ -166,6 +170,36 @@ def consumer_members(cluster: Cluster, size: int) -> Iterator[str]:
     yield "delete"
     cluster.call_all(COORDINATOR, 1, (beating.ConsumerGroupHeartbeatRequest(GROUP, one, -1) for one in ids))
     assert members() == 0
+
+
+def streams_members(cluster: Cluster, size: int) -> Iterator[str]:
+    """Each thread gets a task, with two standby tasks in unequal zones. The large group is assigned in slices."""
+    topology = Topology(0, [Subtopology("0", [TOPIC], state_changelog_topics=[TopicInfo("changelog")])])
+    ask = partial(cluster.call, COORDINATOR, 0)
+    members = [
+        StreamsMember(ask, GROUP, f"member-{number}", topology, client_tags=[KeyValue("zone", "abcaba"[number % 6])])
+        for number in range(size)
+    ]
+
+    def rebalance(staying: list[StreamsMember]) -> None:
+        expected = {("0", index): 3 for index in range(size)}
+        for _ in range(20):
+            answers = cluster.call_all(COORDINATOR, 0, [member.request() for member in staying])
+            for member, answer in zip(staying, answers, strict=True):
+                member.take(answer)
+            copies = Counter(task for member in staying for task in (*member.active, *member.standby))
+            if copies == expected and len({member.epoch for member in staying}) == 1:
+                return
+            cluster.run(1000)
+        raise TimeoutError("the rebalance did not end")
+
+    _start(cluster, size)
+    cluster.create_topics(["changelog"], size)
+    yield "create"
+    rebalance(members)
+    yield "use"
+    members.pop().beat(member_epoch=-1)
+    rebalance(members)
 
 
 def _start(cluster: Cluster, partitions: int) -> None:

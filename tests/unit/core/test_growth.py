@@ -9,6 +9,7 @@ import pytest
 from benchmarks.growth_scenarios import SCENARIOS, run
 
 from support.calls import CallCounter
+from tautolog.core.groups import target_jobs
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 
 SCALE = 20
@@ -24,6 +25,7 @@ LONGER_STEPS = {("topics", "create"): 33_000}
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
     monkeypatch.setattr(NodeLimits, "slice_cost", SHIPPED.slice_cost // SCALE)
+    monkeypatch.setattr(target_jobs, "AT_ONCE", target_jobs.AT_ONCE // SCALE)
     scenario = SCENARIOS[name]
     count = max(scenario.usual // SCALE, 5)
     usual, large = run(scenario, count, CallCounter()), run(scenario, 10 * count, CallCounter())
