@@ -260,7 +260,7 @@ def dead_letters_of_batch(url, name, retries, values):
 
 
 @pytest.mark.usefixtures("handle")
-@pytest.mark.parametrize("retries", [1, 2, 3])  # the last two attempts halve the batch
+@pytest.mark.parametrize("retries", [1, 2, 3])  # the attempt before the last one halves the batch
 def test_block_for_a_whole_batch_loses_none_of_its_jobs(project, retries):
     schema, call = project
     assert call(dead_letters_of_batch, schema.url, "block_for_all", retries, "abc") == ["a", "b", "c"]

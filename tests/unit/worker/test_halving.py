@@ -69,7 +69,7 @@ def keys_of(count, kinds):
 
 @pytest.mark.parametrize("kinds", [None, 1, 20])
 @pytest.mark.parametrize("bad", [0, 300, 499])
-@pytest.mark.parametrize(("error", "retries", "whole_calls"), [(Reject, 5, 1), (OSError, 0, 1), (OSError, 1, 2)])
+@pytest.mark.parametrize(("error", "retries", "whole_calls"), [(Reject, 5, 1), (Reject, 2, 1), (OSError, 0, 1)])
 def test_final_failure_is_halved_in_order_and_in_one_attempt(error, retries, whole_calls, bad, kinds):
     calls, letters = run(keys_of(500, kinds), failing([bad], error), retries=retries)
     assert letters == {bad: 2}
@@ -94,6 +94,17 @@ def test_handler_that_looks_for_its_earlier_effects_only_in_a_retry_doubles_none
     assert effects == [offset for offset in range(16) if offset != 11]
 
 
+@pytest.mark.parametrize("bad", [[11], [3, 11]])
+@pytest.mark.parametrize(("error", "retries"), [(OSError, 1), (Reject, 1), (OSError, 2), (OSError, 5)])
+def test_handler_that_gives_up_in_its_last_attempt_drops_no_good_message(error, retries, bad):
+    def error_of(offsets, attempt):
+        return error() if attempt <= retries and set(bad).intersection(offsets) else None
+
+    calls, _ = run(keys_of(16, 3), error_of, retries=retries)
+    assert sorted(handled(calls)) == list(range(16))
+    assert {len(call.offsets) for call in calls if call.attempt > retries} == {1}
+
+
 def test_batch_without_retries_that_fails_only_in_its_first_attempt_has_no_dead_letter():
     calls, letters = run(keys_of(16, None), lambda _, attempt: OSError() if attempt == 1 else None, retries=0)
     assert handled(calls) == list(range(16))
@@ -103,14 +114,14 @@ def test_batch_without_retries_that_fails_only_in_its_first_attempt_has_no_dead_
 @pytest.mark.parametrize("kinds", [None, 1, 20])
 @pytest.mark.parametrize("bad", [0, 300, 499])
 @pytest.mark.parametrize("retries", [2, 5])
-def test_good_messages_keep_their_last_attempt_unless_they_wait_for_their_key(retries, bad, kinds):
+def test_good_messages_keep_their_last_attempt_also_if_they_wait_for_their_key(retries, bad, kinds):
     keys = keys_of(500, kinds)
     calls, letters = run(keys, failing([bad]), retries=retries)
     assert calls[:retries] == [Call(attempt, list(range(500)), True) for attempt in range(1, retries + 1)]
     assert letters == {bad: retries + 1}
     behind = [offset for offset in range(bad + 1, 500) if kinds and keys[offset] == keys[bad]]
-    last = [call.offsets for call in calls if call.attempt > retries]
-    assert last == ([[bad], behind] if behind else [[bad]])
+    assert [call.offsets for call in calls if call.attempt > retries] == [[bad]]
+    assert calls[-1].offsets == (behind or [bad])
     assert len(calls[retries:]) <= 21
 
 
@@ -119,12 +130,12 @@ def test_calls_for_one_bad_message_grow_with_the_logarithm_of_the_batch(count):
     for bad in (0, count // 2, count - 1):
         calls, letters = run(keys_of(count, None), failing([bad], Reject))
         assert list(letters) == [bad]
-        assert len(calls) <= 1 + 2 * math.ceil(math.log2(count))
+        assert len(calls) <= 2 + 2 * math.ceil(math.log2(count))  # a batch of four runs out of spare calls
 
 
-def test_outage_in_the_attempt_before_the_last_costs_two_calls_and_no_message():
+def test_outage_in_the_attempt_before_the_last_costs_two_more_calls_and_no_message():
     calls, letters = run(keys_of(500, None), lambda _, attempt: OSError() if attempt <= 3 else None, retries=3)
-    assert [(call.attempt, len(call.offsets)) for call in calls[3:]] == [(3, 250), (3, 250), (4, 250), (4, 250)]
+    assert [(call.attempt, len(call.offsets)) for call in calls[3:]] == [(3, 250), (3, 250), *[(4, 1)] * 500]
     assert not letters
 
 
@@ -139,13 +150,13 @@ def test_only_the_part_whose_halves_both_fail_waits_for_the_last_attempt():
 def test_batch_of_bad_messages_costs_at_most_half_more_than_a_call_for_each(count, kinds):
     for error, retries, whole_calls in [(Reject, 5, 1), (OSError, 0, 1), (OSError, 1, 1), (OSError, 2, 2)]:
         calls, letters = run(keys_of(count, kinds), failing(range(count), error), retries=retries)
-        assert list(letters) == list(range(count))
+        assert sorted(letters) == list(range(count))
         assert len(calls) <= 1.5 * (whole_calls + count)
 
 
 def test_batch_is_not_halved_before_the_time_that_its_handler_asks_for():
     calls, _ = run(keys_of(8, None), lambda _, attempt: Retry(after=30) if attempt <= 2 else None, retries=2)
-    assert [len(call.offsets) for call in calls] == [8, 8, 8]
+    assert [len(call.offsets) for call in calls] == [8, 8, *[1] * 8]
 
 
 @pytest.mark.parametrize("retries", [0, 2])

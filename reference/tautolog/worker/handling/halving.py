@@ -4,10 +4,12 @@ Its *parts* run in the attempt that has failed, or in the second one if that was
 `RetryPolicy` says when each begins:
 
 * `Search` runs in the attempt before the last one, so that the good messages keep a retry. It follows one failure, and
-  gives up at two, because the cause is then probably an outage. Whatever is left has its last attempt.
-* `Parts` runs when no later attempt would help. It halves each part that fails, until the bad messages are alone.
+  gives up at two, because the cause is then probably an outage. Whatever has failed has its last attempt.
+* `Parts` runs when no later attempt would help, and after a search. It halves each part that fails, until the bad
+  messages are alone.
 
-In both, a message waits as long as an earlier one with its key is left.
+In both, a message waits as long as an earlier one with its key is left. The last retry has no parts: each message runs
+alone there (`RetryPolicy.needs_single_messages`).
 
 If all messages are bad, halving would need twice as many calls as there are messages. So a batch has *spare calls*,
 about half as many as it has messages. A part that fails uses one, and a part that succeeds adds the calls that it has
@@ -42,12 +44,11 @@ class Parts:
         self._allows_gaps = allows_gaps
 
     def next_part(self) -> Part | None:
-        """The part whose turn it is, until `ended` or `halve` is called. None at the end of a round."""
+        """The part whose turn it is, until `ended`, `halve` or `separate` is called. None at the end of a round."""
         while self._stack:
+            if len(self._stack[-1]) > 1 and self._spare_calls <= 0:
+                self.separate()
             part = self._stack.pop()
-            if len(part) > 1 and self._spare_calls <= 0:
-                self._stack += ([message] for message in reversed(part))
-                continue
             free, behind = _free_messages(part, self._waiting_keys, allows_gaps=self._allows_gaps)
             if not free:
                 self._keep(behind)
@@ -70,6 +71,10 @@ class Parts:
         """The part whose turn it is has failed, so its halves come next."""
         self._spare_calls -= 1
         self._stack += reversed(_halves(self._stack.pop()))
+
+    def separate(self) -> None:
+        """The messages of the part whose turn it is come next, each alone."""
+        self._stack += [[message] for message in reversed(self._stack.pop())]
 
     def stop_halving(self) -> None:
         """From now on, each message runs alone."""
@@ -101,6 +106,7 @@ class Search:
 
     Attributes:
         part: The messages of the next call. It is empty when the search is over.
+        failed_parts: The parts that have failed, and are not halved yet.
         spare_calls: The number of calls that may still fail.
         delay: The backoff before the last attempt, in seconds.
         reason: The error of the last call that has failed.
@@ -112,7 +118,7 @@ class Search:
         self.delay = delay
         self.reason = reason
         self._allows_gaps = allows_gaps
-        self._failed = [batch]
+        self.failed_parts = [batch]
         self._untried: Part = []
         self._calls = self._search()
         self.part = next(self._calls, [])
@@ -120,7 +126,7 @@ class Search:
     @property
     def other_parts(self) -> list[Part]:
         """The unfinished messages outside of `part`: each part that has failed, and then the rest."""
-        return [part for part in (*self._failed, self._untried) if part]
+        return [part for part in (*self.failed_parts, self._untried) if part]
 
     def next_messages(self) -> Iterator[Message]:
         """The first message of the next call."""
@@ -133,21 +139,21 @@ class Search:
     def failed(self, reason: str) -> None:
         self.spare_calls -= 1
         self.reason = reason
-        self._failed.append(self.part)
+        self.failed_parts.append(self.part)
         self.part = next(self._calls, [])
 
     def _search(self) -> Iterator[Part]:
         behind: Part = []  # they wait for their keys, and share one call at the end
-        while len(self._failed) == 1 and len(self._failed[0]) > 1 and self.spare_calls >= 2:
-            first, second = _halves(self._failed.pop())
+        while len(self.failed_parts) == 1 and len(self.failed_parts[0]) > 1 and self.spare_calls >= 2:
+            first, second = _halves(self.failed_parts.pop())
             self._untried = second + behind
             yield first
-            free, waiting = _free_messages(second, _keys_of(self._failed), allows_gaps=self._allows_gaps)
+            free, waiting = _free_messages(second, _keys_of(self.failed_parts), allows_gaps=self._allows_gaps)
             self._untried = behind = waiting + behind
             if free:
                 yield free
-        if len(self._failed) < 2 and self.spare_calls > 0:
-            free, self._untried = _free_messages(behind, _keys_of(self._failed), allows_gaps=self._allows_gaps)
+        if len(self.failed_parts) < 2 and self.spare_calls > 0:
+            free, self._untried = _free_messages(behind, _keys_of(self.failed_parts), allows_gaps=self._allows_gaps)
             if free:
                 yield free
 

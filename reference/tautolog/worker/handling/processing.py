@@ -124,6 +124,8 @@ class Processor:
             return
         if (size := partition.subscription.batch) and job.is_new:
             partition.fill(job, size)
+        elif size and job.split is None and _must_run_alone(partition, job.messages):
+            self._split(job, [job.messages], 0)
         try:
             if job.split is None:
                 try:
@@ -204,9 +206,9 @@ class Processor:
         return (await self._end_search(job, search, [])).end_round()
 
     async def _end_search(self, job: Job, search: Search, current: Sequence[Part]) -> Parts:
-        """Plan the last attempt of the parts that are left. Only the `current` ones stay in this attempt."""
+        """Plan the last attempt of the parts that have failed. The `current` and the untried ones stay in this one."""
         partition, attempt = job.partition, job.partition.subscription.policy.retries
-        if left := in_order(part for part in search.other_parts if _attempt_of(partition, part) == attempt):
+        if left := in_order(part for part in search.failed_parts if _attempt_of(partition, part) == attempt):
             text = "halving has left %d messages of %s; attempt %d starts in %.1f s: %s"
             log.warning(text, len(left), names(left), attempt + 1, search.delay, search.reason)
             await self._retry(partition, left, attempt, search.delay)
@@ -215,6 +217,9 @@ class Processor:
     async def _in_parts(self, job: Job, parts: Parts) -> list[Message]:
         """Run each part of a batch that is due. Return the messages that are left."""
         while (part := parts.next_part()) and _may_call(job):
+            if _must_run_alone(job.partition, part):
+                parts.separate()
+                continue
             try:
                 left = await self._attempt(job, part)
             except AttemptFailed as failed:
@@ -226,7 +231,7 @@ class Processor:
     async def _fail_part(self, job: Job, parts: Parts, part: Part, failed: AttemptFailed) -> None:
         """Halve the part that has failed, or else end its attempt."""
         partition, policy, error = job.partition, job.partition.subscription.policy, failed.error
-        if len(part) > 1 and (policy.allows_halving(error) or policy.is_final(_attempt_of(partition, part), error)):
+        if len(part) > 1 and policy.halves_part(_attempt_of(partition, part), error):
             _continue_attempt(partition, part)
             parts.halve()
         else:
@@ -451,6 +456,11 @@ class Processor:
 
 def _attempt_of(partition: Assigned, messages: Sequence[Message]) -> int:
     return partition.pending.get(messages[0].offset, FIRST_ATTEMPT).attempt
+
+
+def _must_run_alone(partition: Assigned, messages: Sequence[Message]) -> bool:
+    policy = partition.subscription.policy
+    return len(messages) > 1 and policy.needs_single_messages(_attempt_of(partition, messages))
 
 
 def _continue_attempt(partition: Assigned, messages: Sequence[Message]) -> None:

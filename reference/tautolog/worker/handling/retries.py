@@ -37,6 +37,10 @@ class RetryPolicy:
         """The delay after this number of failed attempts."""
         return min(self.longest_delay, self.first_delay * 2.0 ** min(failures - 1, 100)) * (1 + chance) / 2
 
+    def needs_single_messages(self, attempt: int) -> bool:
+        """Whether this is the last retry. A handler may give up there without raising, and so drop a whole part."""
+        return attempt > self.retries > 0
+
     def is_final(self, attempt: int, error: BaseException) -> bool:
         """Whether no attempt follows this failure. A single message becomes a dead letter, and a batch is halved."""
         return (attempt > self.retries or isinstance(error, Reject)) and not self.waits_on(error)
@@ -48,6 +52,13 @@ class RetryPolicy:
     def begins_search(self, attempt: int, error: BaseException) -> bool:
         """Whether a batch is searched for a bad message after this failure. Its first retry always gets all of it."""
         return 2 <= attempt == self.retries and self.allows_halving(error)
+
+    def halves_part(self, attempt: int, error: BaseException) -> bool:
+        """Whether a part of a batch is halved after this failure.
+
+        In the attempt before the last one, only the search halves. Otherwise each bad message would run alone twice.
+        """
+        return self.is_final(attempt, error) or (attempt < self.retries and self.allows_halving(error))
 
     def delay_after(self, attempt: int, error: BaseException, chance: float) -> float | None:
         """Return the delay after the failed attempt number `attempt`, or None if the failure is final.
