@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, NoReturn, Protocol
 
 from tautolog.net.disk.directory import CLEAN, LAST_RUN, is_hidden
-from tautolog.net.disk.storage import final_name
+from tautolog.net.disk.storage import final_name, replacements
 from tautolog.sim.disk_faults import ROOT, path_of
 from tautolog.sim.file_system import FileSystem
 from tautolog.sim.guarantees import CheckFailed, Guarantee
@@ -172,8 +172,9 @@ def check_clean_stop(system: FileSystem) -> None:
 def _check_durable(folder: FolderInode, path: str) -> None:
     """A replacement counts under its final name, because the next start finishes it."""
     durable = {(final_name(name), node) for name, node in folder.durable.items()}
+    leftovers = _leftovers(folder)
     for name, node in folder.entries.items():
-        if is_hidden(path.rstrip("/"), name):
+        if is_hidden(path.rstrip("/"), name) or name in leftovers:
             continue
         if isinstance(node, FolderInode):
             _check_durable(node, f"{path}{name}/")
@@ -185,6 +186,14 @@ def _check_durable(folder: FolderInode, path: str) -> None:
     for name in folder.durable:
         if final_name(name) not in present:
             _fail(f"the broker records a clean stop, but the removal of {path}{name} is not durable")
+
+
+def _leftovers(folder: FolderInode) -> set[str]:
+    """The torn or outdated replacements that the disk has refused to delete. The next start uses none of them."""
+    files = {name: node for name, node in folder.entries.items() if isinstance(node, File)}
+    targets = dict(replacements(files, lambda name: files[name].content))
+    newest = {target: name for name, target in targets.items() if target is not None}
+    return targets.keys() - newest.values()
 
 
 def _fail(text: str) -> NoReturn:

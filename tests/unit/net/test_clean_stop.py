@@ -1,6 +1,7 @@
 """A clean stop vouches only for durable files, also if a killed process wrote them."""
 
 import errno
+from contextlib import nullcontext
 
 import pytest
 
@@ -9,7 +10,10 @@ from tautolog.core.runtime.ports import SyncFailed
 from tautolog.net.disk import clean_stop
 from tautolog.net.disk.clean_stop import CleanStop
 from tautolog.net.disk.directory import claim, joined, kept_data, stopped_cleanly, was_stopped_cleanly
+from tautolog.net.disk.storage import sync_paths
+from tautolog.net.disk.system import write_file
 from tautolog.net.server.node import Fsync
+from tautolog.protocol.records.crc32c import crc32c
 from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.guarantees import CheckFailed
 from tautolog.sim.process import NodeFailed, State
@@ -58,6 +62,18 @@ def test_simulator_finds_a_false_clean_stop_without_a_power_cut(monkeypatch):
     lab.broker.kill()
     with pytest.raises(NodeFailed, match="records a clean stop, but the bytes of orders"):
         run_without_the_log(lab, "read error")
+
+
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_only_a_replacement_that_the_next_start_uses_must_be_durable(is_whole):
+    lab = Lab()
+    stop(lab)
+    system, content = lab.broker.disk.system, b"new content"
+    system.mkdir(f"{ROOT}/other", 0o777)
+    write_file(system, f"{ROOT}/other/mark~1~{crc32c(content):08x}", content if is_whole else content[:3])
+    sync_paths([str(ROOT), f"{ROOT}/other"], system)
+    with pytest.raises(CheckFailed, match="the bytes of other/mark") if is_whole else nullcontext():
+        check_clean_stop(system)
 
 
 def test_first_stop_and_an_early_stop_after_it_are_clean_without_a_sync_of_all_files(monkeypatch):
