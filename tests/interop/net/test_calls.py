@@ -561,7 +561,8 @@ def test_lookup_that_outlasts_its_call_gives_the_new_address_to_later_calls(run,
 @pytest.mark.parametrize("has_moved", [True, False])
 def test_connection_to_an_old_address_ends_if_the_name_has_moved(run, resolver, monkeypatch, failure, has_moved):
     """Docker gives the address of a stopped container to the next one, which may be another node."""
-    for name, seconds in {"LOOKUP_S": 0.01, "FRESH_S": 0, "RECHECK_S": 0.01}.items():
+    # The clock of uvloop counts milliseconds, so with 0 an address could still be fresh.
+    for name, seconds in {"LOOKUP_S": 0.01, "FRESH_S": -1, "RECHECK_S": 0.01}.items():
         monkeypatch.setattr(f"tautolog.net.server.calls.{name}", seconds)
 
     async def scenario():
