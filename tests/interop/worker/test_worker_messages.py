@@ -188,9 +188,7 @@ def test_failed_message_does_not_affect_the_rest_of_its_batch(env):
     sizes, done, letter = asyncio.run(scenario())
     assert letter.value == b"42"
     assert done == [n for n in range(250) if n != 42]
-    assert sizes[:3] == [100, 100, 50]
-    assert sizes[-2:] == [100, 50]
-    assert len(sizes) <= 4 + 2 * 7
+    assert sizes == [100, *[1] * 100, 100, 50]
 
 
 def test_normal_function_runs_in_a_thread(env):
