@@ -158,11 +158,11 @@ class Operator:
             ends = zip(segments, [*offsets_of(segments[1:], LOG), len(self.world.written)], strict=False)
             starts = [self.world.start_offset, *offsets_of(segments[:1], LOG)]  # a tiered log may begin later
             gone_to = max([*starts, *(end for name, end in ends if name in chosen or not size_of(name))])
-            self.world.has_lost_snapshots |= max(offsets_of(disk.list(self.folder), SNAPSHOT), default=0) < gone_to
-            # A log that has lost its end cannot use its last snapshot to bridge a gap.
-            self.world.has_lost_snapshots |= not any(map(size_of, segments[-1:])) and not all(
-                map(size_of, segments[:-1])
-            )
+            snapshots = [0, *offsets_of(disk.list(self.folder), SNAPSHOT)]
+            self.world.has_lost_snapshots |= max(snapshots) < gone_to
+            # A log that has lost its end cannot use its last snapshot to bridge a gap, or for its deleted records.
+            if not any(map(size_of, segments[-1:])):
+                self.world.has_lost_snapshots |= not all(map(size_of, segments[:-1])) or max(starts) not in snapshots
 
         self.world.holds_repairs = draws.choose("repairs wait", [False, True])
         self.restart(remove)
