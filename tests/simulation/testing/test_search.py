@@ -1,4 +1,4 @@
-"""`KafkaMachine.search` runs fresh examples until their number or its time is reached, and stops at the first failure."""
+"""`KafkaMachine.search` runs fresh examples up to a number or a time, and stops at the first failure."""
 
 import itertools
 import re
