@@ -29,6 +29,8 @@ LOGINS: dict[str, tuple[str, list[Any]]] = {
     "a token before the handshake": ("LASTING", [ANN, "metadata"]),
     "an unknown mechanism": ("LASTING", ["GSSAPI", "PLAIN"]),
     "two handshakes": ("LASTING", ["PLAIN", "PLAIN", ANN]),
+    "versions after the handshake": ("LASTING", ["PLAIN", "versions", ANN]),
+    "versions during the exchange": ("EXPIRING", ["PLAIN", ANN, "PLAIN", "versions", ANN]),
     "a login": ("LASTING", ["versions", "PLAIN", ANN, "metadata", "versions"]),
     "a wrong password": ("LASTING", ["PLAIN", b"\0ann\0b", ANN]),
     "an unknown user": ("LASTING", ["PLAIN", b"\0eve\0a", "metadata"]),

@@ -6,7 +6,8 @@
     logged in    all                                    exchanging, after SaslHandshake, if the login can expire (KIP-368)
     expired      SaslHandshake                          exchanging
 
-Any other request closes the connection, and is not decoded. A second login must have the same mechanism and the same user. A
+Any other request closes the connection. It is not decoded, except that ApiVersions and SaslHandshake first get
+ILLEGAL_SASL_STATE during the exchange. A second login must have the same mechanism and the same user. A
 connection has one attempt: a failure is answered after `connection.failed.authentication.delay.ms`, and closes it. The client does not
 learn the reason, but the audit log has it. After SaslHandshake version 0, the messages of SASL are frames without a header.
 
@@ -41,6 +42,7 @@ from tautolog.protocol.messages.api_keys import (
     SHARE_FETCH,
     SYNC_GROUP,
 )
+from tautolog.protocol.messages.api_versions import ApiVersionsResponse
 from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from tautolog.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from tautolog.protocol.scram import LoginError
@@ -141,7 +143,12 @@ class SaslConnection(SecureConnection):
             self._fail(self._open(frame)[0], refusal, LoginError("a second handshake during the login"))
         elif key == SASL_HANDSHAKE:
             self._choose(*self._open(frame))
-        elif key == API_VERSIONS and not self._mechanism and self._asked < MOST_API_VERSIONS:
+        elif key == API_VERSIONS and self._mechanism:
+            request, body = self._open(frame)
+            request.version = 0 if body is None else request.version  # each client can read version 0
+            response = ApiVersionsResponse(ErrorCode.ILLEGAL_SASL_STATE)
+            self._fail(request, response, LoginError("ApiVersions during the login: it must precede the handshake"))
+        elif key == API_VERSIONS and self._asked < MOST_API_VERSIONS:
             self._asked += 1
             super()._request(now, frame)
         else:
