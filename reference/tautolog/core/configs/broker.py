@@ -8,6 +8,7 @@ change, so reading a config is one dictionary lookup.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from difflib import get_close_matches
 from typing import Any, Final
 
 from tautolog.core.configs import definitions, support
@@ -44,7 +45,7 @@ class BrokerConfig:
         """Return a sentence about the first unknown name, or the first value that is invalid or refused. Or return None."""
         for name, text in settings.items():
             if definitions.base_name(name) not in definitions.broker():
-                return f"Unknown broker config name: {name}"
+                return f"Unknown broker config name: {name}{_meant(name)}"
             try:
                 text.encode()
             except UnicodeEncodeError:
@@ -157,3 +158,13 @@ class BrokerConfig:
 
 def _ignored(name: str, definition: Definition, text: str) -> bool:
     return definition.mode == "static" or support.problem(name, text, running=True) is not None
+
+
+def _meant(name: str) -> str:
+    """Return the end of a sentence about an unknown name, which says what its author has probably meant."""
+    for kind, configs in ("topic", definitions.topic()), ("group", definitions.group()):
+        if name in configs and configs[name].synonyms:
+            return f", which is a {kind} config; its default for all {kind}s is {configs[name].synonyms[0]}"
+        if name in configs:
+            return f", which is a {kind} config; set it for each {kind}, because it has no default in the broker"
+    return "".join(f" (similar: {similar})" for similar in get_close_matches(name, definitions.broker(), 1, 0.8))

@@ -413,6 +413,7 @@ sasl.oauthbearer.allow.unverified.issuer|works|boolean|false|
 sasl.oauthbearer.expected.issuer|works|string|~|
 leader.replication.throttled.rate|works|long|9223372036854775807|0..|cluster|internal
 follower.replication.throttled.rate|works|long|9223372036854775807|0..|cluster|internal
+replica.alter.log.dirs.io.max.bytes.per.second|unused|long|9223372036854775807|0..|cluster|internal
 offsets.leader.wait.ms|works|int|0|0..|static|internal
 unclean.recovery.timeout.ms|works|int|300000|0..|cluster|internal
 auto.replica.rebalance.enable|works|boolean|true||cluster|internal

@@ -43,7 +43,24 @@ def test_wrong_type_raises_an_invariant_error():
 
 def test_invalid_settings_get_an_error_message():
     assert BrokerConfig.check({"num.partitions": "3", "broker.rack": "a"}) is None
-    assert BrokerConfig.check({"num.partition": "3"}) == "Unknown broker config name: num.partition"
+    assert BrokerConfig.check({"no.such.name": "3"}) == "Unknown broker config name: no.such.name"
     assert BrokerConfig.check({"num.partitions": "many"}) == (
         "Invalid value many for configuration num.partitions: Not a number of type INT"
     )
+
+
+@pytest.mark.parametrize(
+    ("name", "ending"),
+    [
+        ("num.partition", " (similar: num.partitions)"),
+        ("retention.bytes", ", which is a topic config; its default for all topics is log.retention.bytes"),
+        ("retention.ms", ", which is a topic config; its default for all topics is log.retention.ms"),
+        ("file.delete.delay.ms", "its default for all topics is log.segment.delete.delay.ms"),
+        ("remote.log.copy.disable", "set it for each topic, because it has no default in the broker"),
+        ("consumer.session.timeout.ms", "its default for all groups is group.consumer.session.timeout.ms"),
+    ],
+)
+def test_unknown_name_comes_with_the_config_that_was_meant(name, ending):
+    complaint = BrokerConfig.check({name: "1"})
+    assert complaint.startswith(f"Unknown broker config name: {name}")
+    assert complaint.endswith(ending)
