@@ -336,7 +336,7 @@ share_question_fields = Names(ShareHeartbeats, lambda it: it._asked)
 share_call_fields = Names(ShareStates, lambda it: it._open)
 session_fields = Names(Sessions, lambda it: (it._deadlines, it._timers))
 checked_group_fields = Names(HeartbeatSteps, lambda it: it._checked)
-topic_cache_fields = Names(Heartbeats, lambda it: (it._topics_version, it._topic_count))
+topic_cache_fields = Names(Heartbeats, lambda it: (it._topics_version, it._topic_count, it._acls_version))
 early_begin_fields = Names(EarlyBegins, lambda it: (it._committed_on, it._begun, it._waiting))
 heartbeat_step_fields = Names(GroupCoordinator, lambda it: it._steps)
 

@@ -111,6 +111,14 @@ class EpochGroup(Group):
         """Return the topics that a member reads."""
         return subscription.topics
 
+    def assignable_topics(
+        self,
+        member_id: str,  # noqa: ARG002  # subclasses use it
+        subscription: Subscription,
+    ) -> Iterable[str]:
+        """Return the topics whose partitions a member can get."""
+        return self.topics_of(subscription)
+
     def subscribed(self) -> dict[str, None]:
         """Return the topics of all members."""
         return dict.fromkeys(self.topics)

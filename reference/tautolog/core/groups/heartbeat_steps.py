@@ -159,7 +159,8 @@ class HeartbeatSteps(ABC, Generic[G]):
         topic_ids = self._topic_ids(group)
         readers = {}
         for member_id, member in sorted(group.members.items(), key=_order):
-            readers[member_id] = frozenset(topic_ids[name] for name in group.topics_of(member) if name in topic_ids)
+            names = group.assignable_topics(member_id, member)
+            readers[member_id] = frozenset(topic_ids[name] for name in names if name in topic_ids)
             yield 1 + len(readers[member_id]) // 4
         return readers
 

@@ -112,7 +112,7 @@ _RULES: Final = Rules(
         # Caches, which the next heartbeat fills. `steps` waits for the next request of a classic member within one rebalance.
         HeartbeatSteps: probes.checked_group_fields,
         Heartbeats: (*probes.topic_cache_fields, "steps"),
-        ConsumerGroup: ("may_use", "searches"),
+        ConsumerGroup: ("views", "searches"),
         # What the members report with their heartbeats, and work that the next heartbeat starts again.
         StreamsGroup: (
             *("creating", "creation_error", "first_assignment_ms", "shutdown_by"),

@@ -122,6 +122,75 @@ def test_regular_expression_follows_the_permissions(world, talk):
     assert matches() == ("x.open", "x.secret")
 
 
+class PatternMembers:
+    """Users in one group with the same regular expression. Each one reports the partitions that it was told."""
+
+    def __init__(self, talk):
+        self.talk = talk
+        self.requests = {}
+        self.topics = {}
+
+    def join(self, user):
+        subscription = {"subscribed_topic_names": [], "subscribed_topic_regex": "x.*", "rebalance_timeout_ms": 60_000}
+        self.requests[user] = self.talk.request(
+            "consumer_group_heartbeat", member_id=user, member_epoch=0, **subscription
+        )
+
+    def leave(self, user):
+        body, version = self.requests.pop(user)
+        body.member_epoch = -1
+        self.talk.quietly(body, version, user)
+        del self.topics[user]
+
+    def beat(self):
+        """Send a heartbeat for each member, and return the topics of each."""
+        for user, (body, version) in self.requests.items():
+            response = self.talk.until(partial(self.talk.quietly, body, version, user), lambda it: not it.error_code)
+            body.member_epoch = response.member_epoch
+            if response.assignment is not None:
+                body.topic_partitions = response.assignment.topic_partitions
+            assigned = {part.topic_id for part in body.topic_partitions}
+            self.topics[user] = sorted(name for name, topic_id in self.talk.ids.items() if topic_id in assigned)
+        return self.topics
+
+    def settle(self):
+        for _ in range(4):
+            self.beat()
+        return self.beat()
+
+
+def test_member_without_an_acl_neither_gets_a_matching_topic_nor_takes_it_from_the_others(world, talk):
+    talk.change(creating("allow bob all group open"))
+    members = PatternMembers(talk)
+    members.join("setup")
+    members.settle()
+    members.join("bob")
+    everything = {"setup": ["x.open", "x.secret"], "bob": []}
+    assert [dict(members.beat()) for _ in range(3)] == [everything] * 3
+    world.restart()
+    assert [dict(members.beat()) for _ in range(3)] == [everything] * 3
+    talk.topic("later")
+    assert members.settle() == {"setup": ["x.later", "x.open", "x.secret"], "bob": []}
+
+
+def test_matching_topics_follow_the_permissions_of_each_member(world, talk):
+    talk.change(creating("allow bob all group open", "allow bob read topic x.secret"))
+    members = PatternMembers(talk)
+    members.join("anna")
+    members.join("bob")
+    assert members.settle() == {"anna": ["x.open"], "bob": ["x.secret"]}
+    epoch = world.broker.groups.groups["open"].epoch
+    talk.change(creating("allow carl read topic x.open"))
+    members.settle()
+    assert world.broker.groups.groups["open"].epoch == epoch
+    talk.change(creating("allow bob read topic x.open"))
+    talk.change(deleting("allow anna all topic x.open"))
+    assert members.settle() == {"anna": [], "bob": ["x.open", "x.secret"]}
+    members.leave("bob")
+    assert members.settle() == {"anna": []}
+    assert world.broker.groups.groups["open"].matches["x.*"] == ()
+
+
 def test_acls_survive_a_restart_and_a_snapshot(world, talk):
     talk.change(creating("allow anna all topic x...", "deny anna write topic x.op..."))
     talk.change(deleting("allow anna all topic x.open"))

@@ -12,13 +12,13 @@ from typing import ClassVar
 
 from tautolog.core.groups.classic.subscription import topics_of
 from tautolog.core.groups.consumer import records as consumer_records
+from tautolog.core.groups.consumer.permissions import Sender, View, hidden_from
 from tautolog.core.groups.consumer.searches import PatternSearch
 from tautolog.core.groups.epoch_group import count
 from tautolog.core.groups.epoch_member import Subscription
 from tautolog.core.groups.epoch_records import EpochKey, RecordKind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER
-from tautolog.core.runtime.node import MayUse
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import Buffer
@@ -31,7 +31,7 @@ CHANGES = Part.GROUPS
 class ConsumerGroup(ExclusiveGroup):
     """One group. `without` are the protections that a simulation has switched off."""
 
-    __slots__ = ("matches", "may_use", "patterns", "searches")
+    __slots__ = ("matches", "patterns", "searches", "sender", "views")
 
     type: ClassVar = CONSUMER
     records: ClassVar = consumer_records
@@ -42,9 +42,10 @@ class ConsumerGroup(ExclusiveGroup):
         """The number of members with each regular expression."""
         self.matches: dict[str, tuple[str, ...]] = {}
         """The topics of each regular expression."""
-        self.may_use: dict[str, MayUse | None] = {}
-        """For each regular expression, the permissions of the last member that subscribed with it. The permissions are
-        not stored in the log."""
+        self.views: dict[str, View] = {}
+        """What each member with a regular expression may not describe. This is not stored in the log."""
+        self.sender: Sender | None = None
+        """Set only during a heartbeat that must check the permissions of its member."""
         self.searches: dict[str, PatternSearch] = {}
 
     # -- questions
@@ -52,6 +53,11 @@ class ConsumerGroup(ExclusiveGroup):
     def topics_of(self, subscription: Subscription) -> Iterable[str]:
         """Return the topics that a member reads, by name and by regular expression."""
         return dict.fromkeys(subscription.topics + self.matches.get(subscription.pattern, ()))
+
+    def assignable_topics(self, member_id: str, subscription: Subscription) -> Iterable[str]:
+        """Return the topics that a member reads, without the matching ones that it may not describe."""
+        hidden = hidden_from(self.views.get(member_id), subscription.pattern).difference(subscription.topics)
+        return [name for name in self.topics_of(subscription) if name not in hidden]
 
     def subscribed(self) -> dict[str, None]:
         """See `EpochGroup.subscribed`. It includes the topics of regular expressions."""

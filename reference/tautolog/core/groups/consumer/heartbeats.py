@@ -18,7 +18,8 @@ from tautolog.core.groups.classic.records import group_value
 from tautolog.core.groups.consumer import patterns
 from tautolog.core.groups.consumer.conversion import can_downgrade, downgraded, upgraded
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.consumer.searches import PatternSearch
+from tautolog.core.groups.consumer.permissions import Basis, Sender, View, hidden_from, permitted
+from tautolog.core.groups.consumer.searches import NEVER_SEARCHED, PatternSearch
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import LEFT_FOR_A_MOMENT, Assignment, Subscription, by_topic
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
@@ -65,6 +66,7 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         super().__init__(runtime, metadata, config, groups, journal, rebalances)
         self._checks_permissions = bool(config.get_str("authorizer.class.name"))
         self._topics_version = self._topic_count = 0  # the version increases when a topic is created or deleted
+        self._acls_version = 0
         self.steps = Sessions(runtime, self._expired)
         """The time in which classic members must send their next JoinGroup or SyncGroup."""
 
@@ -110,20 +112,27 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         group = self._group(body.group_id, joins=joins)
         member_id = body.member_id or self.new_id()
         owned = None if body.topic_partitions is None else _partitions(body.topic_partitions)
+        view = group.views.get(member_id)
         try:
             self._find_member(group, member_id, body, owned, self._config.get_int("group.consumer.max.size"))
             if body.subscribed_topic_regex:
                 _check_pattern(body.subscribed_topic_regex)
             known = group.members.get(member_id, Subscription())
             member = _subscription(known, body, client_host, client_id)
-            if member.pattern and self._checks_permissions:
-                if member.pattern not in group.may_use:
+            if member.pattern and self._checks_permissions and patterns.AVAILABLE:
+                basis = self._basis(group, member.pattern, self._topics_version)
+                if view is None or view.basis != basis:
+                    group.sender = Sender(member_id, member.pattern, may_use or _as_super_user)
                     self._checked.discard(group.group_id)
-                group.may_use[member.pattern] = may_use
             before, current = self.advance(group, member_id, member, owned)
         except Refused:
             self._undo(group)
+            group.views.pop(member_id, None)  # the epoch that a new view has started is undone too
+            if view is not None:
+                group.views[member_id] = view
             raise
+        finally:
+            group.sender = None
         answer = ConsumerGroupHeartbeatResponse(
             member_id=member_id,
             member_epoch=current.epoch,
@@ -188,7 +197,9 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
             return
         wanted = set(group.patterns)
         postponed = wanted - group.matches.keys() if changed else set()
-        group.may_use = {pattern: may_use for pattern, may_use in group.may_use.items() if pattern in wanted}
+        group.views = {member_id: view for member_id, view in group.views.items() if member_id in group.members}
+        if group.sender is not None and self._hide_topics(group, group.sender):
+            changed = True
         for pattern in group.searches.keys() - wanted:
             group.searches.pop(pattern).cancel()
         # without the library, the group keeps the topics that another broker has found
@@ -197,23 +208,46 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
             if matches != group.matches.get(pattern):
                 group.set_matches(pattern, matches, self._runtime.now.wall_ms)
                 changed = True  # the hash of the topics stays the same if other members read them already
+        if group.sender is not None and group.sender.pattern not in postponed:
+            member_id, pattern, _ = group.sender
+            basis = self._basis(group, pattern, group.searches[pattern].version)
+            group.views[member_id] = group.views[member_id]._replace(basis=basis)
         super().check_topics(group, changed=changed)
         if postponed or any(search.version != self._topics_version for search in group.searches.values()):
             self._checked.discard(group.group_id)
 
     def _matching(self, group: ConsumerGroup, pattern: str) -> tuple[str, ...] | None:
-        """Return the matching topics that the last member with this expression may see."""
-        if self._checks_permissions and pattern not in group.may_use:
-            return group.matches.get(pattern)  # the group has moved to this broker, and no such member has come yet
+        """Return the matching topics that a member with this expression may describe, or None if they are unknown."""
         search = group.searches.setdefault(pattern, PatternSearch(pattern))
         search.update(self._runtime.slices, self._metadata.image.topics, self._topics_version)
-        if search.found is None:
-            return group.matches.get(pattern)
-        return tuple(filter(group.may_use.get(pattern), search.found))
+        known = group.matches.get(pattern)
+        candidates = known if search.found is None else search.found
+        if candidates is None or not self._checks_permissions:
+            return candidates
+        kept = permitted(known or (), pattern, group.members, group.views)
+        sender = group.sender
+        if sender is not None and sender.pattern == pattern:
+            return tuple(name for name in candidates if name in kept or sender.may_use(name))
+        if known is None:
+            return None
+        return tuple(name for name in candidates if name in kept)
+
+    def _hide_topics(self, group: ConsumerGroup, sender: Sender) -> bool:
+        """Note which matching topics the sender may not describe. Return whether that needs another assignment."""
+        before = hidden_from(group.views.get(sender.member_id), sender.pattern)
+        matches = group.matches.get(sender.pattern, ())
+        hidden = frozenset(name for name in matches if not sender.may_use(name))
+        group.views[sender.member_id] = View(self._basis(group, sender.pattern, NEVER_SEARCHED), hidden)
+        return hidden != before.intersection(matches)
+
+    def _basis(self, group: ConsumerGroup, pattern: str, topics_version: int) -> Basis:
+        return Basis(pattern, group.matches.get(pattern), topics_version, self._acls_version)
 
     def changed(self, changes: Changes) -> None:
         """See `HeartbeatSteps.changed`. Only new and deleted topics need new searches."""
         super().changed(changes)
+        if changes.acls:
+            self._acls_version += 1
         count = len(self._metadata.image.topics)
         if changes.deleted or count != self._topic_count:
             self._topics_version, self._topic_count = self._topics_version + 1, count
@@ -271,6 +305,10 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
     def _forget(self, group_id: str, member_id: str) -> None:
         super()._forget(group_id, member_id)
         self.steps.forget(group_id, member_id)
+
+
+def _as_super_user(_topic: str) -> bool:
+    return True
 
 
 def _check_pattern(pattern: str) -> None:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from tautolog.core.groups.consumer import patterns
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.slices import Job, Slices, Work
 
 CHANGES = Part.GROUPS
+
+NEVER_SEARCHED: Final = -1
 
 
 class PatternSearch:
@@ -20,7 +23,7 @@ class PatternSearch:
         self._pattern = pattern
         self._job: Job | None = None
         self.found: tuple[str, ...] | None = None
-        self.version = -1
+        self.version = NEVER_SEARCHED
 
     def update(self, slices: Slices, names: Iterable[str], version: int) -> None:
         """Search if the result is out of date. A running search ends first, so there is a result even if the topics never rest."""
