@@ -203,6 +203,12 @@ OTHERS: dict[str, list[Other]] = {
             Why.SECURITY,
         ),
         Other(
+            "Members with the same regular expression may describe different topics",
+            "each member gets only those that it may describe, from its next heartbeat on",
+            "the permissions of one member decide for all, so the group can lose a topic",
+            Why.SECURITY,
+        ),
+        Other(
             "A peer without ClusterAction on the controller listener",
             "closes the connection",
             "checks each request",
@@ -453,6 +459,37 @@ OTHERS: dict[str, list[Other]] = {
             Why.HANG,
         ),
         Other("Broker loggers", "one, named `root`", "one for each class", Why.MISSING),
+        Other(
+            "An unknown name in a broker's file, such as a topic's `retention.bytes`",
+            "does not start, and names the config that was meant",
+            "ignores it",
+            Why.LOSS,
+        ),
+        Other(
+            "`group.coordinator.rebalance.protocols` without `streams`",
+            "warns, and serves streams groups; `streams.version=0` switches them off",
+            "switches them off",
+            Why.MISSING,
+        ),
+    ],
+    "Details": [
+        Other("The first epoch of a member with a regular expression", "2", "1", Why.HARMLESS),
+        Other("The first producer id", "is above 0", "0", Why.HARMLESS),
+        Other("A reassignment keeps a replica on a cordoned broker", "is accepted", "is rejected", Why.HARMLESS),
+        Other(
+            "A keystore password changes together with other configs", "is accepted", "can be rejected", Why.HARMLESS
+        ),
+        Other("The synonyms of a group config", "lack its default", "have it", Why.HARMLESS),
+        Other("Metadata version 0, and a replica is down", "lists it", "REPLICA_NOT_AVAILABLE", Why.HARMLESS),
+        Other("The error of a group in OffsetFetch", "is repeated in each partition", "stands once", Why.HARMLESS),
+        Other("The member id in a refused JoinGroup", "that of the request", "can be empty", Why.HARMLESS),
+        Other("ApiVersions on the controller listener", "also lists the APIs of brokers", "does not", Why.HARMLESS),
+        Other(
+            "Produce with the zero topic id and no permission",
+            "TOPIC_AUTHORIZATION_FAILED",
+            "UNKNOWN_TOPIC_ID",
+            Why.HARMLESS,
+        ),
     ],
 }
 """By subject. The page groups them by reason."""
@@ -496,8 +533,9 @@ HEADINGS = {
     Why.GUARANTEE: "For a proved guarantee",
     Why.SECURITY: "For security",
     Why.LIMIT: "Limits",
-    Why.RELEASE: "For users of earlier Tautolog releases",
+    Why.RELEASE: "Kept for existing clusters and programs",
     Why.MISSING: "Not built",
+    Why.HARMLESS: "Harmless details",
 }
 """A correct client does not notice the differences that have another reason."""
 

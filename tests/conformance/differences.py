@@ -22,6 +22,7 @@ class Why(StrEnum):
     INVALID = "only invalid requests"
     ALSO = "Kafka can respond so, too"
     MISSING = "not built"
+    HARMLESS = "only Kafka's own tests notice it"
 
 
 class Difference(NamedTuple):
