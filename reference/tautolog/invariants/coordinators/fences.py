@@ -167,13 +167,17 @@ def _in_consumer_group(group: Any, body: HeartbeatRequest | SyncGroupRequest) ->
     behind = current.epoch != group.assignment_epoch
     if isinstance(body, SyncGroupRequest):
         return _REJOIN if behind and not current.revoking else _ACCEPTED
-    return _REJOIN if behind or current.revoking or _unclaimed(group, body.member_id) else _ACCEPTED
+    return _REJOIN if behind or current.revoking or _rest_is_free(group, body.member_id) else _ACCEPTED
 
 
-def _unclaimed(group: EpochGroup, member_id: str) -> frozenset[TopicIdPartition]:
-    """The partitions in the target of a member that nobody has."""
+def _rest_is_free(group: EpochGroup, member_id: str) -> bool:
+    """Whether a member lacks partitions of its target, and nobody has any of them.
+
+    As in Kafka, a member is not told to join for a part of them, because it would have to join again for the others.
+    """
+    missing = group.targets.get(member_id, frozenset()).difference(group.assignments[member_id].assigned)
     used = (part for current in group.assignments.values() for part in (*current.assigned, *current.revoking))
-    return group.targets.get(member_id, frozenset()).difference(used)
+    return bool(missing) and missing.isdisjoint(used)
 
 
 def owned_in(body: ConsumerGroupHeartbeatRequest) -> set[TopicIdPartition] | None:
