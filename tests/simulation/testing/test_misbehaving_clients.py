@@ -48,6 +48,16 @@ def test_offsets_of_a_deleted_topic_are_not_missed():
         cluster.create_topic(INPUT, 2)
 
 
+def test_clients_accept_that_a_deleted_topic_of_the_workload_is_unknown():
+    clients = ["stale transactions", "changing members", "competing members", "invalid requests"]
+    with Cluster(SimulatedKafka(1)) as cluster:
+        cluster.start_workload(applications=["background-writer"], every_ms=1000, misbehaving=clients)
+        cluster.wait(500)
+        cluster.delete_topic(INPUT)
+        cluster.wait(size(3000, 20_000))
+        cluster.create_topic(INPUT, 2)
+
+
 def test_each_client_belongs_to_a_subsystem():
     assert {name for subsystem in SUBSYSTEMS.values() for name in subsystem.misbehaving} == CLIENTS.keys()
 

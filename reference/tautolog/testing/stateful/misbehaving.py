@@ -111,7 +111,7 @@ class MisbehavingClients:
         self._is_suspended = is_suspended
         self._operators: list[Operator] = []
         self._hosts: list[ClientHost] = []
-        cluster = cast("SimulatorTransport", session.transport).under_test(style.partitions)
+        cluster = cast("SimulatorTransport", session.transport).under_test(style.partitions, session.deletions)
         cluster.world.joins_produce_requests = True  # so that pipelined requests arrive together
         for name, (kinds, pause_ms) in CLIENTS.items():
             for kind in kinds if name in style.misbehaving else ():

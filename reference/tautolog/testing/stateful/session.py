@@ -88,6 +88,8 @@ class Session:
         self._nemesis: Nemesis | None = None
         self.may_exist: dict[str, None] = {}
         """The topics whose creation was not refused."""
+        self.deletions: set[str] = set()
+        """The topics that the test has asked to delete, with any result."""
         self._late_deletions: set[str] = set()
         """The topics whose deletion by name has had no result. It may still delete a later topic of that name."""
         self.unusable: UnusableKafkaError | None = None
@@ -339,6 +341,7 @@ class Session:
         if not topics:
             return CallResult("refused", error=NO_RESPONSE if topics is None else "UNKNOWN_TOPIC_OR_PARTITION")
         self.model.records.delete(name)
+        self.deletions.add(name)
         self.created.pop(name, None)
         result = self.admin.delete_topic(name, topics[name].topic_id)
         if result.ok and topics[name].topic_id != ZERO_UUID:

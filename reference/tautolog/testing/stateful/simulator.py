@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple
@@ -227,9 +227,9 @@ class SimulatorTransport:
         retention_minutes = self._cluster.brokers[0].node.config.get_int("offsets.retention.minutes")
         self.known_settings = KnownSettings(target.brokers, self.fsync is Fsync.ALWAYS, 60_000 * retention_minutes)
 
-    def under_test(self, topics: Mapping[str, int]) -> ClusterUnderTest:
+    def under_test(self, topics: Mapping[str, int], deletions: Collection[str]) -> ClusterUnderTest:
         """The cluster as the operators of `swarm` see it. `topics` has the partition counts of the workload."""
-        return ClusterUnderTest(self.world, self._cluster.brokers, self._settings, topics)
+        return ClusterUnderTest(self.world, self._cluster.brokers, self._settings, topics, deletions)
 
     def now_ns(self) -> int:
         """Simulated time."""

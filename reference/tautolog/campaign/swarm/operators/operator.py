@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 from tautolog.campaign.swarm.features import Focus
@@ -51,6 +51,8 @@ class ClusterUnderTest(NamedTuple):
     brokers: Sequence[ServerProcess]
     settings: Mapping[str, str]
     topics: Mapping[str, int]
+    deletions: Collection[str] = ()
+    """The topics that the test has asked to delete so far. `swarm` deletes none of the workload."""
 
     @property
     def ids(self) -> list[int]:
@@ -167,9 +169,16 @@ class Asker:
         if found != expected:
             self.complain(f"{what} is {found!r:.500}, but must be {expected!r:.500}", guarantee)
 
+    def _names_a_deleted_topic(self) -> bool:
+        """Whether the last request is about a topic of the workload that a broker may not have."""
+        _, body, _ = self._last
+        return any(repr(topic) in repr(body) for topic in self.cluster.deletions)
+
     def expect_error(self, answer: Any, *codes: int, guarantee: Guarantee = Guarantee.ADMIN_CHANGES) -> None:
         """Complain unless the answer has one of these errors, or one that a fault can cause."""
         error = error_of(answer)
+        if error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self._names_a_deleted_topic():
+            return
         if error not in codes and error not in UNCERTAIN:
             expected = " or ".join(ErrorCode(code).name for code in sorted(codes))
             self.complain(f"the response is {ErrorCode(error).name}, but must be {expected}", guarantee)
