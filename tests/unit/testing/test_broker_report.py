@@ -15,6 +15,7 @@ from tautolog.testing import ExternalKafka
 from tautolog.testing.stateful.real import shell
 from tautolog.testing.stateful.report import known
 from tautolog.testing.stateful.report.examples import Example, Failure
+from tautolog.testing.stateful.report.expected import ExpectedVerdicts
 from tautolog.testing.stateful.report.rows import Totals
 from tautolog.testing.stateful.report.suspects import Suspects
 from tautolog.testing.stateful.shrinking import remove_steps
@@ -66,6 +67,57 @@ def test_known_failure_excuses_only_findings_with_its_text():
     assert list(map(str, totals.known_but_not_shown())) == ["zombie-commit"]
     assert [found.name for found in totals.add(example(failure="moved-record: 1 was replaced"))] == ["moved-record-2"]
     assert totals.has_new_failure
+
+
+@pytest.mark.parametrize("label", ["new failure:", "known failure:", "found", "found:"])
+@pytest.mark.parametrize(("kind", "name"), [("moved-record", "moved-record"), ("lost-record", "lost-write")])
+def test_pasted_finding_excuses_the_same_one_with_other_numbers_and_no_other(label, kind, name):
+    def add(text):
+        totals.add(Example({}, Counter(), frozenset(), {}, Failure(kind, f"{name}: {text}", {})))
+
+    totals = Totals(known.parse(f"{label} {name}: record 7 of orders-0 is at offset 3; reader saw it"), is_real=True)
+    add("record 12 of orders-1 is at offset 5")
+    assert (totals.has_new_failure, totals.known_but_not_shown()) == (False, [])
+    add("record 12 of orders-1 was replaced")
+    assert totals.has_new_failure
+
+
+def test_pasted_consequence_is_excused_only_after_its_cause():
+    pasted = "new failure: skipped-record: 1 again; after moved-record, perhaps as a consequence"
+    totals = Totals(known.parse(f"moved-record\n{pasted}"), is_real=True)
+    totals.add(example(failure="moved-record: 1 twice", also_broken=["skipped-record: 2 again"]))
+    assert not totals.has_new_failure
+    totals.add(example(failure="skipped-record: 1 again"))
+    assert totals.has_new_failure
+
+
+def test_pasted_verdict_of_a_fixed_test_is_expected():
+    expected = ExpectedVerdicts("test seek: violated (wrong-offset: 3, not 2)\ntest acks-0: not tested (no ACL)")
+    assert (expected.of("seek"), expected.of("acks-0")) == (["violated"], ["not tested"])
+
+
+@pytest.mark.parametrize("keyword", ["", "difference ", "difference: "])
+@pytest.mark.parametrize(
+    "printed",
+    [
+        "new failure: wrong-data: {} (3 examples)",
+        "found no-response: {}",
+        "  other-error: {}  # bug 7",
+        "  also shows as: {}",
+        "known difference: {}",
+        "  {} (1 example)",
+    ],
+)
+@pytest.mark.parametrize("name", ["Fetch responses.partitions.high_watermark: is too high", "Fetch: does not respond"])
+def test_pasted_difference_is_its_name(keyword, printed, name):
+    line = keyword + printed.format(name)
+    assert (known.differences(line), known.parse(line)) == ([name], [])
+
+
+@pytest.mark.parametrize("line", ["difference", "difference:  # to do"])
+def test_difference_without_a_name_is_refused(line):
+    with pytest.raises(ValueError, match="line 1: write 'difference NAME'"):
+        known.differences(line)
 
 
 @pytest.mark.parametrize("second", ["forbidden-record: 2 was aborted", "moved-record: 2 was replaced"])

@@ -16,7 +16,8 @@ VERDICTS: Final[tuple[Verdict, ...]] = get_args(Verdict)
 """From the best to the worst."""
 Change: TypeAlias = Literal["improved", "worse", "new", "untested"]
 KEYWORD: Final = "test"
-_LINE: Final = re.compile(rf"\s*{KEYWORD}\s+(?P<name>[^\s:]+)[\s:]+(?P<verdicts>\S.*?)\s*")
+_LINE: Final = re.compile(rf"\s*{KEYWORD}\s+(?P<name>[^\s:]+)[\s:]+(?P<verdicts>\S.*?)(?:\s+\(.*)?\s*")
+"""The command prints the reason for a verdict in parentheses."""
 
 
 def without_comment(line: str) -> str:

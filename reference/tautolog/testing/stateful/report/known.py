@@ -1,6 +1,7 @@
 """The file of known failures. Each line has the name of a guarantee, and perhaps a text that the finding must contain.
 
-A `#` at the beginning of a line or after a space begins a comment. The lines about fixed tests belong to `expected`.
+A `#` at the beginning of a line or after a space begins a comment. The lines about fixed tests belong to `expected`,
+and those with `difference` to `--compare`. Each line in which the command prints a finding is a line of this file too.
 """
 
 from __future__ import annotations
@@ -9,12 +10,21 @@ import re
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
+from tautolog.common.text import escaped
+from tautolog.testing.compare.differences import Kind
+from tautolog.testing.stateful.features import API_KEYS
+from tautolog.testing.stateful.guarantee_names import OF_CHECKERS, guarantee_name
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES
+from tautolog.testing.stateful.report.examples import wording
 from tautolog.testing.stateful.report.expected import KEYWORD, without_comment
 from tautolog.testing.stateful.report.options import in_options
 
 _DIFFERENCE: Final = "difference"
+_LABEL: Final = re.compile(r"(?:new failure:|known failure:|known difference:|also shows as:|found:?) +")
+"""The command prints a finding after one of these."""
+_KIND: Final = re.compile(rf"^(?:{'|'.join(Kind)}): ")
+_EXAMPLES: Final = re.compile(r" \([\d,]+ examples?\)$")
 _NAMES: Final = re.compile(
     r"background-[\w-]+|\b(?:orders|events|billing|member-\d|transactional-\d|idempotent|plain|reader|admin)\b[\d-]*"
     r"| on broker \d+| from broker(?: \d+)?"
@@ -41,14 +51,21 @@ def _wordings(finding: str) -> set[str]:
 
 
 class KnownFailure(NamedTuple):
-    """One line of the file."""
+    """One line of the file. If it `is_pasted`, its text is a whole finding, whose numbers differ in the next run."""
 
     kind: str
     text: str = ""
+    is_pasted: bool = False
 
     def matches(self, kind: str, finding: str) -> bool:
         """Whether a finding of this kind is the known one."""
-        return kind == self.kind and any(self.text in text for text in _wordings(finding))
+        if kind != self.kind:
+            return False
+        if self.is_pasted:
+            cause = _CAUSE.search(self.text)
+            has_cause = cause is None or cause[0] in finding
+            return has_cause and wording(self.text) in wording(" ".join(escaped(in_options(finding)).split()))
+        return any(self.text in text for text in _wordings(finding))
 
     def matches_in_test(self, kind: str, finding: str, known_kinds: Collection[str], *, in_any_version: bool) -> bool:
         """The same for a fixed test, which has other names, and can show a known consequence without its cause."""
@@ -59,23 +76,40 @@ class KnownFailure(NamedTuple):
         return kind == self.kind and any(re.search(pattern, wording) for wording in _wordings(finding))
 
     def __str__(self) -> str:
-        return f"{self.kind} {self.text}".strip()
+        return self.text if self.is_pasted else f"{self.kind} {self.text}".strip()
 
 
 def differences(content: str) -> list[str]:
     r"""The texts of the lines about `--compare`, each a part of the name of a difference. Raises `ValueError`.
 
-    >>> differences("lost-record\ndifference Fetch session_id  # bug 7")
-    ['Fetch session_id']
+    >>> differences("lost-record\ndifference Fetch session_id  # bug 7\nnew failure: refused: Fetch: … (2 examples)")
+    ['Fetch session_id', 'Fetch: …']
     """
     texts = []
     for number, line in enumerate(content.splitlines(), 1):
-        words = without_comment(line).split()
-        if words == [_DIFFERENCE]:
+        text = _difference_in(line)
+        if text == "":
             raise ValueError(f"line {number}: write '{_DIFFERENCE} NAME', with a name that --compare has printed")
-        if words[:1] == [_DIFFERENCE]:
-            texts.append(" ".join(words[1:]))
+        if text is not None:
+            texts.append(text)
     return texts
+
+
+def _difference_in(line: str) -> str | None:
+    """The name in a line, without what the command prints around it. None if the line is about something else."""
+    entry = " ".join(without_comment(line).split())
+    keyword, _, rest = entry.partition(" ")
+    has_keyword = keyword.removesuffix(":") == _DIFFERENCE
+    name = _KIND.sub("", _without_label(rest if has_keyword else entry))
+    api = re.split("[ :]", name)[0]
+    if has_keyword or (api in API_KEYS and ": " in name):
+        return _EXAMPLES.sub("", name)
+    return None
+
+
+def _without_label(entry: str) -> str:
+    label = _LABEL.match(entry)
+    return entry[label.end() :] if label else entry
 
 
 def parse(content: str) -> list[KnownFailure]:
@@ -86,9 +120,22 @@ def parse(content: str) -> list[KnownFailure]:
     """
     known = []
     for number, line in enumerate(content.splitlines(), 1):
-        if (entry := without_comment(line).strip()) and entry.split()[0] not in {KEYWORD, _DIFFERENCE}:
-            kind, *text = entry.split(maxsplit=1)
-            if (kind := kind.removesuffix(":")) not in {*GUARANTEES, FLAW_NAME}:
-                raise ValueError(f"line {number}: there is no guarantee {kind!r}; choose from {', '.join(GUARANTEES)}")
+        entry = without_comment(line).strip()
+        if not entry or entry.split()[0] == KEYWORD or _difference_in(line) is not None:
+            continue
+        finding = _without_label(entry)
+        kind, *text = finding.split(maxsplit=1)
+        kind = kind.removesuffix(":")
+        if kind in OF_CHECKERS and kind not in GUARANTEES:  # the checkers have their own names for their findings
+            kind = guarantee_name(kind)
+            text = [finding]
+        if kind not in {*GUARANTEES, FLAW_NAME}:
+            raise ValueError(
+                f"line {number}: there is no guarantee {kind!r}; begin with '{KEYWORD}', '{_DIFFERENCE}', or one of "
+                + ", ".join(GUARANTEES)
+            )
+        if finding == entry:
             known.append(KnownFailure(kind, *text))
+        else:
+            known.append(KnownFailure(kind, " ".join(finding.split()), is_pasted=True))
     return known
