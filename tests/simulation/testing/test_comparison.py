@@ -17,6 +17,7 @@ from tautolog.testing.compare import report
 from tautolog.testing.compare.allowed import Status
 from tautolog.testing.compare.comparison import REPEATS, BrokerComparison
 from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.drawing import themes
 from tautolog.testing.compare.drawing.choices import Chooser, by_site
 from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.drawing.knowledge import JANITOR
@@ -25,7 +26,7 @@ from tautolog.testing.compare.drawing.themes import APIS
 from tautolog.testing.compare.findings import RepeatedDifference, causes
 from tautolog.testing.compare.requests import Request
 from tautolog.testing.compare.shrinking import Shrinker
-from tautolog.testing.compare.sides import wire
+from tautolog.testing.compare.sides import reference, wire
 from tautolog.testing.compare.sides.reference import Reference
 from tautolog.testing.compare.sides.wire import name_of
 from tautolog.testing.stateful.entries import entries
@@ -146,6 +147,50 @@ def test_tautolog_equals_the_reference_and_keeps_no_topic_or_group(brokers, exam
     listings = [Request("metadata", 4, "admin", {"topics": None}), Request("list_groups", 4, "admin", {})]
     names = [name for listing in listings for node_id in target.up for name in listed(target, node_id, listing)]
     assert [name for name in names if not name.startswith("__")] == []
+
+
+def compare_without(monkeypatch, api, themes_of_examples):
+    """Compare Tautolog with itself. Return the APIs that it has got, and those that were left out with this one."""
+
+    def note(key, _):
+        sent.add(keys.NAMES[key])
+
+    sent = set()
+    with monkeypatch.context() as patch:  # as on a real broker, an assignment is delayed
+        patch.delitem(reference._FIXED, "group.consumer.assignment.interval.ms")
+        patch.delitem(reference._FIXED, "group.share.assignment.interval.ms")
+        target = Changed(on_request=note)
+    comparison, chooser = BrokerComparison(target, {Request(api, 0, "", {}).title: None}), Chooser(0)
+    monkeypatch.setattr(themes, "_themes", lambda _: themes_of_examples)
+    for _ in range(2):
+        played = comparison.play(comparison.draw(chooser), REPEATS[-1])
+        assert [seen.difference.name for seen in played.observations if not seen.allowed] == []
+    assert api not in sent
+    return sent, set(comparison.layout.not_compared)
+
+
+@pytest.mark.parametrize(
+    ("api", "theme", "compared", "not_compared"),
+    [
+        ("offset_commit", "offsets", "delete_groups", None),
+        ("find_coordinator", "idempotence", "init_producer_id", "join_group"),
+        ("incremental_alter_configs", "consumer groups", "offset_fetch", "consumer_group_heartbeat"),
+        ("describe_configs", "consumer groups", "consumer_group_heartbeat", None),
+        ("describe_acls", "topics", "metadata", None),
+    ],
+)
+def test_other_apis_do_without_one_that_prepares_them_or_are_named(monkeypatch, api, theme, compared, not_compared):
+    sent, left_out = compare_without(monkeypatch, api, [theme])
+    assert compared in sent
+    assert not_compared in left_out - sent if not_compared else not left_out
+
+
+@sweep()
+@pytest.mark.parametrize("api", sorted(set(APIS) - {"api_versions", "metadata", "create_topics"}))
+def test_tautolog_equals_the_reference_without_any_one_api(monkeypatch, api):
+    own = [name for name, lines in themes.THEMES.items() if any(api in line.apis.split() for line in lines)]
+    possible = [name for name in own if themes._NEEDS.get(name) != api]
+    compare_without(monkeypatch, api, possible or ["records", "offsets"])
 
 
 def listed(target, node_id, request):

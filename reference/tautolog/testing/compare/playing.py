@@ -121,7 +121,13 @@ class Player:
             if request.purpose != "setup":
                 self._compare(index, raw, last)
             elif request.api == "incremental_alter_configs" and set(find(raw, "error_code")) == {0}:
-                self._client.await_config(request.values["resources"][0], self._pace.retries)
+                self._await_config(request)
+
+    def _await_config(self, change: Request) -> None:
+        if versions := self.played.script.offer.versions.get("describe_configs"):
+            self._client.await_config(change.values["resources"][0], versions[-1], self._pace.retries)
+        else:
+            self._client.brokers.pause(_ARRIVAL_SECONDS + self._pace.pause)
 
     def _has_parted(self, last: int, ended: dict[int, Values]) -> bool:
         exchange = self._exchanges[last]

@@ -71,6 +71,15 @@ def is_read(api: str) -> bool:
     return api in _READS or api.startswith("list_") or "describe" in api
 
 
+def coordinator_of(api: str) -> int | None:
+    """The key type of the coordinator without which an API is of no use: 0 for groups, and 1 for transactions."""
+    if "txn" in api or "transaction" in api:
+        return 1
+    if "group" in api or "share" in api or api in {"heartbeat", "offset_commit", "offset_fetch", "offset_delete"}:
+        return 0
+    return None
+
+
 def role_of(client: str) -> str:
     """The first word of a client's name."""
     return client.partition("-")[0]

@@ -13,7 +13,7 @@ from tautolog.testing.compare.drawing import themes
 from tautolog.testing.compare.drawing.choices import Choices, Chooser
 from tautolog.testing.compare.drawing.draw import Draw, DrawnStep, ExampleState
 from tautolog.testing.compare.drawing.filling import requests_of, situation_of
-from tautolog.testing.compare.requests import Request, Values, errors_of, role_of
+from tautolog.testing.compare.requests import Request, Values, coordinator_of, errors_of, role_of
 from tautolog.testing.compare.sides.client import Client, Pending
 from tautolog.testing.compare.sides.offer import Offer, layout_of, start_coordinators
 from tautolog.testing.compare.sides.reference import Reference
@@ -26,6 +26,8 @@ _SETTLING_SECONDS: Final = 0.04
 _SHARE_STATE_SECONDS: Final = 0.6
 """The first join of a share group creates the topic of the share coordinators."""
 _RETRY_SECONDS: Final = 1
+_FIND_COORDINATOR: Final = 4
+"""The reference starts its coordinators in this version, whatever the target offers."""
 _REFERENCE: Final = threading.Lock()
 """The simulator was not made for threads, and one at a time loses nothing under Python's own lock."""
 
@@ -134,7 +136,7 @@ class _Rehearsal:
     def _exchange(self, request: Request) -> ScriptedExchange:
         if not self._has_coordinators and _needs_coordinator(request):
             self._has_coordinators = True
-            start_coordinators(self._client, self._state.offer)
+            start_coordinators(self._client, _FIND_COORDINATOR, key_types=(0, 1))
         exchange = ScriptedExchange(request, len(self._script.steps) - 1)
         self._script.exchanges.append(exchange)
         pending = self._client.send(request)
@@ -164,9 +166,7 @@ class _Rehearsal:
 
 def _needs_coordinator(request: Request) -> bool:
     """Many examples need none, and its start costs as much as dozens of requests."""
-    return any(
-        word in request.api for word in ("group", "txn", "transaction", "coordinator", "heartbeat", "share")
-    ) or (request.api in {"init_producer_id", "offset_commit", "offset_fetch", "offset_delete"})
+    return coordinator_of(request.api) is not None or request.api in {"init_producer_id", "find_coordinator"}
 
 
 def outcome_of(response: Values | None) -> str:

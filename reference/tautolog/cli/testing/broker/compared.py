@@ -17,6 +17,7 @@ from tautolog.testing.compare.allowed import Status
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.findings import RepeatedDifference, causes
 from tautolog.testing.compare.search import Search
+from tautolog.testing.stateful.features import api_name
 
 _SHOWN_FAILURES: Final = 5
 _SHOWN_REQUESTS: Final = 8
@@ -97,6 +98,13 @@ class Compared:
     def _known_but_not_shown(self) -> list[str]:
         return [text for text in self._known if not any(text in name for name in self._search.sightings)]
 
+    def _not_compared(self) -> dict[str, list[str]]:
+        """The APIs by the reason why they were left out."""
+        apis: dict[str, list[str]] = {}
+        for api, reason in self._search.comparison.layout.not_compared.items():
+            apis.setdefault(reason, []).append(api_name(schema.load(api).key))
+        return apis
+
     def lines(self) -> Iterator[str]:
         """The mildest first, so that the failures stay on the screen."""
         allowed = sorted(self._search.allowed.items(), key=lambda item: (item[0].status, item[0].name))
@@ -128,6 +136,7 @@ class Compared:
             yield from (f"  {cause.finding.kind}: {escaped(cause.finding.name)}" for cause in others)
         for cause in detailed:
             yield from ("", *_failure(cause))
+        yield from (f"not compared: {', '.join(apis)} ({reason})" for reason, apis in self._not_compared().items())
         if left := self._search.comparison.left:
             more = f" and {len(left) - _SHOWN_NAMES} more" if len(left) > _SHOWN_NAMES else ""
             yield f"the comparison could not delete these topics and groups: {', '.join(left[:_SHOWN_NAMES])}{more}"
@@ -153,6 +162,7 @@ class Compared:
             "not_repeated": self._unrepeated(),
             "known_but_not_shown": self._known_but_not_shown(),
             "not_permitted": self._search.not_permitted,
+            "not_compared": self._not_compared(),
             "not_deleted": self._search.comparison.left,
             "counts": dict(self._search.counts),
         }

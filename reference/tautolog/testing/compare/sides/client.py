@@ -37,8 +37,6 @@ AT_LEADER: Final = frozenset(
     ]
 )
 _AT_ALL_BROKERS: Final = {"list_groups": "groups", "list_transactions": "transaction_states"}
-_DESCRIBE_CONFIGS: Final = 4
-"""This version is older than the configs of groups."""
 _FIRST_BACKOFF_SECONDS: Final = 0.004
 _LONGEST_BACKOFF_SECONDS: Final = 0.25
 
@@ -54,6 +52,8 @@ class Layout:
     """The first and the last version of each API key, for the report."""
     may_deny: bool = True
     """False if the cluster has said that it has no authorizer."""
+    not_compared: Mapping[str, str] = attrs.field(factory=dict)
+    """The APIs that the cluster offers, but that need another one which it lacks, each with that reason."""
 
 
 @attrs.frozen
@@ -145,13 +145,13 @@ class Client:
         raw = self.receive(pending, seconds)
         return {FAILURE: SILENT} if raw is None else self.settle(pending, raw, seconds, final)
 
-    def await_config(self, resource: Values, seconds: float) -> None:
+    def await_config(self, resource: Values, version: int, seconds: float) -> None:
         """Wait until each broker describes the one config that was set, but at most for this time."""
         (config,) = resource["configs"]
         values = {"resources": [resource | {"configuration_keys": [config["name"]]}]}
         waited = 0.0
         for index in range(len(self.layout.addresses)):
-            request = Request("describe_configs", _DESCRIBE_CONFIGS, "admin", values, route=index)
+            request = Request("describe_configs", version, "admin", values, route=index)
             while waited < seconds:
                 configs = [entry for entries in find(self.ask(request, seconds), "configs") for entry in entries]
                 if all(entry["value"] == config["value"] for entry in configs):

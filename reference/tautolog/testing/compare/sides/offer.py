@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import attrs
@@ -13,7 +13,7 @@ from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.protocol import schema
 from tautolog.protocol.errors import ErrorCode
-from tautolog.testing.compare.requests import FAILURE, Request, Values, find
+from tautolog.testing.compare.requests import FAILURE, Request, Values, coordinator_of, find
 from tautolog.testing.compare.sides.brokers import Side
 from tautolog.testing.compare.sides.client import Client, Layout
 from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaError
@@ -28,6 +28,11 @@ _LAST_OF_CLIENTS: Final = {"add_partitions_to_txn": 3}
 _BEFORE_TRANSACTIONS_2: Final = {"end_txn": 4, "txn_offset_commit": 4}
 _SWITCHED: Final = {"consumer_group_describe": "consumer_group", "share_group_describe": "share"}
 """A broker can advertise the APIs with these words although they are switched off. Each key shows that."""
+_DELAYS: Final = {
+    "group.consumer.assignment.interval.ms": "consumer_group",
+    "group.share.assignment.interval.ms": "share",
+}
+"""With such a config, the responses of the APIs with this word depend on the time. Each group can switch it off."""
 _COPIED: Final = re.compile(
     r"num\.partitions|default\.replication\.factor|min\.insync\.replicas|(auto\.create\.topics|delete\.topic)\.enable"
     r"|(message|fetch|offset\.metadata)\.max\.bytes|compression\.type|transaction\.max\.timeout\.ms"
@@ -73,30 +78,59 @@ def discover(brokers: Side, apis: Collection[str], max_versions: Mapping[str, in
     """Ask the target about these APIs. `max_versions` is that of `ExternalKafka`. Raises `UnusableKafkaError`."""
     entries = _required(brokers, Request("api_versions", 0, "admin", {}))["api_keys"]
     advertised = {entry["api_key"]: (entry["min_version"], entry["max_version"]) for entry in entries}
-    versions = _common_versions(brokers, advertised, apis, max_versions)
+    versions = _common_versions(brokers, advertised, [*apis, "describe_acls"], max_versions)
+    acl_versions = versions.pop("describe_acls", ())
     for api in _ESSENTIAL:
         if api not in versions:
             raise MissingApiError(f"the comparison needs {Request(api, 0, '', {}).title}, which this Kafka lacks")
     layout = attrs.evolve(layout_of(brokers, versions), advertised=advertised)
+    not_compared = _without_coordinator(versions)
+    versions = {api: common for api, common in versions.items() if api not in not_compared}
     client = Client(brokers, layout)
     offer = Offer(len(layout.addresses), versions, {}, len(client.symbols.prefix))
     try:
-        start_coordinators(client, offer)
+        key_types = [0] if 0 in map(coordinator_of, versions) else []
+        if "end_txn" in versions:
+            key_types.append(1)
+        start_coordinators(client, layout.find_coordinator, key_types)
         for api, word in _SWITCHED.items():
             if api in versions and _is_unsupported(client, offer.request(api, {"group_ids": ["~unused"]})):
                 versions = {name: common for name, common in versions.items() if word not in name}
-        layout = attrs.evolve(layout, may_deny=_may_deny(client))
-        return attrs.evolve(offer, versions=versions, settings=_settings(client, offer)), layout
+        configs = _configs(client, offer)
+        not_compared |= _with_delays(versions, configs)
+        versions = {api: common for api, common in versions.items() if api not in not_compared}
+        layout = attrs.evolve(layout, may_deny=_may_deny(client, acl_versions), not_compared=not_compared)
+        return attrs.evolve(offer, versions=versions, settings=_settings(configs, offer.brokers)), layout
     finally:
         client.close()
 
 
-def start_coordinators(client: Client, offer: Offer) -> None:
+def start_coordinators(client: Client, version: int, key_types: Iterable[int]) -> None:
     """The first search for a coordinator creates its topic, which can take seconds."""
-    for key_type, api in enumerate(("offset_commit", "end_txn")):
-        if api in offer.versions and "find_coordinator" in offer.versions:
-            values = {"key": "~unused", "coordinator_keys": ["~unused"], "key_type": key_type}
-            client.ask(offer.request("find_coordinator", values), SECONDS)
+    for key_type in key_types:
+        values = {"key": "~unused", "coordinator_keys": ["~unused"], "key_type": key_type}
+        client.ask(Request("find_coordinator", version, "admin", values), SECONDS)
+
+
+def _without_coordinator(versions: Mapping[str, Sequence[int]]) -> dict[str, str]:
+    """The APIs whose coordinator no client can find. Only FindCoordinator starts one, and version 0 only for groups."""
+    if "find_coordinator" not in versions:
+        return {api: "they need FindCoordinator" for api in versions if coordinator_of(api) is not None}
+    if versions["find_coordinator"][-1] == 0:
+        return {api: "they need FindCoordinator v1" for api in versions if coordinator_of(api) == 1}
+    return {}
+
+
+def _with_delays(versions: Mapping[str, Sequence[int]], configs: Mapping[str, str | None]) -> dict[str, str]:
+    """The APIs of the groups whose assignments come at a time that the comparison cannot control."""
+    if "incremental_alter_configs" in versions:
+        return {}
+    return {
+        api: f"they need IncrementalAlterConfigs, or {name}=0"
+        for name, word in _DELAYS.items()
+        for api in versions
+        if word in api and configs.get(name) not in {None, "0"}
+    }
 
 
 def _required(brokers: Side, request: Request) -> Values:
@@ -145,12 +179,9 @@ def _is_unsupported(client: Client, request: Request) -> bool:
     return FAILURE in response or ErrorCode.UNSUPPORTED_VERSION in find(response, "error_code")
 
 
-def _may_deny(client: Client) -> bool:
+def _may_deny(client: Client, versions: Sequence[int]) -> bool:
     """Ask for the ACLs of a topic of the run, because the error shows a cluster without an authorizer."""
-    described = schema.load("describe_acls")
-    first, last = client.layout.advertised.get(described.key, (0, -1))
-    common = [version for version in range(first, last + 1) if version in described.request.versions]
-    if not common:
+    if not versions:
         return True
     values = {
         "resource_name_filter": "~unused",
@@ -158,22 +189,26 @@ def _may_deny(client: Client) -> bool:
         "operation": _ANY,
         "permission_type": _ANY,
     }
-    response = client.ask(Request("describe_acls", common[-1], "admin", values), SECONDS)
+    response = client.ask(Request("describe_acls", versions[-1], "admin", values), SECONDS)
     return bool(response.get("error_code") != ErrorCode.SECURITY_DISABLED)
 
 
-def _settings(client: Client, offer: Offer) -> dict[str, str]:
-    """A broker that does not describe its configs is expected to have Kafka's defaults."""
+def _configs(client: Client, offer: Offer) -> dict[str, str | None]:
     if "describe_configs" not in offer.versions:
         return {}
     resource = {"resource_type": definitions.Resource.BROKER, "resource_name": "broker#0", "configuration_keys": None}
     response = client.ask(offer.request("describe_configs", {"resources": [resource]}), SECONDS)
+    return {config["name"]: config["value"] for configs in find(response, "configs") for config in configs}
+
+
+def _settings(configs: Mapping[str, str | None], brokers: int) -> dict[str, str]:
+    """A broker that does not describe its configs is expected to have Kafka's defaults."""
     defaults = definitions.broker_defaults()
-    settings = {config["name"]: config["value"] for configs in find(response, "configs") for config in configs}
-    if str(settings.get("default.replication.factor")) not in map(str, range(1, offer.brokers + 1)):
+    settings = {name: value for name, value in configs.items() if value is not None and _COPIED.fullmatch(name)}
+    if settings.get("default.replication.factor") not in map(str, range(1, brokers + 1)):
         settings.pop("default.replication.factor", None)  # a broker that names more than it has cannot mean it
     return {
         name: value
         for name, value in settings.items()
-        if _COPIED.fullmatch(name) and value not in {None, defaults.get(name)} and not BrokerConfig.check({name: value})
+        if value != defaults.get(name) and not BrokerConfig.check({name: value})
     }
