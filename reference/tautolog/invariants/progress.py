@@ -141,8 +141,10 @@ class Progress(Rule):
         self._clocks[replica.node].due.pop(f"{replica.name}: {_no_checkpoint(replica.log.end_offset)}", None)
 
     def closed(self, replica: Replica) -> None:
-        """The files of this replica must go."""
-        self._clocks[replica.node].deleted.append(replica.log.folder)
+        """The files of this replica must go. Its work is no longer due, even if it returns before the next look."""
+        clock = self._clocks[replica.node]
+        clock.deleted.append(replica.log.folder)
+        clock.due = {text: times for text, times in clock.due.items() if not text.startswith(f"{replica.name}: ")}
 
     def look(self, node: Node) -> None:
         """Compare the work that is due with that of the earlier looks."""
