@@ -2,6 +2,10 @@
 
 Each waiting message leaves a gap, so a partition can have 50,000 ranges. A change therefore finds its place by
 bisection, and only copies the rest. `save.lua` does the same for Redis.
+
+The text has about 15 bytes for each gap, and each save that finishes a message copies it. A waiting message's attempts
+have a row of their own, so saving them does not depend on the others. The dead letters that Kafka has not acknowledged
+are one value for each partition.
 """
 
 from __future__ import annotations
