@@ -14,6 +14,9 @@ alone there (`RetryPolicy.needs_single_messages`).
 If all messages are bad, halving would need twice as many calls as there are messages. So a batch has *spare calls*,
 about half as many as it has messages. A part that fails uses one, and a part that succeeds adds the calls that it has
 saved. Without a spare call, the messages run one by one.
+
+After a restart or a rebalance, messages that have failed together stay a batch. They run one by one if they are
+suspected of a crash, if their retry had no delay, or if Kafka has rejected a record of their transaction.
 """
 
 from __future__ import annotations
