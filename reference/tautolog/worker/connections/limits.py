@@ -17,6 +17,10 @@ The other limits that vendors document need no inference:
 * Event Hubs closes a connection that is idle for 240 s. A worker replaces it after 30 s.
 * MSK Serverless allows 100 MB in a request and 55 MB in a fetch. A worker sends 16 MiB and fetches 50 MiB at most.
 * MSK with IAM allows 4 new connections a second on its smallest brokers. A worker tries again after a second or two.
+
+After it has given up a record, the writer repeats each further record of that topic for only half a second, so that
+many bad records do not cost 30 seconds each. This ends when it has given up no record for 30 seconds. After a closed
+connection, requests stay halved for five minutes.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ last token, and never wait for each other.
 The token function is code of the user, and may hang. A call outlasts its caller, so that a slow one still serves the
 next connection. Callers wait for another's call only briefly, and then make their own. This time grows with the number
 of running calls, so a function that never returns takes one more thread a minute in the end.
+
+A plain function runs in a thread of its own, which never delays the exit. If the token server is down, a connection
+waits up to two seconds before it tries the last token.
 """
 
 from __future__ import annotations
