@@ -1,4 +1,8 @@
-"""Serves the registry over HTTP, in threads of this process."""
+"""Serves the registry over HTTP, in threads of this process.
+
+A web page of another origin cannot change schemas: a POST with its `Origin`, and a content type for which browsers send
+no preflight, gets HTTP 403. `Host` is not checked, so this does not stop DNS rebinding.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,8 @@
 A registry gives a schema as the text of a .proto file, or as a descriptor in Base64 if a client has registered it in this form.
 protoc compiles both, in a process of its own. Registries have some files built in, so a schema imports them without a reference:
 `google/protobuf/`, `google/type/` and `confluent/`.
+
+A schema may use Confluent's options without an import, as those of Kafka Connect do.
 """
 
 from __future__ import annotations
