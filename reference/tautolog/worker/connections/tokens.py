@@ -9,6 +9,8 @@ of running calls, so a function that never returns takes one more thread a minut
 
 A plain function runs in a thread of its own, which never delays the exit. If the token server is down, a connection
 waits up to two seconds before it tries the last token.
+
+A worker renews a shared token in the background, whereas a command renews it at its next connection.
 """
 
 from __future__ import annotations
