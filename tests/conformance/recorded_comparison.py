@@ -151,8 +151,8 @@ class _RecordingClient(Client):
         self._script = script
         self.played: Played | None = None
 
-    def learn(self, request: Request, raw: Values, expected: Values | None = None) -> None:
-        super().learn(request, raw, expected)
+    def learn(self, request: Request, raw: Values) -> None:
+        super().learn(request, raw)
         sent = self._script.exchanges[: self.played.sent]
         index = max(index for index, other in enumerate(sent) if other.request is request)
         self.exchanges[index] |= {"after": len(sent) - 1, "response": raw}

@@ -61,7 +61,7 @@ def test_defect_is_shrunk_and_can_be_repeated_and_listed_as_known(broker, other)
     assert re.findall(r"(?m)^  [ >] \S+: (\w+) v", text) == ["CreateTopics", "Produce", "Fetch"]
     assert f'name="{NAME}">\n      <failure' in Path("junit.xml").read_text(encoding="utf-8")
     assert "high_watermark" in Path("page.md").read_text(encoding="utf-8")
-    [report] = Path("out").glob("*.txt")
+    [report] = Path("out").glob("compare-*.txt")
     assert re.search(r"response of the reference: .*high_watermark=1.*\n.*high_watermark=2", report.read_text("utf-8"))
     assert not any("foreign" in path.read_text(encoding="utf-8") for path in Path("out").iterdir())
 

@@ -6,23 +6,25 @@ from functools import cache
 
 import pytest
 
+from support.changed_reference import FOUNDER, Changed, failing, plain_steps
 from support.sizes import size, sweep
 from support.wire import defects
 from tautolog.core import api as handlers
-from tautolog.protocol import codec, schema
+from tautolog.protocol import schema
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.fetch import AbortedTransaction
 from tautolog.testing.compare import report
 from tautolog.testing.compare.allowed import Status
 from tautolog.testing.compare.comparison import REPEATS, BrokerComparison
-from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing import themes
 from tautolog.testing.compare.drawing.choices import Chooser, by_site
 from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.drawing.knowledge import JANITOR
 from tautolog.testing.compare.drawing.meanings import APIS_LEFT_OUT, FIELDS_LEFT_OUT, MEANINGS, key_of
 from tautolog.testing.compare.drawing.themes import APIS
+from tautolog.testing.compare.epochs import Epochs
 from tautolog.testing.compare.findings import RepeatedDifference, causes
 from tautolog.testing.compare.requests import Request
 from tautolog.testing.compare.shrinking import Shrinker
@@ -32,37 +34,6 @@ from tautolog.testing.compare.sides.wire import name_of
 from tautolog.testing.stateful.entries import entries
 
 pytestmark = pytest.mark.slow
-FOUNDER = DrawnStep("create_topics", "founder", {})
-
-
-class Changed(Reference):
-    """A target whose messages pass hooks like those of `OtherBroker`. `on_response` may also take the request."""
-
-    def __init__(self, brokers=1, settings=None, **hooks):
-        super().__init__(brokers, settings)
-        self.hooks = hooks
-
-    def connect(self, address):
-        connection = super().connect(address)
-        send, receive, sent = connection.send, connection.receive, {}
-
-        def changing_send(frame):
-            key, version, number, client, request = codec.decode_request(bytearray(frame[4:]))
-            self.hooks.get("on_request", lambda *_: None)(key, request)
-            sent[number] = key, version, request
-            send(b"".join(codec.encode_request(key, version, number, client, request)))
-
-        def changing_receive(seconds):
-            if (frame := receive(seconds)) is None:
-                return None
-            key, version, request = sent[int.from_bytes(frame[:4])]
-            number, response = codec.decode_response(key, version, frame)
-            self.hooks.get("on_response", lambda *_: None)(key, response)
-            self.hooks.get("on_exchange", lambda *_: None)(key, request, response)
-            return b"".join(codec.encode_response(key, version, number, response))[4:]
-
-        connection.send, connection.receive = changing_send, changing_receive
-        return connection
 
 
 @cache
@@ -77,10 +48,6 @@ def scripts():
         if number == len(drawn):
             drawn.append(comparison.draw(chooser))
         yield drawn[number]
-
-
-def failing(played):
-    return [seen.difference for seen in played.observations if not seen.allowed and seen.difference.kind != Kind.MINOR]
 
 
 def shrunk(comparison, played, name):
@@ -411,19 +378,88 @@ def test_transient_errors_and_late_metadata_are_no_differences():
     assert (played.observations, len(played.responses), next(turns)) == ([], 4, 6)
 
 
-def test_group_epochs_may_begin_elsewhere():
-    def shift(step):
-        def change(key, message):
-            if key == keys.CONSUMER_GROUP_HEARTBEAT and message.member_epoch > 0:
-                message.member_epoch += step
+def renumbered(fields, real_of):
+    """The hooks of a correct broker whose epochs in these fields have other numbers."""
+    reals = {epoch: real_of(epoch) for epoch in range(50)}
+    epochs = {real: epoch for epoch, real in reals.items()}
 
-        return change
+    def change(value, numbers):
+        for item in value if type(value) is list else ():
+            change(item, numbers)
+        for name in value.__slots__ if isinstance(value, Message) else ():
+            if name in fields.split():
+                setattr(value, name, numbers.get(getattr(value, name), getattr(value, name)))
+            change(getattr(value, name), numbers)
 
-    comparison = BrokerComparison(Changed(on_request=shift(-5), on_response=shift(5)))
-    steps = [DrawnStep("consumer_group_heartbeat", client, {}) for client in ("consumer-1", "consumer-2") * 3]
-    played = comparison.play(comparison.rehearse([FOUNDER, *steps]))
-    assert played.observations == []
-    assert len({response.get("member_epoch") for response in played.responses.values()} - {None}) > 1
+    return {"on_request": lambda _, body: change(body, epochs), "on_response": lambda _, body: change(body, reals)}
+
+
+GROUP_EPOCHS = "member_epoch group_epoch assignment_epoch generation_id_or_member_epoch"
+MEMBERS = plain_steps(
+    "consumer_group_heartbeat consumer-1, consumer_group_heartbeat consumer-2, consumer_group_describe admin,"
+    + "consumer_group_heartbeat consumer-1, consumer_group_heartbeat consumer-2," * 2
+    + "offset_commit consumer-1, consumer_group_describe admin"
+)
+PRODUCERS = plain_steps(
+    "init_producer_id transactional-1, init_producer_id transactional-3, describe_transactions admin,"
+    "end_txn transactional-1, end_txn transactional-3"
+)
+LEADERS = [
+    *plain_steps("metadata admin"),
+    DrawnStep("fetch", "reader", {"topics.0.partitions.0.current_leader_epoch#0": 1}),
+]
+
+
+@pytest.mark.parametrize(
+    ("steps", "fields", "real_of"),
+    [
+        (MEMBERS, GROUP_EPOCHS, lambda epoch: 5 * epoch**2),
+        (PRODUCERS, "producer_epoch", lambda epoch: 7 + 3 * epoch),
+        (LEADERS, "leader_epoch current_leader_epoch", lambda epoch: epoch + 1),
+    ],
+    ids=["group", "producer", "leader"],
+)
+def test_epochs_may_rise_by_any_amount(steps, fields, real_of):
+    comparison = BrokerComparison(Changed(**renumbered(fields, real_of)))
+    played = comparison.play(comparison.rehearse(steps))
+    assert (failing(played), played.sent) == ([], len(played.script.exchanges))
+
+
+@pytest.mark.parametrize(
+    ("steps", "hooks", "name"),
+    [
+        (
+            MEMBERS,
+            defects.response(keys.CONSUMER_GROUP_HEARTBEAT, member_epoch=2),
+            "ConsumerGroupHeartbeat member_epoch: is too low",
+        ),
+        (
+            MEMBERS,
+            defects.response(keys.CONSUMER_GROUP_DESCRIBE, "groups", group_epoch=lambda group: group.group_epoch + 1),
+            "ConsumerGroupDescribe groups.group_epoch: is too high",
+        ),
+        (
+            PRODUCERS,
+            defects.response(keys.INIT_PRODUCER_ID, producer_epoch=lambda response: 9 - response.producer_epoch),
+            "InitProducerId producer_epoch: is too low",
+        ),
+    ],
+    ids=["stays", "disagrees", "falls"],
+)
+def test_epoch_in_the_wrong_order_fails(steps, hooks, name):
+    comparison = BrokerComparison(Changed(**hooks))
+    assert {difference.name for difference in failing(comparison.play(comparison.rehearse(steps)))} == {name}
+
+
+def test_example_ends_at_an_epoch_that_only_the_reference_has_skipped():
+    def init(epoch):
+        return {"error_code": "NONE", "producer_id": "p#1", "producer_epoch": epoch}
+
+    epochs = Epochs()
+    for ours, theirs in [(2, 2), (4, 3)]:
+        assert epochs.for_reference(Request("init_producer_id", 4, "p", {}), init(theirs), init(ours)) == init(ours)
+    sent = [epochs.for_target(Request("end_txn", 3, "p", init(epoch))) for epoch in range(2, 6)]
+    assert [request and request.values["producer_epoch"] for request in sent] == [2, None, 3, 4]
 
 
 def test_avoided_choice_is_not_drawn_again():

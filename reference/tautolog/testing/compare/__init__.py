@@ -17,6 +17,8 @@ played again under new names, and its requests need neither the generator nor th
 | `script.py`, `barriers.py` | the first phase, and the reads that wait for an asynchronous change |
 | `playing.py`, `cleaning.py` | the second phase |
 | `differences.py` | finds the differences between two responses, and their kinds |
+| `epochs.py` | compares epochs by their order |
+| `corruption.py` | finds the wrong records that fail at first sight |
 | `allowed/` | the differences that fail no broker, each with its reason |
 | `comparison.py` | joins the two phases for one target |
 | `shrinking.py`, `findings.py`, `search.py` | repeat and shrink each difference, and report each cause once |

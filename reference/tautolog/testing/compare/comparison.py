@@ -23,7 +23,10 @@ from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 QUICK: Final = Pace(pause=0, retries=1.5, response=5)
 REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=15, response=10))
-"""A difference counts only if it returns at each of these paces, so that a race with the test is none."""
+"""A difference counts only if it returns at each of these paces, so that a race with the test is none.
+
+Corruption needs no repeat.
+"""
 
 
 class BrokerComparison:
@@ -36,6 +39,8 @@ class BrokerComparison:
         """If it is set, each example ends at once, and still cleans up."""
         self.left: list[str] = []
         """The topics and groups that were not deleted. `PREFIX*` stands for all of one example."""
+        self.corruptions: dict[str, Played] = {}
+        """The first run with each difference that shows corruption, also if it was a repeat or a try of a shrinker."""
         self._used_ids: list[str] = []
         """The prefixes of transactional ids that no example has now. A broker keeps such an id for a week."""
 
@@ -61,6 +66,9 @@ class BrokerComparison:
         played = player.played
         try:
             player.run()
+            for seen in played.observations:
+                if seen.difference.is_corruption:
+                    self.corruptions.setdefault(seen.difference.name, played)
             client.close()
             if any(seen.difference.kind == Kind.NO_RESPONSE for seen in played.observations):
                 require_life(self._brokers)

@@ -16,7 +16,7 @@ from tautolog.testing.compare.sides.symbols import UNSEEN
 
 
 class Kind(StrEnum):
-    """From the worst to the mildest. All but `MINOR` fail a run."""
+    """All but `MINOR` fail a run."""
 
     NO_RESPONSE = "no-response"
     WRONG_DATA = "wrong-data"
@@ -86,6 +86,8 @@ class FieldDifference:
     expected_entry: Values = attrs.field(factory=dict)
     """The structure that has the field."""
     actual_entry: Values = attrs.field(factory=dict)
+    is_corruption: bool = False
+    """Whether it shows a record that nobody has written, or a damaged batch."""
 
     @property
     def name(self) -> str:
@@ -238,7 +240,7 @@ def _by_identity(items: list[Any]) -> dict[str, list[Values]]:
 
 
 def _how(field: str, expected: Any, actual: Any) -> str:
-    if type(expected) is type(actual) is int and -1 not in {expected, actual}:
+    if type(expected) is int and type(actual) in {int, float} and -1 not in {expected, actual}:
         return "is too high" if actual > expected else "is too low"
     ours, theirs = _word(field, expected), _word(field, actual)
     return "has another value" if ours == theirs else f"{theirs} instead of {ours}"

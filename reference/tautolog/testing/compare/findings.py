@@ -2,20 +2,51 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from enum import IntEnum, auto
+from typing import Final
 
 import attrs
 
 from tautolog.testing.compare.comparison import REPEATS, BrokerComparison
-from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.differences import FieldDifference, Kind
 from tautolog.testing.compare.drawing.choices import by_site
 from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.playing import Observation, Played
+from tautolog.testing.compare.requests import find
+
+_OF_RECORDS: Final = re.compile(r"\.records(\.(?!\w+_epoch|max_timestamp)\w+)?$|\.aborted_transactions")
+"""The fields that decide which records an application gets, and what is in them."""
+_OF_ADMINS: Final = re.compile(r"describe|list_(?!offsets)|alter|create|delete|elect")
+"""No producer and no consumer needs these APIs."""
+
+
+class Harm(IntEnum):
+    """From the worst to the mildest."""
+
+    CORRUPT_RECORDS = auto()
+    WRONG_RECORDS = auto()
+    NO_RESPONSE = auto()
+    REFUSED = auto()
+    OTHER = auto()
+    NONE = auto()
+
+
+def harm_of(difference: FieldDifference) -> Harm:
+    """What a difference does to applications."""
+    if difference.is_corruption:
+        return Harm.CORRUPT_RECORDS
+    if difference.kind == Kind.WRONG_DATA:
+        has_records = any(find([difference.expected, difference.actual], "records"))
+        return Harm.WRONG_RECORDS if has_records or _OF_RECORDS.search(difference.path) else Harm.OTHER
+    harms = {Kind.NO_RESPONSE: Harm.NO_RESPONSE, Kind.REFUSED: Harm.REFUSED, Kind.MINOR: Harm.NONE}
+    return harms.get(difference.kind, Harm.OTHER)
 
 
 @attrs.define(eq=False)
 class RepeatedDifference:
-    """A difference that has been repeated. `played` is the smallest run that shows it."""
+    """A difference that has been repeated, or shows corruption. `played` is the smallest run that shows it."""
 
     name: str
     played: Played
@@ -37,6 +68,14 @@ class RepeatedDifference:
         return self.seen.difference.kind
 
     @property
+    def rank(self) -> tuple[int, ...]:
+        """Lower is worse. With the same harm, the usual requests of producers and consumers come first."""
+        difference = self.seen.difference
+        request = difference.request
+        is_of_admins = _OF_ADMINS.search(request.api) is not None
+        return harm_of(difference), is_of_admins, bool(request.unusual), -self.examples
+
+    @property
     def names(self) -> list[str]:
         """The names of all differences with this cause."""
         return [self.name, *(other.name for other in self.others)]
@@ -54,18 +93,17 @@ class RepeatedDifference:
 
 
 def causes(findings: Iterable[RepeatedDifference]) -> list[RepeatedDifference]:
-    """One finding for each cause, the worst first. Of those with one cause, the shortest stands for the others."""
-    kinds = list(Kind)
+    """One finding for each cause, the worst first. The worst and shortest of a cause stands for its others."""
     distinct: list[RepeatedDifference] = []
     for finding in sorted(
-        findings, key=lambda finding: (finding.kind == Kind.MINOR, finding.seen.exchange, finding.name)
+        findings, key=lambda finding: (harm_of(finding.seen.difference), finding.seen.exchange, finding.name)
     ):
         first = next((other for other in distinct if _have_one_cause(other, finding)), None)
         if first is None:
             distinct.append(attrs.evolve(finding, others=[]))
         else:
             first.others.append(finding)
-    return sorted(distinct, key=lambda finding: (kinds.index(finding.kind), finding.name))
+    return sorted(distinct, key=lambda finding: (finding.rank, finding.name))
 
 
 def _have_one_cause(first: RepeatedDifference, second: RepeatedDifference) -> bool:

@@ -7,8 +7,10 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from tautolog.testing.compare import corruption
 from tautolog.testing.compare.allowed import Allowed, Case, entry_for
 from tautolog.testing.compare.differences import FieldDifference, Kind, differences
+from tautolog.testing.compare.epochs import Epochs
 from tautolog.testing.compare.requests import FAILURE, Request, Values, errors_of, find
 from tautolog.testing.compare.script import Script, ScriptedExchange
 from tautolog.testing.compare.sides.client import SILENT, Client, Pending
@@ -56,8 +58,9 @@ class Played:
     """The difference that has ended the example."""
 
     def first(self, name: str) -> Observation | None:
-        """The first difference with this name that is not allowed."""
-        return next((seen for seen in self.observations if not seen.allowed and seen.difference.name == name), None)
+        """The first difference with this name that is not allowed. One that shows corruption goes before the others."""
+        named = [seen for seen in self.observations if not seen.allowed and seen.difference.name == name]
+        return max(named, key=lambda seen: seen.difference.is_corruption, default=None)
 
 
 class Player:
@@ -71,16 +74,17 @@ class Player:
         self._pace = pace
         self._known = known
         self._is_over = is_over
+        self._epochs = Epochs()
         self._waiting: dict[int, Pending] = {}
         self.played = Played(script, client.symbols.prefix, client.brokers.wall_ms())
 
     def run(self) -> None:
         """Send the requests until the end, or until the sides are in different states."""
         for index, exchange in enumerate(self._exchanges):
-            if self.played.parted_by is not None or self._is_over():
+            request = self._epochs.for_target(self._with_time_to_load(exchange))
+            if request is None or self.played.parted_by is not None or self._is_over():
                 return
-            request = exchange.request
-            self._waiting[index] = self._client.send(self._with_time_to_load(exchange))
+            self._waiting[index] = self._client.send(request)
             self.played.sent += 1
             if exchange.ends_after != index:
                 self._client.brokers.pause(_ARRIVAL_SECONDS + self._pace.pause)
@@ -115,11 +119,13 @@ class Player:
         if self._is_over():
             return
         for index, raw in ended.items():
-            self._client.learn(self._exchanges[index].request, raw, self._exchanges[index].expected)
+            self._client.learn(self._exchanges[index].request, raw)
         for index, raw in ended.items():
             request = self._exchanges[index].request
             if request.purpose != "setup":
                 self._compare(index, raw, last)
+            elif request.api == "init_producer_id":
+                self._epochs.for_reference(request, self._client.normal(request, raw), self._exchanges[index].expected)
             elif request.api == "incremental_alter_configs" and set(find(raw, "error_code")) == {0}:
                 self._await_config(request)
 
@@ -157,7 +163,7 @@ class Player:
             self._client.brokers.pause(seconds := max(_FIRST_POLL_SECONDS, waited / 2))
             waited += seconds
             raw = self._client.ask(request, self._pace.response, errors_of(exchange.expected))
-            self._client.learn(request, raw, exchange.expected)
+            self._client.learn(request, raw)
             observations = self._observe(index, raw, last)
         if self._is_over():
             return
@@ -176,10 +182,14 @@ class Player:
 
     def _observe(self, index: int, raw: Values, last: int) -> list[Observation]:
         exchange = self._exchanges[index]
-        actual = self.played.responses[index] = self._client.normal(exchange.request, raw)
         expected = exchange.expected if exchange.ends_after == last else None
-        context = (self._exchanges[: last + 1], self._client.layout.may_deny, self.played.script.offer)
-        return [
-            Observation(index, difference, entry_for(Case(difference, expected or {}, actual, *context)))
-            for difference in differences(exchange.request, expected, actual)
-        ]
+        actual = self._epochs.for_reference(exchange.request, self._client.normal(exchange.request, raw), expected)
+        self.played.responses[index] = actual
+        history = self._exchanges[: last + 1]
+        context = (history, self._client.layout.may_deny, self.played.script.offer)
+        sent = (other.request for other in history)
+        observations = []
+        for difference in corruption.marked(differences(exchange.request, expected, actual), actual, sent):
+            case = Case(difference, expected or {}, actual, *context)
+            observations.append(Observation(index, difference, None if difference.is_corruption else entry_for(case)))
+        return observations

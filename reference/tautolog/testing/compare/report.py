@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import struct
+from collections.abc import Collection
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -13,10 +14,12 @@ from tautolog.common.text import escaped
 from tautolog.protocol.errors import ProtocolError
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.drawing.choices import site_of
+from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.drawing.themes import APIS
 from tautolog.testing.compare.findings import RepeatedDifference
-from tautolog.testing.compare.requests import OWN, Request, Values, find
-from tautolog.testing.compare.script import Script, outcome_of
+from tautolog.testing.compare.requests import DETAIL, OWN, Request, Values, find
+from tautolog.testing.compare.script import Script, ScriptedExchange, outcome_of
 from tautolog.testing.compare.sides import wire
 from tautolog.testing.compare.sides.normal import identity
 from tautolog.testing.compare.sides.symbols import Symbols
@@ -34,27 +37,59 @@ _LONGEST_LIST: Final = 8
 _LONGEST_TEXT: Final = 60
 _UNSET: Final[tuple[object, ...]] = (None, "", [], -1)
 _DULL: Final[Values] = {"timeout_ms": 20_000, "copies": 1, "codec": "uncompressed"}
+_MEGABYTE: Final = 2**20
+_PLAIN: Final[dict[str, tuple[object, ...]]] = {
+    name: values
+    for names, values in {
+        "acks": (-1,),
+        "timestamp": ("t+0",),
+        "key": ("k",),
+        "headers": ([],),
+        "damage transactional_id": (None,),
+        "max_bytes partition_max_bytes": (_MEGABYTE, 8 * _MEGABYTE),
+        "min_bytes replication_factor": (1,),
+        "max_wait_ms isolation_level session_id share_acquire_mode": (0,),
+        "max_records batch_size": (2000,),
+        "session_timeout_ms rebalance_timeout_ms": (120_000,),
+        "protocol_type": ("consumer",),
+    }.items()
+    for name in names.split()
+}
+"""The values of a request in which nothing was drawn. The screen leaves them out, and the report has them."""
 
 
-def shown(value: Any, *, is_request: bool = False) -> str:
-    """A value in one line. A request is shown without its unset fields.
+def shown(value: Any) -> str:
+    """A value in one line.
 
-    >>> shown({"topics": [{"name": "~a", "cursor": None}], "validate_only": False}, is_request=True)
-    '{topics=[{name=~a}]}'
+    >>> shown({"topics": [{"name": "~a", "cursor": None}]})
+    '{topics=[{name=~a, cursor=null}]}'
     """
     if type(value) is dict:
-        items = [(name, inner) for name, inner in value.items() if not (is_request and _is_unset(name, inner))]
-        return "{" + ", ".join(f"{name}={shown(inner, is_request=is_request)}" for name, inner in items) + "}"
+        return "{" + ", ".join(f"{name}={shown(inner)}" for name, inner in value.items()) + "}"
     if type(value) is list:
         rest = [f"… {len(value) - _LONGEST_LIST} more"] if len(value) > _LONGEST_LIST else []
-        return "[" + ", ".join([*(shown(item, is_request=is_request) for item in value[:_LONGEST_LIST]), *rest]) + "]"
+        return "[" + ", ".join([*map(shown, value[:_LONGEST_LIST]), *rest]) + "]"
     if type(value) is str and value:
         return escaped(value if len(value) <= _LONGEST_TEXT else f"{value[:20]}… ({len(value)} characters)")
     return json.dumps(value)
 
 
+def _without_unset(value: Any, drawn: Collection[str] = (), *, is_brief: bool = False) -> Any:
+    """The values of a request without its unset fields. The `drawn` ones stay, because they can be the cause."""
+    if type(value) is list:
+        return [_without_unset(item, drawn, is_brief=is_brief) for item in value]
+    if type(value) is not dict:
+        return value
+    return {
+        name: _without_unset(inner, drawn, is_brief=is_brief)
+        for name, inner in value.items()
+        if name in drawn or not (_is_unset(name, inner) or (is_brief and inner in _PLAIN.get(name, ())))
+    }
+
+
 def _is_unset(name: str, value: Any) -> bool:
-    if name in {"key", "value", "topics", "acks", "timestamp", "committed", "member_epoch"} or "offset" in name:
+    kept = {"key", "value", "topics", "acks", "timestamp", "committed", "member_epoch", "transactional"}
+    if name in kept or "offset" in name:
         return False
     return value is False or value in _UNSET or _DULL.get(name) == value
 
@@ -64,14 +99,22 @@ def values_of(finding: RepeatedDifference) -> str:
     difference = finding.seen.difference
     expected, actual = difference.expected, difference.actual
     if not difference.path:
-        return f"the reference: {outcome_of(expected)}; the broker: {outcome_of(actual)}"
+        detail = f": {actual[DETAIL]}" if DETAIL in actual else ""
+        return f"the reference: {outcome_of(expected)}; the broker: {outcome_of(actual)}{detail}"
+    if difference.path.endswith(".records") and type(actual) is str:  # it says why they cannot be decoded
+        return f"the broker: {escaped(actual)}"
+    if type(expected) is not list and difference.path.endswith(".records"):
+        return f"the broker: {shown(actual)}"
     if type(expected) is type(actual) is list:
         expected, actual = list(map(identity, expected)), list(map(identity, actual))
     return f"the reference: {shown(expected)}; the broker: {shown(actual)}"
 
 
-def steps_of(finding: RepeatedDifference) -> list[str]:
-    """One line for each request that leads to the difference, with the broker's outcome."""
+def steps_of(finding: RepeatedDifference, *, is_brief: bool = False) -> list[str]:
+    """One line for each request that leads to the difference, with the broker's outcome.
+
+    A line that `is_brief` leaves out the plain fields too.
+    """
     seen = finding.seen
     lines = []
     for index, exchange in enumerate(finding.played.script.until(seen.exchange).exchanges[: finding.played.sent]):
@@ -79,17 +122,24 @@ def steps_of(finding: RepeatedDifference) -> list[str]:
         if request.purpose == "step" or index == seen.exchange:
             mark = ">" if index == seen.exchange else " "
             place = " to a broker that is not responsible" if request.route == "wrong" else ""
-            values = shown(request.values, is_request=True)
+            values = shown(_without_unset(request.values, _drawn_fields(finding, exchange), is_brief=is_brief))
             outcome = outcome_of(finding.played.responses.get(index))
             lines.append(f"{mark} {request.client}: {request.title} v{request.version}{place} {values} -> {outcome}")
     return lines
+
+
+def _drawn_fields(finding: RepeatedDifference, exchange: ScriptedExchange) -> set[str]:
+    """The unusual fields of a request, and those whose choices the shrinker has had to keep."""
+    step = finding.played.script.steps[exchange.step]
+    choices = step.choices if isinstance(step, DrawnStep) and finding.is_shrunk else None
+    return {*exchange.request.unusual, *(site_of(path).partition("#")[0] for path in choices or ())}
 
 
 def _setup_of(finding: RepeatedDifference) -> list[str]:
     """A difference can depend on these requests, such as on an earlier InitProducerId with the same id."""
     requests = [exchange.request for exchange in finding.played.script.exchanges[: finding.seen.exchange]]
     lines = [
-        f"  {request.client}: {request.title} v{request.version} {shown(request.values, is_request=True)}"
+        f"  {request.client}: {request.title} v{request.version} {shown(_without_unset(request.values))}"
         for request in requests
         if request.purpose == "setup"
     ]
@@ -118,6 +168,7 @@ def text_of(finding: RepeatedDifference, repeat: str) -> str:
         f"The run began at {began}. In its names, {OWN} stands for {played.prefix}",
         "NAME#2 is the second id that NAME has got, and #0 is an id that nobody has. t+10 is a timestamp 10 ms after a",
         "zero that lies 50 minutes before the run. A number in the place of a key or a value stands for so many bytes.",
+        "Epochs have the reference's numbers, because only their order counts. 2.5 lies between its 2 and its 3.",
     ]
     return "\n".join(lines) + "\n"
 

@@ -21,7 +21,9 @@ from tautolog.protocol import schema
 Values: TypeAlias = dict[str, Any]
 OWN: Final = "~"
 FAILURE: Final = "failure"
-"""The only key of a response that is none. Its value says what the broker has done instead."""
+"""The key of a response that is none. Its value says what the broker has done instead."""
+DETAIL: Final = "detail"
+"""Beside `FAILURE`, it has the field and the bytes of a malformed response."""
 TRANSACTIONAL_IDS: Final = ("~tx-1", "~tx-2")
 ERROR_FIELDS: Final = ("error_code", "partition_error_code", "acknowledge_error_code")
 _READS: Final = frozenset(["api_versions", "fetch", "find_coordinator", "offset_fetch", "offset_for_leader_epoch"])

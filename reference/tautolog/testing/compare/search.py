@@ -65,8 +65,9 @@ class Search:
         return sorted(self._denied - self._served)
 
     def run(self, seconds: float, on_turn: Callable[[], None], max_examples: int | None = None) -> None:
-        """Search for this time, and shrink for up to half as long again. Raises `UnusableKafkaError`.
+        """Search for this time, finish the repeats, and shrink. Raises `UnusableKafkaError`.
 
+        The shrinking gets half of this time, but at least 30 seconds.
         `on_turn` is called several times a second, and may raise. The examples then still clean up.
         """
         end = time.monotonic() + seconds
@@ -91,6 +92,7 @@ class Search:
             self.comparison.stopping.clear()
             for finding, shrinker in self._shrinkers.items():
                 finding.played = shrinker.best
+            self._note_corruptions()
 
     def keep_topics(self, on_turn: Callable[[], None]) -> None:
         """Play each new failure once more, and leave its topics and groups for a look. `on_turn` is as for `run`."""
@@ -115,11 +117,17 @@ class Search:
         on_turn()
         for future in wait(self._tasks, seconds, FIRST_COMPLETED).done:
             self._tasks.pop(future)(future.result())
+        self._note_corruptions()
         waiting = [finding for finding in self.findings.values() if self._needs_shrinking(finding)]
-        waiting.sort(key=lambda finding: (not finding.seen.difference.parts_states, -finding.examples))
+        waiting.sort(key=lambda finding: finding.rank if self.phase == "shrinking" else (-finding.examples,))
         for finding in waiting[: _SHRINKERS - len(self._shrinkers)]:
             shrinker = self._shrinkers[finding] = Shrinker(self.comparison, finding.played, finding.name, self.findings)
             self._submit(shrinker.run, partial(self._shrunk, finding))
+
+    def _note_corruptions(self) -> None:
+        for name, played in self.comparison.corruptions.copy().items():
+            if self._is_news(played, name):
+                self.findings[name] = RepeatedDifference(name, played, max(1, self.sightings[name]))
 
     def _needs_shrinking(self, finding: RepeatedDifference) -> bool:
         """The search learns what to avoid from one that parts the states. The others can wait until its end."""
@@ -149,13 +157,14 @@ class Search:
             self.counts["ended early"] += 1
             self._avoid(played, played.parted_by.difference.name)
         new = []
+        corruptions = {seen.difference.name for seen in played.observations if seen.difference.is_corruption}
         for name in dict.fromkeys(seen.difference.name for seen in played.observations if not seen.allowed):
             self.sightings[name] += 1
             if name in self.findings:
                 self.findings[name].examples += 1
             # One that has not returned gets fewer and fewer new chances.
             is_due = self.sightings[name] < 5 or self.sightings[name].bit_count() == 1
-            if is_due and name not in self.repeating and self._is_news(played, name):
+            if is_due and name not in self.repeating | corruptions and self._is_news(played, name):
                 new.append(name)
         if new:
             self.repeating.update(new)
@@ -181,7 +190,8 @@ class Search:
         self.repeating.difference_update(tried)
         played, names = result
         for name in names:
-            self.findings[name] = RepeatedDifference(name, played, self.sightings[name])
+            if self._is_news(played, name):
+                self.findings[name] = RepeatedDifference(name, played, self.sightings[name])
 
     def _shrunk(self, finding: RepeatedDifference, _: None) -> None:
         finding.played = self._shrinkers.pop(finding).best

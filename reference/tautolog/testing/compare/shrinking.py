@@ -57,7 +57,8 @@ class Shrinker:
         """Shrink until nothing more can go, or until the comparison stops."""
         original = self.best
         self._shrink()
-        if self.best is not original and not self._comparison.stopping.is_set():
+        may_be_a_race = self.best is not original and not self._seen.difference.is_corruption
+        if may_be_a_race and not self._comparison.stopping.is_set():
             # At the quick pace of the tries, a race can look like the difference.
             script = self.best.script.until(self._seen.exchange)
             has_returned = self._comparison.play(script, REPEATS[0], self._others).first(self._name) is not None
@@ -117,6 +118,8 @@ class Shrinker:
         played = self._comparison.play(script, _PACE, self._others)
         seen = played.first(self._name)
         if seen is None or (seen.difference.kind == Kind.MINOR and wanted.kind != Kind.MINOR):
+            return False
+        if wanted.is_corruption and not seen.difference.is_corruption:
             return False
         self.best = played
         return True

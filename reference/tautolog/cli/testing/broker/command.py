@@ -47,7 +47,8 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
     "--compare",
     is_flag=True,
     help="In place of the search, send generated requests to the broker and to a built-in Tautolog, and compare the "
-    "responses. Shrinking the differences can take half as long again as --minutes, or 30 seconds.",
+    "responses. After --minutes, it finishes the repeats of its differences, and shrinks them for at most half of "
+    "--minutes or 30 seconds, whichever is longer.",
 )
 @click.option("--list-tests", is_flag=True, help="Print the fixed tests and what each expects, and run nothing.")
 @click.option(

@@ -13,7 +13,6 @@ from tautolog.cli.printing import count
 from tautolog.common.text import escaped
 from tautolog.protocol import schema
 from tautolog.testing.compare import report
-from tautolog.testing.compare.allowed import Status
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.findings import RepeatedDifference, causes
 from tautolog.testing.compare.search import Search
@@ -21,8 +20,8 @@ from tautolog.testing.stateful.features import api_name
 
 _SHOWN_FAILURES: Final = 5
 _SHOWN_REQUESTS: Final = 8
-_WIDTH: Final = 200
 _SHOWN_NAMES: Final = 10
+_LISTING: Final = "all-differences.txt"
 
 
 class Cause(NamedTuple):
@@ -66,10 +65,15 @@ class Compared:
     def __init__(self, search: Search, out: Path, command: str, known: Sequence[str]) -> None:
         self._search = search
         self._known = known
+        # A known difference does not stand for a new one of the same cause, which would seem to ignore its line.
+        new = [finding for finding in search.findings.values() if not is_known(finding.name, known)]
+        listed = [finding for finding in search.findings.values() if is_known(finding.name, known)]
         self.causes = [
             save(finding, out / f"compare-{_file_name(finding.name)}", command, known)
-            for finding in causes(search.findings.values())
+            for finding in (*causes(new), *causes(listed))
         ]
+        self._listing = out / _LISTING
+        runs.write(self._listing, "".join(f"{escaped(line)}\n" for line in self._all_lines()).encode())
         self.exercised = {(schema.load(api).key, version) for api, version in search.exercised}
 
     @property
@@ -106,40 +110,46 @@ class Compared:
         return apis
 
     def lines(self) -> Iterator[str]:
-        """The mildest first, so that the failures stay on the screen."""
-        allowed = sorted(self._search.allowed.items(), key=lambda item: (item[0].status, item[0].name))
-        if legal := [f"{entry.name} ({examples})" for entry, examples in allowed if entry.status == Status.LEGAL]:
-            yield f"{Status.LEGAL}, with the number of examples: {', '.join(legal)}"
-        for entry, examples in allowed:
-            if entry.status != Status.LEGAL:
-                yield f"{entry.status}, in {count(examples, 'example')}: {entry.reason}"
-        for text in self._known_but_not_shown():
-            yield f"a known difference did not show: {text}"
-        if unrepeated := self._unrepeated():
-            yield "differences that did not return when their requests were repeated, which fail nothing:"
-            yield from (
-                f"  {name} ({count(times, 'example')})" for name, times in list(unrepeated.items())[:_SHOWN_NAMES]
-            )
-            if len(unrepeated) > _SHOWN_NAMES:
-                yield f"  and {len(unrepeated) - _SHOWN_NAMES} more, which --json lists"
-        if minor := [cause for cause in self.causes if cause.finding.kind == Kind.MINOR]:
-            yield f"minor differences, which fail nothing; their reports are in {minor[0].report.parent}:"
-            yield from _folded([cause.finding for cause in minor])
-        for cause in self.causes:
-            if cause.is_known and cause.finding.kind != Kind.MINOR:
-                yield f"known difference: {cause.finding.name}"
+        """The worst first. What fails nothing is only counted, and the listing in `out` has its names."""
         failures = [cause for cause in self.causes if cause.fails]
-        frequent = sorted(failures, key=lambda cause: (not cause.finding.is_shrunk, -cause.finding.examples))
-        detailed = frequent[:_SHOWN_FAILURES]
-        if others := [cause for cause in failures if cause not in detailed]:
-            yield f"new failures whose requests are only in their reports, in {others[0].report.parent}:"
-            yield from (f"  {cause.finding.kind}: {escaped(cause.finding.name)}" for cause in others)
-        for cause in detailed:
-            yield from ("", *_failure(cause))
+        for cause in failures[:_SHOWN_FAILURES]:
+            yield from (*_failure(cause), "")
+        if others := failures[_SHOWN_FAILURES:]:
+            yield f"more new failures, whose reports are in {self._listing.parent}:"
+            yield from _first([f"  {_title(cause.finding)}" for cause in others])
+        known = [cause.finding for cause in self.causes if cause.is_known and cause.finding.kind != Kind.MINOR]
+        yield from _first([f"known difference: {finding.name}" for finding in known])
+        yield from (f"a known difference did not show: {text}" for text in self._known_but_not_shown())
         yield from (f"not compared: {', '.join(apis)} ({reason})" for reason, apis in self._not_compared().items())
         if left := self._search.comparison.left:
             more = f" and {len(left) - _SHOWN_NAMES} more" if len(left) > _SHOWN_NAMES else ""
             yield f"the comparison could not delete these topics and groups: {', '.join(left[:_SHOWN_NAMES])}{more}"
+        if self._search.sightings or self._search.allowed or self.causes:
+            unrepeated = len(self._unrepeated())
+            yield (
+                f"all differences, also the minor ones, {len(self._search.allowed)} allowed ones, and {unrepeated} "
+                f"that did not return: {self._listing}"
+            )
+
+    def _all_lines(self) -> Iterator[str]:
+        """Each name has a line that the file of `--known` takes as it is. The other lines are comments there."""
+        failing = [cause for cause in self.causes if cause.finding.kind != Kind.MINOR]
+        sections = {
+            "new failures, the worst first": [cause for cause in failing if cause.fails],
+            "known differences": [cause for cause in failing if not cause.fails],
+            "minor differences, which fail nothing": [cause for cause in self.causes if cause not in failing],
+        }
+        for title, listed in sections.items():
+            if listed:
+                yield f"# {title}"
+            for cause in listed:
+                yield f"{_title(cause.finding)}  # {cause.report.name}"
+                yield from (f"  also shows as: {other.name}" for other in cause.finding.others)
+        if unrepeated := self._unrepeated():
+            yield "# differences that did not return when their requests were repeated, which fail nothing"
+            yield from (f"{name} ({count(times, 'example')})" for name, times in unrepeated.items())
+        for entry, examples in sorted(self._search.allowed.items(), key=lambda item: (item[0].status, item[0].name)):
+            yield f"# {entry.status}, in {count(examples, 'example')}: {entry.reason}"
 
     def summary(self) -> str:
         """One line."""
@@ -191,29 +201,22 @@ def _file_name(name: str) -> str:
     return re.sub(r"\W+", "-", name.replace(" instead of ", " for "), flags=re.ASCII).strip("-").lower()[:200]
 
 
+def _title(finding: RepeatedDifference) -> str:
+    return f"{finding.kind}: {finding.name} ({count(finding.examples, 'example')})"
+
+
+def _first(lines: Sequence[str]) -> Iterator[str]:
+    yield from lines[:_SHOWN_NAMES]
+    if len(lines) > _SHOWN_NAMES:
+        yield f"  and {len(lines) - _SHOWN_NAMES} more"
+
+
 def _failure(cause: Cause) -> Iterator[str]:
     finding = cause.finding
-    yield f"new failure: {finding.kind}: {escaped(finding.name)} ({count(finding.examples, 'example')})"
+    yield f"new failure: {_title(finding)}"
     yield f"  {report.values_of(finding)}"
-    yield from (f"  also shows as: {escaped(other.name)}" for other in finding.others)
-    steps = report.steps_of(finding)
-    if len(steps) <= _SHOWN_REQUESTS:
-        yield from (f"  {_cut(step)}" for step in steps)
+    yield from (f"  also shows as: {other.name}" for other in finding.others)
+    steps = report.steps_of(finding, is_brief=True)
+    yield from (f"  {step}" for step in steps if len(steps) <= _SHOWN_REQUESTS or step.startswith(">"))
     yield f"  report with {count(len(steps), 'request')} and both responses: {cause.report}"
     yield f"  repeat: {cause.repeat}"
-
-
-def _cut(step: str) -> str:
-    request, arrow, outcome = step.rpartition(" -> ")
-    return step if len(request) <= _WIDTH else f"{request[:_WIDTH]}…{arrow}{outcome}"
-
-
-def _folded(findings: Sequence[RepeatedDifference]) -> Iterator[str]:
-    """One line for each API."""
-    by_api: dict[str, list[str]] = {}
-    for finding in findings:
-        difference = finding.seen.difference
-        field = difference.path.rpartition(".")[2]
-        text = difference.how if field.endswith("error_code") or not field else field
-        by_api.setdefault(difference.request.title, []).append(text)
-    return (f"  {api}: {', '.join(dict.fromkeys(texts))}" for api, texts in by_api.items())

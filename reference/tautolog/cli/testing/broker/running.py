@@ -30,7 +30,7 @@ from tautolog.cli.testing.broker.results import FILES, Ending, Results
 from tautolog.sim import plan as plans
 from tautolog.testing.compare import report as reports
 from tautolog.testing.compare.comparison import BrokerComparison
-from tautolog.testing.compare.differences import Kind
+from tautolog.testing.compare.findings import Harm, harm_of
 from tautolog.testing.compare.replaying import DifferenceReplay
 from tautolog.testing.compare.search import Search
 from tautolog.testing.compare.sides.sockets import SocketBrokers
@@ -289,12 +289,13 @@ class Run:
         assert isinstance(self._target, ExternalKafka)
         search = self._search = Search(self._comparison(), seed, partial(compared.is_known, known=known))
         totals.advertised.update(search.comparison.layout.advertised)
-        announced: set[str] = set()
+        worst = Harm.NONE
 
         def on_turn() -> None:
-            for name, finding in search.findings.items():
-                if name not in announced and finding.kind != Kind.MINOR and not compared.is_known(name, known):
-                    announced.add(name)
+            nonlocal worst
+            for name, finding in search.findings.items():  # the progress counts the others
+                if (harm := harm_of(finding.seen.difference)) < worst and not compared.is_known(name, known):
+                    worst = harm
                     printing.above_status(f"found {finding.kind}: {name}")
             self._state = self._state and compared.progress_of(search)
             self._on_turn()

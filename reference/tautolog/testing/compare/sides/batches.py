@@ -17,6 +17,7 @@ _CONTROL: Final = 0x20
 _LONGEST_SHOWN_BYTES: Final = 24
 TOO_HIGH_MS: Final = 1000
 """By how much a damaged header overstates the max timestamp."""
+CONTENT: Final = ("key", "value", "headers")
 _OF_PRODUCER: Final = ("producer_id", "producer_epoch", "base_sequence", "transactional")
 
 
@@ -35,6 +36,13 @@ def encode(drawn: Values) -> bytes:
     data = record.build(entries * drawn["copies"], **{name: drawn[name] for name in _OF_PRODUCER if name in drawn})
     packed = codecs.packed(data, batch.parse(data), codecs.Codec[drawn["codec"]])[0]
     return _damaged(bytes(packed), drawn["damage"])
+
+
+def contents(drawn: Values) -> Iterator[tuple[str | None, str | None, str]]:
+    """The `CONTENT` of each record of a drawn batch, as `decode` has it."""
+    for entry in drawn["entries"]:
+        headers = [(name, _shown(_content(value))) for name, value in entry["headers"]]
+        yield _shown(_content(entry["key"])), _shown(_content(entry["value"])), repr(headers)
 
 
 def _content(drawn: str | int | None) -> bytes | None:

@@ -9,7 +9,16 @@ from typing import Final
 import attrs
 
 from tautolog.protocol.errors import ErrorCode, ProtocolError
-from tautolog.testing.compare.requests import ERROR_FIELDS, FAILURE, Request, Values, find, partitions_of, role_of
+from tautolog.testing.compare.requests import (
+    DETAIL,
+    ERROR_FIELDS,
+    FAILURE,
+    Request,
+    Values,
+    find,
+    partitions_of,
+    role_of,
+)
 from tautolog.testing.compare.sides import wire
 from tautolog.testing.compare.sides.brokers import Address, Connection, Side
 from tautolog.testing.compare.sides.normal import Normalizer
@@ -117,8 +126,8 @@ class Client:
         self._idle[pending.node_id, _lane(request)] = pending.connection
         try:
             return {} if is_unacknowledged else wire.decode(request.api, request.version, frame)
-        except ProtocolError:
-            return {FAILURE: "sends a malformed response"}
+        except ProtocolError as error:
+            return {FAILURE: "sends a malformed response", DETAIL: wire.explain(request.api, frame, error)}
 
     def settle(self, pending: Pending, raw: Values, seconds: float, final: Collection[str] = ()) -> Values:
         """Retry for this time while a response has a transient error that is not `final`. Complete a listing."""
@@ -159,9 +168,9 @@ class Client:
                 self.brokers.pause(backoff := max(_FIRST_BACKOFF_SECONDS, waited / 2))
                 waited += backoff
 
-    def learn(self, request: Request, raw: Values, expected: Values | None = None) -> None:
+    def learn(self, request: Request, raw: Values) -> None:
         """Remember the ids and the leaders in a response."""
-        self.symbols.learn(request, raw, expected)
+        self.symbols.learn(request, raw)
         if request.api == "metadata" and len(self.layout.addresses) > 1:
             for topic in raw.get("topics", ()):
                 name = self.symbols.name_of(topic["name"] or "")

@@ -15,7 +15,7 @@ from tautolog.testing.compare.drawing.config_values import TOPIC_CONFIGS
 from tautolog.testing.compare.requests import OWN, Values, topic_of
 from tautolog.testing.compare.sides import batches
 from tautolog.testing.compare.sides.brokers import Address
-from tautolog.testing.compare.sides.symbols import FOREIGN, GROUP_EPOCHS, ID_FIELDS, UNSEEN, Symbols
+from tautolog.testing.compare.sides.symbols import FOREIGN, ID_FIELDS, Symbols
 
 SOME: Final = "<some>"
 BROKER: Final = "<broker>"
@@ -79,8 +79,6 @@ class Normalizer:
         if "group_id" in values:
             group = self._symbols.name_of(values["group_id"])
         normal = {name: self._field(name, value, group) for name, value in values.items() if name not in _LEFT_OUT}
-        if normal.get("producer_epoch", -1) >= 0:
-            normal["producer_epoch"] -= self._symbols.shifts.get(normal["producer_id"], 0)
         if values.get("port", 0) > 0:
             node_id = values["node_id"] if "node_id" in values else values["broker_id"]
             if self._addresses.get(node_id) != (values["host"], values["port"]):
@@ -115,8 +113,6 @@ class Normalizer:
             return BROKER if value in self._addresses else value
         if name in _TIMES:
             return self._symbols.time_symbol(value)
-        if name in GROUP_EPOCHS and value > 0:
-            return value - self._symbols.shifts.get(group, 0)
         return value
 
     def _list(self, name: str, items: list[Any], group: str) -> list[Any]:
@@ -154,8 +150,6 @@ class Normalizer:
         record["timestamp"] = symbols.time_symbol(record["timestamp"])
         record["max_timestamp"] = symbols.time_symbol(record["max_timestamp"])
         record["producer_id"] = symbols.id_symbol("producer", record["producer_id"])
-        if record["producer_id"] not in {-1, UNSEEN}:
-            record["producer_epoch"] -= symbols.shifts.get(record["producer_id"], 0)
         return record
 
 

@@ -13,7 +13,7 @@ from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.protocol import schema
 from tautolog.protocol.errors import ErrorCode
-from tautolog.testing.compare.requests import FAILURE, Request, Values, coordinator_of, find
+from tautolog.testing.compare.requests import DETAIL, FAILURE, Request, Values, coordinator_of, find
 from tautolog.testing.compare.sides.brokers import Side
 from tautolog.testing.compare.sides.client import Client, Layout
 from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaError
@@ -140,7 +140,8 @@ def _required(brokers: Side, request: Request) -> Values:
     finally:
         client.close()
     if FAILURE in response:
-        raise UnusableKafkaError(f"the broker {response[FAILURE]} at {request.title} v{request.version}")
+        detail = f": {response[DETAIL]}" if DETAIL in response else ""
+        raise UnusableKafkaError(f"the broker {response[FAILURE]} at {request.title} v{request.version}{detail}")
     return response
 
 

@@ -2,9 +2,6 @@
 
 An id gets its symbol when it first appears. So a broker that reuses an id, or changes one, shows another symbol than
 the reference.
-
-Epochs are numbers, but two kinds may begin anywhere: that of a consumer group, and that of a transactional id that
-earlier examples have used. The target's are shifted, so that the first one equals the reference's.
 """
 
 from __future__ import annotations
@@ -28,9 +25,6 @@ ID_FIELDS: Final = {
     "producer_id_filters": "producer",
     "session_id": "session",
 }
-GROUP_EPOCHS: Final = frozenset(
-    ["member_epoch", "group_epoch", "assignment_epoch", "generation_id", "generation_id_or_member_epoch"]
-)
 _NO_ID: Final[dict[str, tuple[Any, ...]]] = {
     "topic": (ZERO_UUID,),
     "member": ("", None),
@@ -55,25 +49,17 @@ class Symbols:
         self._ids: dict[tuple[str, str], Any] = {}
         self._symbols: dict[tuple[str, Any], str] = {}
         self._counts: Counter[tuple[str, str]] = Counter()
-        self.shifts: dict[str, int] = {}
-        """By the symbol of a group or a producer id: how much higher its epochs are than the reference's."""
 
     # from symbols
 
-    def resolve(self, value: Any, field: str = "", group: str = "") -> Any:
+    def resolve(self, value: Any, field: str = "") -> Any:
         """The values of a request for this side."""
         if type(value) is dict:
-            group = value.get("group_id", group)
-            real = {name: self.resolve(inner, name, group) for name, inner in value.items()}
-            if value.get("producer_epoch", -1) >= 0:
-                real["producer_epoch"] += self.shifts.get(value["producer_id"], 0)
-            return real
+            return {name: self.resolve(inner, name) for name, inner in value.items()}
         if type(value) is list:
-            return [self.resolve(item, field, group) for item in value]
+            return [self.resolve(item, field) for item in value]
         if type(value) is str:
             return self._resolve_text(value, field)
-        if field in GROUP_EPOCHS and value > 0:
-            return value + self.shifts.get(group, 0)
         return ZERO_UUID if field == "topic_id" and value is None else value
 
     def _resolve_text(self, text: str, field: str) -> Any:
@@ -101,8 +87,8 @@ class Symbols:
 
     # learning
 
-    def learn(self, request: Request, response: Values, expected: Values | None) -> None:
-        """Name the new ids in a response. `expected` is the reference's response in symbols, if this is the target."""
+    def learn(self, request: Request, response: Values) -> None:
+        """Name the new ids in a response."""
         if request.api in {"metadata", "create_topics"} and not request.values.get("validate_only"):
             for topic in response.get("topics", ()):
                 if not topic["error_code"] and "topic_id" in topic:
@@ -110,14 +96,6 @@ class Symbols:
         for field in ("member_id", "producer_id", "session_id"):
             if field in response:
                 self._name(ID_FIELDS[field], request.client, response[field])
-        if expected is None or response.get("error_code") != 0 or expected.get("error_code") != "NONE":
-            return
-        if request.api == "init_producer_id" and request.purpose == "setup":
-            self.shifts[expected["producer_id"]] = response["producer_epoch"] - expected["producer_epoch"]
-        elif request.api == "join_group":
-            self.shifts.setdefault(request.values["group_id"], 0)
-        elif expected.get("member_epoch", 0) > 0 and response["member_epoch"] > 0:
-            self.shifts.setdefault(request.values["group_id"], response["member_epoch"] - expected["member_epoch"])
 
     def _name(self, kind: str, owner: str, real: Any) -> None:
         if real not in _NO_ID[kind] and (kind, real) not in self._symbols:

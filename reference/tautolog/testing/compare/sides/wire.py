@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import cache
 from importlib import import_module
 from struct import pack
@@ -9,11 +10,15 @@ from typing import Any, Final
 
 from tautolog.protocol import schema
 from tautolog.protocol.codec import decode_response, encode_request
-from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.testing.compare.requests import Values
 from tautolog.testing.compare.sides import batches
 
 _NULL: Final = pack(">i", -1)
+_WITH_FOREIGN_DATA: Final = re.compile(r"metadata|list_(?!offsets)|describe_(configs|log_dirs|cluster|topic|client)")
+"""The responses of these APIs can have the names and the configs of other users, which a report must not quote."""
+_BYTES_AROUND: Final = 16
+_BYTES_OF_A_LENGTH: Final = 4
 
 
 def name_of(field: schema.Field) -> str:
@@ -67,6 +72,18 @@ def decode(api: str, version: int, frame: bytes) -> Values:
     if api == "api_versions" and int.from_bytes(frame[4:6]) == ErrorCode.UNSUPPORTED_VERSION:
         version = 0
     return _values(decode_response(schema.load(api).key, version, frame)[1], _response_layout(api, version))
+
+
+def explain(api: str, frame: bytes, error: ProtocolError) -> str:
+    """The field at which `decode` has failed, and the bytes there."""
+    reason = str(error).split(": ", 1)[-1]
+    named = re.search(r"at byte (\d+)", reason)
+    position = int(named[1]) if named else 0
+    if _WITH_FOREIGN_DATA.match(api):
+        return f"{reason}; from there: {frame[position : position + _BYTES_OF_A_LENGTH].hex(' ')}"
+    before = frame[max(0, position - _BYTES_AROUND) : position].hex(" ")
+    after = frame[position : position + _BYTES_AROUND].hex(" ")
+    return f"{reason}; before it: {before or 'nothing'}; from there: {after or 'nothing'}"
 
 
 @cache

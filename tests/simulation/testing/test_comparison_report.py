@@ -1,0 +1,199 @@
+"""What `test-broker --compare` reports about a defective broker, and in which order."""
+
+import re
+from itertools import count
+from pathlib import Path
+from threading import Lock
+
+import pytest
+
+from support.changed_reference import FOUNDER, Changed, failing, plain_steps
+from support.wire import defects
+from tautolog.cli.testing.broker.compared import Compared
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.records import batch
+from tautolog.protocol.records.record import Record, build
+from tautolog.testing.compare import report
+from tautolog.testing.compare.comparison import BrokerComparison
+from tautolog.testing.compare.drawing.draw import DrawnStep
+from tautolog.testing.compare.findings import RepeatedDifference
+from tautolog.testing.compare.search import Search
+from tautolog.testing.compare.sides import wire
+from tautolog.testing.stateful.entries import entries
+from tautolog.testing.stateful.report import known
+
+pytestmark = pytest.mark.slow
+WRITE_AND_READ = plain_steps("produce plain, produce plain, fetch reader")
+RECORDS = "Fetch responses.partitions.records"
+
+
+def together(*hooks):
+    return {"on_response": lambda *message: [hook["on_response"](*message) for hook in hooks]}
+
+
+def fetches(change):
+    """A broker that returns `change(records)`."""
+    return defects.response(keys.FETCH, defects.FETCHED, records=lambda entry: change(bytes(entry.records or b"")))
+
+
+def with_wrong_checksum(records):
+    return records and records[:17] + bytes(4) + records[21:]
+
+
+def rebuilt(**fields):
+    records = defects.rebuilt(lambda _, record: record._replace(**fields))
+    return defects.response(keys.FETCH, defects.FETCHED, records=records)
+
+
+def searched(hooks, steps, lines=""):
+    """The search of one example with these steps. It plays one script at a time, as a simulated target must."""
+    comparison = BrokerComparison(Changed(**hooks))
+    script, play, lock = comparison.rehearse(steps), comparison.play, Lock()
+
+    def play_alone(*arguments, **options):
+        with lock:
+            return play(*arguments, **options)
+
+    comparison.draw = lambda _: script
+    comparison.play = play_alone
+    search = Search(comparison, 0)
+    search.run(60, lambda: None, max_examples=1)
+    return Compared(search, Path(), "tautolog test-broker", known.differences(lines))
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def only_at(number, hooks):
+    """The defect shows in one fetch of the whole run."""
+
+    def change(key, response):
+        if key == keys.FETCH and next(numbers) == number:
+            hooks["on_response"](key, response)
+
+    numbers = count(1)
+    return {"on_response": change}
+
+
+@pytest.mark.parametrize(
+    ("hooks", "name"),
+    [
+        (rebuilt(value=b"X0"), f"{RECORDS}.value: has another value"),
+        (rebuilt(headers=[("h", b"other")]), f"{RECORDS}.headers: has another value"),
+        (fetches(with_wrong_checksum), f"{RECORDS}.has_valid_checksum: false instead of true"),
+        (
+            fetches(lambda records: records + build([Record(0, 0, b"k", b"X", [])], base_offset=2)),
+            f"{RECORDS}: has more items",
+        ),
+        (fetches(lambda records: records[:16] + b"\7" + records[17:]), f"{RECORDS}: has another value"),
+        (rebuilt(value=b"v0"), None),
+        (fetches(lambda _: b""), None),
+    ],
+    ids=["value", "header", "checksum", "extra record", "unreadable", "written elsewhere", "not yet visible"],
+)
+def test_one_sighting_fails_a_run_only_if_no_race_explains_it(hooks, name):
+    compared = searched(only_at(1, hooks), WRITE_AND_READ)
+    assert [cause.finding.name for cause in compared.causes if cause.fails] == ([name] if name else [])
+    assert bool(compared.as_json()["not_repeated"]) == (name is None)
+    for cause in compared.causes:
+        assert "response of the broker" in cause.report.read_text(encoding="utf-8")
+        assert report.read(cause.steps.read_text(encoding="utf-8"))[0] == name
+
+
+def test_corruption_counts_if_only_the_repeat_of_another_difference_meets_it():
+    too_high = defects.response(keys.FETCH, defects.FETCHED, high_watermark=9)
+    compared = searched(together(only_at(2, rebuilt(value=b"X0")), too_high), WRITE_AND_READ)
+    assert compared.causes[0].finding.name == f"{RECORDS}.value: has another value"
+
+
+def test_corruption_in_a_fetch_that_need_not_have_ended_fails():
+    invents = defects.response(keys.FETCH, defects.FETCHED, records=build([Record(0, 0, b"k", b"X", [])]))
+    comparison = BrokerComparison(Changed(**invents, **defects.request(keys.FETCH, max_wait_ms=0)))
+    played = comparison.play(comparison.rehearse(plain_steps("fetch waiter")))
+    assert [difference.name for difference in failing(played)] == [f"{RECORDS}: has a record that nobody has written"]
+
+
+def closes_at_offset_fetch(key, _):
+    if key == keys.OFFSET_FETCH:
+        raise ConnectionResetError
+
+
+MANY_DEFECTS = together(
+    defects.response(keys.DESCRIBE_CLUSTER, controller_id=77),
+    defects.response(keys.PRODUCE, defects.PRODUCED, log_start_offset=9),
+    defects.response(keys.OFFSET_FOR_LEADER_EPOCH, defects.PARTITIONS, error_code=ErrorCode.INVALID_REQUEST),
+    {"on_response": closes_at_offset_fetch},
+    rebuilt(timestamp=5),
+    fetches(with_wrong_checksum),
+)
+MANY_STEPS = plain_steps(
+    "describe_cluster admin, describe_cluster admin, offset_for_leader_epoch reader, offset_fetch reader, fetch reader,"
+    "produce plain, fetch reader"
+)
+
+
+def test_worst_comes_first_and_each_printed_name_can_be_pasted():
+    lines = list(searched(MANY_DEFECTS, MANY_STEPS).lines())
+    named = [line for line in lines if re.match(r"new failure|  also shows as|  [\w-]+: [A-Z]\w+ [\w.]+: ", line)]
+    fields = re.findall(r"checksum|\.timestamp|OffsetFetch|LeaderEpoch|log_start_offset|controller_id", "".join(named))
+    assert fields == ["checksum", ".timestamp", "OffsetFetch", "LeaderEpoch", "log_start_offset", "controller_id"]
+    assert lines[0] == named[0]
+    listing = Path("all-differences.txt").read_text(encoding="utf-8")
+    assert (known.parse(listing), set(known.differences(listing))) == ([], set(known.differences("\n".join(named))))
+    assert not searched(MANY_DEFECTS, MANY_STEPS, "\n".join(named)).has_new_failure
+
+
+def test_known_difference_is_not_printed_as_new_for_another_one_of_its_cause():
+    hooks = defects.response(keys.FETCH, defects.FETCHED, high_watermark=9, log_start_offset=9)
+    compared = searched(hooks, WRITE_AND_READ, "difference high_watermark")
+    assert [(cause.finding.names, cause.fails) for cause in compared.causes] == [
+        (["Fetch responses.partitions.log_start_offset: is too high"], True),
+        (["Fetch responses.partitions.high_watermark: is too high"], False),
+    ]
+
+
+def test_printed_request_has_its_cause_and_not_its_plain_fields():
+    def refuse(key, request, response):
+        for sent in entries(request, "topic_data.partition_data") if key == keys.PRODUCE else ():
+            if batch.parse(sent.records).base_sequence > 0:
+                entries(response, defects.PRODUCED)[0].error_code = ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+
+    steps = plain_steps("init_producer_id idempotent-1, produce idempotent-1, produce idempotent-1")
+    compared = searched({"on_exchange": refuse}, steps)
+    [line] = [line for line in compared.lines() if line.startswith("  >")]
+    assert "base_sequence=1" in line
+    assert re.findall("acks|timestamp|…", line) == []
+    assert "timestamp=t+0" in compared.causes[0].report.read_text(encoding="utf-8")
+
+
+def test_printed_request_has_an_unset_field_that_is_the_cause():
+    comparison = BrokerComparison(Changed(**defects.request(keys.CREATE_TOPICS, "topics", replication_factor=9)))
+    played = comparison.play(comparison.rehearse([FOUNDER._replace(choices={"topics.0.replication_factor#0": 1})]))
+    finding = RepeatedDifference(failing(played)[0].name, played, is_shrunk=True)
+    assert "replication_factor=-1" in report.steps_of(finding, is_brief=True)[0]
+
+
+@pytest.mark.parametrize(
+    ("api", "values"),
+    [
+        (
+            "fetch",
+            r"responses\.partitions\.\w+ at byte \d+: .*; before it: ([0-9a-f]{2} ){15}[0-9a-f]{2}; from there: \w\w",
+        ),
+        ("list_groups", r"\w+ at byte \d+: [^;]*; from there: ([0-9a-f]{2} ?){1,4}$"),
+    ],
+)
+def test_malformed_response_shows_its_field_and_bytes_but_no_names_of_others(monkeypatch, api, values):
+    def decode_cut(name, version, frame):
+        return decode(name, version, frame[:-6] if name == api else frame)
+
+    comparison, decode = BrokerComparison(Changed()), wire.decode
+    script = comparison.rehearse([*plain_steps("produce plain, offset_commit admin"), DrawnStep(api, "reader", {})])
+    monkeypatch.setattr(wire, "decode", decode_cut)
+    played = comparison.play(script)
+    [difference] = failing(played)
+    assert difference.name.endswith(": sends a malformed response")
+    assert re.search(values, report.values_of(RepeatedDifference(difference.name, played)))
