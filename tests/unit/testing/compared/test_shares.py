@@ -252,11 +252,6 @@ def test_only_an_altered_topic_starts_at_zero():
     assert excuses([], describe(-1, -1), progress(0, 0)) == {None}
 
 
-@pytest.mark.parametrize(("epoch", "name"), [(4, "epoch-after-altered-share-offsets"), (3, None), (6, None)])
-def test_epoch_may_lack_one_step_for_each_change_of_the_offsets(epoch, name):
-    assert excuses([alter(0)], heartbeat(5), heartbeat(epoch).expected) == {name}
-
-
 def test_altered_offsets_count_for_a_partition_that_was_not_in_memory():
     last = fetch(acquired(0), epoch=0)
     assert excuses([fetch(), alter(0)], last, results()) == {"share-state-in-memory-after-a-reset"}

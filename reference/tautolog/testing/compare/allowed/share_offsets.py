@@ -73,25 +73,6 @@ def _rest_of_an_altered_topic(case: Case) -> bool:
     return (ours["start_offset"], theirs["start_offset"]) == (-1, 0) and place[0] in history.altered_topic_ids
 
 
-@allow(Status.BEHAVIOUR, ends_example=True)
-def _epoch_after_altered_share_offsets(case: Case) -> bool:
-    """AlterShareGroupOffsets raises the epoch of a group only in Tautolog, which so fences the former state."""
-    difference = case.difference
-    if case.request.api not in {"share_group_heartbeat", "share_group_describe"}:
-        return False
-    if not difference.path.endswith(("member_epoch", "group_epoch", "assignment_epoch")):
-        return False
-    groups = case.request.values.get("group_ids") or [case.request.values["group_id"]]
-    changes = sum(
-        exchange.request.values["group_id"] in groups and (exchange.expected or {}).get("error_code") == "NONE"
-        for exchange in case.earlier("alter_share_group_offsets")
-    )
-    # The broker's epochs are counted from its first heartbeat, so those of a later group of this name are too high.
-    if difference.how == "is too high" and not case.earlier("delete_groups"):
-        return False
-    return bool(abs(difference.actual - difference.expected) <= changes)
-
-
 @allow(Status.BUG, ends_example=True)
 def _share_state_in_memory_after_a_reset(case: Case) -> bool:
     """While a former member stays connected, Apache Kafka ignores that its group's offsets were altered or deleted."""
