@@ -13,17 +13,21 @@ output of the block before it, and `…` in it stands for any text. Each other b
 | `output: NAME` | `text` | waits until this terminal has printed it |
 | `repeat` | `sh` | runs it until it prints the `text` block after it, because a program in another terminal needs time |
 | `host: NAME, …` | any | does it on each of these hosts (`hosts.py`), which other hosts know as `NAME.example.com` |
+| `copy: FROM TO` | none | carries a file to another host; each path begins with the name of a host |
+| `check: NAME` | none | follows `tests/interop/docs/checks/NAME.md`, with steps that a user need not take |
 | `numbers vary` | `text` | accepts other numbers |
 | `stop: NAME` | none | presses Ctrl-C in this terminal; the program must exit with 0, or as a mark `exit code: N` says |
 | `not run: REASON` | any | cannot do this here, or it is only an example |
 
-`;` separates two marks. With `--other-ports`, free ports replace those of the page.
+`;` separates two marks. `HOST` in a mark stands for each name of `host`.
+With `--other-ports`, free ports replace those of the page.
 """
 
 import os
 import re
 import runpy
 import shlex
+import shutil
 import signal
 import socket
 import subprocess
@@ -42,6 +46,8 @@ else:  # as a script, it adds nothing to the path of the programs that it starts
 TIMEOUT_S = 300
 STEP = re.compile(r"^(?:<!-- ([^\n]*) -->\n)?```(\w*)\n(.*?)^```$|^<!-- ([^\n]*) -->$", re.DOTALL | re.MULTILINE)
 LANGUAGES = {"edit": "diff", "start": "sh", "ready": "sh", "repeat": "sh", "output": "text", "numbers vary": "text"}
+CHECKS = Path(__file__).parents[1] / "interop/docs/checks"
+"""The commands of a check find this folder in `$CHECKS`."""
 PORTS = (6379, 8080, 8081, 9092, 9093, 9094, 9095, 9100, 9404, 9405, 9406)
 
 
@@ -69,7 +75,10 @@ def steps(page):
         step = Step(page.count("\n", 0, match.start()) + 1, marks, match[2], match[3] or "")
         if problem := _problem(step, found[-1] if found else None, page[: match.start()]):
             raise PageError(f"line {step.line}: {problem}")
-        found.append(step)
+        if "check" in marks:
+            found += steps((CHECKS / f"{marks['check']}.md").read_text(encoding="utf-8"))
+        else:
+            found.append(step)
     if hidden := re.search(r"^[ >]*(```|~~~)", STEP.sub("", page), re.MULTILINE):
         raise PageError(f"a block is indented, or has an unknown form: {hidden[0]}")
     return found
@@ -77,7 +86,8 @@ def steps(page):
 
 def _problem(step, previous, text_before):
     if step.language is None:
-        return None if set(step.marks) - {"exit code"} == {"stop"} else "only `stop` may stand without a block"
+        alone = set(step.marks) - {"exit code", "host"} in ({"stop"}, {"copy"}, {"check"})
+        return None if alone else "only `stop`, `copy` and `check` may stand without a block"
     for mark, value in step.marks.items():
         if mark in {"file", "append", "edit"} and f"`{value}`" not in text_before:
             return f"the text does not name the file {value}"
@@ -163,10 +173,10 @@ class Reader:
     def __init__(self, cleanup):
         self.cleanup = cleanup
         self.notes = Path(cleanup.enter_context(TemporaryDirectory()))
-        self.exports = self.notes / "exports"
-        self.exports.touch()
+        self.folder = Path.cwd()
         self.terminals = {}
         self.running = []
+        self.host = ""
         self.prefix = []
         """Leads to the host of the current step."""
 
@@ -174,12 +184,14 @@ class Reader:
         found = steps(page)
         names = {host: [f"{host}.example.com"] for step in found for host in hosts_of(step)}
         hosts = self.cleanup.enter_context(Hosts(names)) if names else None
+        for host in names:
+            Path(host).mkdir()
         for step, following in zip(found, [*found[1:], None], strict=True):
             if "not run" in step.marks or _follows_command(step):
                 continue
             try:
                 for host in hosts_of(step) or [""]:
-                    Path(host).mkdir(exist_ok=True)
+                    self.host = host
                     with chdir(Path(host)):
                         self.prefix = hosts.prefix(host, Path.cwd()) if host else []
                         self.take(step, following if following and _follows_command(following) else None)
@@ -189,7 +201,9 @@ class Reader:
             self.stop(name)
 
     def take(self, step, shown):
-        match step.marks:
+        match {mark: value.replace("HOST", self.host) for mark, value in step.marks.items()}:
+            case {"copy": paths}:
+                shutil.copy(*(self.folder / path for path in paths.split()))
             case {"file": name}:
                 Path(name).write_text(step.text, encoding="utf-8")
             case {"append": name}:
@@ -238,8 +252,10 @@ class Reader:
             time.sleep(0.2)
 
     def type(self, command):
-        """Run a command in the reader's main terminal, which keeps exported variables."""
-        exports = shlex.quote(str(self.exports))
+        """Run a command in the reader's main terminal on this host, which keeps exported variables."""
+        file = self.notes / f"{self.host}.exports"
+        file.touch()
+        exports = shlex.quote(str(file))
         code = re.search(r"#.*exit code (\d+)", command)
         script = f". {exports}\n{command}\ncode=$?; export -p > {exports}; exit $code"
         return self.open(script).finish(int(code[1]) if code else 0)
@@ -274,6 +290,7 @@ def with_other_ports(page, cleanup):
 
 def main(path, *options):
     page = Path(path).read_text(encoding="utf-8")
+    os.environ["CHECKS"] = str(CHECKS)
     signal.signal(
         signal.SIGINT, signal.default_int_handler
     )  # if it were ignored, as in a background job, Ctrl-C would reach no program

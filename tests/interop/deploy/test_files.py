@@ -77,6 +77,7 @@ def test_systemd_unit(tmp_path):
     unit = configparser.ConfigParser()
     unit.read(DEPLOY / "tautolog.service", "utf-8")
     service = unit["Service"]
+    assert service["WorkingDirectory"] == "/etc/tautolog", "the guide's config has paths relative to its folder"
     command = shlex.split(service["ExecStart"].replace("/opt/tautolog/bin/", "").replace("/etc/tautolog/", ""))
     file = tmp_path / "server.properties"
     with Site(tmp_path, {"host": []}) as site:

@@ -37,7 +37,9 @@ def follow(page, folder, *, other_ports=False, variables=()):
     """Let the reader follow the page in an empty folder. Return what went wrong."""
     tools = [Path(sys.executable).parent, Path(redis_server.find() or sys.executable).parent]
     path = os.pathsep.join([*map(str, tools), os.environ["PATH"]])
-    for tool in re.findall(r"^(curl|openssl|psql|redis-server) ", page.read_text(encoding="utf-8"), re.MULTILINE):
+    for tool in re.findall(
+        r"(?:^|\| )(curl|kcat|openssl|psql|redis-server) ", page.read_text(encoding="utf-8"), re.MULTILINE
+    ):
         if not shutil.which(tool, path=path):
             pytest.skip(f"{tool} is not installed")
     ours = ("PYTEST_", "PYTHONUNBUFFERED", "TAUTOLOG_BOOTSTRAP", "TAUTOLOG_COMMAND_CONFIG")
