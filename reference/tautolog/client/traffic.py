@@ -35,7 +35,8 @@ DECODED: Final = (
     HEARTBEATS
     | FETCHES
     | COMMITS
-    | {api_keys.PRODUCE, api_keys.METADATA, api_keys.JOIN_GROUP, api_keys.INIT_PRODUCER_ID}
+    | {api_keys.JOIN_GROUP, api_keys.SYNC_GROUP, api_keys.HEARTBEAT}
+    | {api_keys.PRODUCE, api_keys.METADATA, api_keys.INIT_PRODUCER_ID}
 )
 OF_BACKLOG: Final = frozenset({api_keys.OFFSET_FETCH, api_keys.LIST_OFFSETS, api_keys.SHARE_ACKNOWLEDGE})
 """The APIs that are decoded for the backlog, because they say which partitions a group has, where the group begins, and

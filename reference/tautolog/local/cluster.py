@@ -299,10 +299,11 @@ class Cluster:
             )
         return int(result.base_offset)
 
-    async def _tell_all(self, key: int, version: int, body: Message) -> None:
-        """Send a request to each broker that runs, and ignore the answers."""
+    async def _tell_all(self, key: int, version: int, body: Message) -> list[Any]:
+        """Send a request to each broker that runs, and return the responses of those that respond."""
         asked = [self._ask((key, (version, version)), body, number) for number in self._answering()]
-        await asyncio.shield(asyncio.gather(*asked, return_exceptions=True))
+        responses = await asyncio.shield(asyncio.gather(*asked, return_exceptions=True))
+        return [response for response in responses if not isinstance(response, BaseException)]
 
     async def _ask_leader(self, topic: str, partition: int, api: tuple[int, tuple[int, int]], body: Message) -> Any:
         """Return the answer of the leader of a partition, or None if no broker that runs is known to lead it."""

@@ -11,13 +11,15 @@ from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import Consumer
 from tautolog.testing.application import history_file
-from tautolog.testing.application.check import NotRecovered
+from tautolog.testing.application.check import NotRecovered, Unfinished
 from tautolog.testing.application.history import FaultArmed, FaultBegan, FaultEnded, SeedEnded, Supervised
 from tautolog.testing.application.recovery import sentences
+from tautolog.testing.application.story import named
 from tautolog.testing.application.verdicts import verdict
 
 STORED = Path(__file__).parents[2] / "fixtures" / "application-histories"
 PAIR, RESET = "stop_during_outage@after_fetch", "reset@before_request:db#1"
+PAUSE = "pause@before_commit"
 START, PAIR_S = 90, 33
 FIRST, SECOND = "billing #1", "billing #2"
 
@@ -151,3 +153,53 @@ def test_history_of_release_0_10_keeps_its_verdict(name):
     history = history_file.read(STORED / f"0.10-{name}.jsonl.gz")
     assert any(isinstance(entry, Event) and entry.kind == "hung" for entry in history.entries)
     assert (history.settings.require, verdict(history)) == (["recovery"], None)
+
+
+@pytest.mark.parametrize("name", ["hang-after-pause", "hang-after-pause-compared"])
+def test_history_of_release_0_11_keeps_its_verdict(name):
+    """That release has not counted the refused commit as an error, so it has killed nobody."""
+    history = history_file.read(STORED / f"0.11-{name}.jsonl.gz")
+    assert isinstance(failure := verdict(history), Unfinished)
+    assert "Kafka refuses a commit of shop #1: UNKNOWN_MEMBER_ID" in str(failure)
+
+
+def refuse(script):
+    return supervise(script.event("refused", "UNKNOWN_MEMBER_ID", "orders", 0, -1, 3), refusals=1)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("fault", [PAUSE, "cut_off@after_fetch"])
+def test_refused_commit_after_a_lost_session_is_an_error(begin, fault, is_late):
+    script = begin(fault).fault(PAUSE.replace("before", "after"))
+    if is_late:
+        refuse(script.fault(fault).wait(10))
+    else:
+        script.fault(fault, lambda: refuse(script))
+    assert run(script.send(6), 200) == (TIMEOUT, FIRST)
+    assert isinstance(failure := work(script).failure(), NotRecovered)
+    assert f"hung after {named(Fault.parse(fault))} and a refused commit" in str(failure)
+
+
+def test_refused_commit_counts_if_a_fault_has_only_caused_its_rebalance():
+    fault = Fault("pause", "in_rebalance")
+    script = ById().add(FaultArmed, fault).add(FaultBegan).add(FaultEnded, fault, has_struck=False)
+    assert run(refuse(script).send(6), 200) == (TIMEOUT, FIRST)
+
+
+def test_silence_after_a_pause_without_a_refused_commit_stays_unknown(begin):
+    script = supervise(begin(PAUSE).fault(PAUSE), errors=0, is_silent=False).send(6).wait(2 * TIMEOUT + 5)
+    assert (script.check.hangs.given_up(script.now), script.check.hangs.to_kill(script.now)) == ({}, [])
+    assert isinstance(script.failure(), Unfinished)
+
+
+@pytest.mark.parametrize(
+    ("step", "words"),
+    [(refuse, "repeats a commit"), (lambda script: script.repeat(2), "is blocked at offset 2")],
+    ids=["commit", "fetch"],
+)
+def test_no_kill_hides_a_loop_after_a_refused_commit(step, words):
+    script = refuse(ById(require=["recovery"], allow=["duplicates"]).fault(PAUSE).send(6))
+    for _ in range(TIMEOUT + 10):
+        step(script).wait(1)
+        assert (script.check.hangs.given_up(script.now), script.check.hangs.to_kill(script.now)) == ({}, [])
+    assert words in str(script.failure())

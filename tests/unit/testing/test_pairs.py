@@ -18,7 +18,7 @@ from tautolog.testing.application.check import Different, Lost
 from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.history import FaultArmed, FaultBegan, FaultEnded, PartBegan
 from tautolog.testing.application.ids.sequence import FaultSequence, Strike
-from tautolog.testing.application.schedule import outages, pairs, possible
+from tautolog.testing.application.schedule import last_outage, outages, pairs, possible
 
 OF_KAFKA = Fault(PAIR, "before_produce")
 OF_SINK = Fault(PAIR, "after_fetch")
@@ -183,3 +183,32 @@ def test_service_may_back_off_for_as_long_as_the_pair_has_lasted():
     script = stopped(ById().add(PartBegan, "kafka"), OF_KAFKA, commits=False, lasts_s=40).wait(40 + TIMEOUT - 2)
     assert script.check.failure() is None
     assert script.process(2).failure() is None
+
+
+@pytest.mark.parametrize(
+    ("fault", "exits", "excluded", "expected"),
+    [
+        (OF_SINK, True, [], ["outage@after_fetch for 30 s"]),
+        (OF_KAFKA._replace(command="billing", is_late=True), True, [], ["outage@before_produce of billing for 30 s"]),
+        (OF_SINK, False, [], []),
+        (OF_SINK, True, ["outage"], []),
+        (OF_LEDGER, True, [], []),  # a dependency has an outage of its own
+    ],
+    ids=str,
+)
+def test_exit_of_the_new_process_calls_for_an_outage_without_a_restart(fault, exits, excluded, expected):
+    script = Compared(str(fault)).add(FaultArmed, fault).add(FaultBegan).restart()
+    script.event("outage", f"has started, and cannot reach {fault.party}")
+    if exits:
+        script.restart()
+    script.add(FaultEnded, fault).restart().start()
+    chosen = last_outage(script.check.progress.pairs_with_exit, 30, excluded)
+    assert chosen == list(map(Fault.parse, expected))
+
+
+def test_only_the_first_seed_ends_with_that_outage():
+    kinds, moments, outage = [PAIR], ["after_fetch"], Fault("outage", "after_fetch", lasts_s=30)
+    state = ProgramState(commands={"billing": CommandState(seen=["after_fetch"], may_commit=True)})
+    sequence = FaultSequence(lambda: state, Coverage(), 7, pairs(kinds, moments, []), lambda: [outage])
+    assert list(sequence.of_seed(0, kinds, moments))[-2:] == ["kafka", Strike(outage)]
+    assert not list(sequence.of_seed(1, kinds, moments))

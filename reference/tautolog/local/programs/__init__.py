@@ -4,7 +4,8 @@ So a program ends with its test, even if the process of the test is killed, and 
 
 * `process_tree` is a command with all processes that it has started. `sockets` finds their connections, and `elsewhere` finds where
   they write, apart from the proxies.
-* `run` is one start of a program, and its faults. `sessions` takes an absent run out of its groups.
+* `run` is one start of a program, and its faults. `sessions` takes an absent run out of its groups, and `members` finds
+  the members that a living run has abandoned.
 * `program` starts each command again and again. Its `injector` causes `faults` at their `moments`, and its `freezer` stops a run at the
   first byte of a commit. A `pair` stops a run while Kafka or a dependency is away.
 * `activity` and `pace` learn from the traffic of a command, and `state` is what the process of the test gets to know.

@@ -85,7 +85,7 @@ class Fault(NamedTuple):
             raise ValueError(f"{text!r} is not a fault: write it like kill@after_commit or reset@before_request:db#2")
         kind, moment, dependency, number, share, topic, command, alone, length, letters, clean, late = found.groups("")
         _chosen(kind, KINDS, text)
-        _chosen(moment, moments_of(kind), text)
+        _chosen(moment, moments_of(PAIR if kind == "outage" else kind), text)  # that of Kafka has the moment of a pair
         if bool(dependency) != (moment in DEPENDENCY_MOMENTS):
             raise ValueError(f"{text}: {', '.join(DEPENDENCY_MOMENTS)} need a dependency, and no other moment has one")
         if topic and moment != "before_produce":
@@ -116,6 +116,11 @@ class Fault(NamedTuple):
         return self.dependency or "Kafka"
 
     @property
+    def is_outage_of_kafka(self) -> bool:
+        """Whether Kafka is away for a whole outage, without a restart of the program."""
+        return self.kind == "outage" and not self.dependency
+
+    @property
     def is_lasting_error(self) -> bool:
         """Whether a dependency responds with errors for a while."""
         return self.kind == "fail_request" and bool(self.lasts_s)
@@ -137,14 +142,14 @@ class Fault(NamedTuple):
     def after_start_s(self, outage_s: float) -> float:
         """Return for how long the party of a pair is away for a new process that keeps running.
 
-        Kafka has no `outage` of its own, so one pair has it before the stop, and the other one after the start.
+        Kafka has no planned `outage`, so one pair has it before the stop, and the other one after the start.
         """
         return AWAY_AFTER_START_S if self.dependency or self.is_late else max(AWAY_AFTER_START_S, outage_s)
 
     @property
     def is_follow_up(self) -> bool:
         """Whether a test adds it only if the program's traffic calls for it, so that no deadline can plan for it."""
-        return self.is_lasting_error or self.is_pair or bool(self.dead_letters)
+        return self.is_lasting_error or self.is_pair or self.is_outage_of_kafka or bool(self.dead_letters)
 
     @property
     def when(self) -> str:

@@ -104,6 +104,8 @@ class FaultInjector:
         self._dead_letters = ""
         """The topic in which the present error waits for a dead letter."""
         self._has_rejected = asyncio.Event()
+        self._unrefused: set[Run] = set()
+        """The runs that have had no commit refused since the last fault, if that was a fault of the processes."""
         self.brokers_are_away = self.hurries = False
         self._freezer = Freezer()
         self._thawing: asyncio.Task[None] | None = None
@@ -218,6 +220,8 @@ class FaultInjector:
         moment = moments.of_answer(exchange)
         activity = self.activities[run.command]
         activity.note_response(run, exchange, moment)
+        if run in self._unrefused and moments.is_refused_commit(exchange):
+            self._note_refusal(run)
         await self.hold_response(exchange)
         reads_input = any(topic == self._topic for topic, _ in activity.readers)
         if moment == "after_fetch" and reads_input and self._topic not in _topics(exchange):
@@ -324,9 +328,13 @@ class FaultInjector:
 
     async def _cause_rebalance(self, fault: Fault) -> None:
         run = self._chosen_run(fault)
-        self._program.strike(run, fault.kind)
+        self._strike_process(run, fault.kind)
         await self._outlast(run)
         self._striking -= 1
+
+    def _strike_process(self, run: Run, kind: str, when: str = "") -> None:
+        self._unrefused = set(self._program.runs.values())  # the rebalance concerns the other instances too
+        self._program.strike(run, kind, when)
 
     def _take(self, run: Run, begins: Callable[[Fault], bool]) -> Fault | None:
         """Return the first waiting fault, if this message is the one that it waits for."""
@@ -353,6 +361,7 @@ class FaultInjector:
         self._end_freezing()
         if fault.kind in ERRORS:
             self._note_error()
+            self._unrefused = set()
             run.has_left = False  # a consumer that it has closed earlier says nothing about this error
         if exchange is not None and exchange.key == api_keys.PRODUCE:
             self._refused = run, _topics(exchange), REFUSALS[fault.kind][1]
@@ -372,15 +381,15 @@ class FaultInjector:
             elif fault.kind in ERRORS:
                 self._program.tell(run, fault, fault.words)
             else:
-                self._program.strike(run, fault.kind, fault.when)
+                self._strike_process(run, fault.kind, fault.when)
             if fault.kind == "reset" and connection is not None:
                 connection.reset()
-            elif fault.kind == "outage":
+            elif fault.kind == "outage" and fault.dependency:
                 self._down = fault.dependency
                 self._program.disconnect(fault.dependency)
             elif fault.is_lasting_error:
                 self._failing = fault.dependency
-            elif fault.kind == "restart_broker":
+            elif fault.kind in {"restart_broker", "outage"}:
                 self.brokers_are_away = True
                 for one in self._program.runs.values():
                     one.break_connections()
@@ -479,8 +488,9 @@ class FaultInjector:
     async def _outlast_outage(self, run: Run, fault: Fault) -> None:
         await self._until_dead_letter(fault.lasts_s)
         self._down = self._failing = None
+        self.brokers_are_away = False
         words = "gets no more errors from {}" if fault.is_lasting_error else "can reach {} again"
-        self._successor(run).note("fault", words.format(fault.dependency))
+        self._successor(run).note("fault", words.format(fault.party))
 
     async def _until_dead_letter(self, limit_s: float) -> None:
         """An error that rejects no dead letters waits for the whole time."""
@@ -501,6 +511,13 @@ class FaultInjector:
         self._program.forget_failures()
         for run in runs:
             run.commits_at_errors.append(run.commits)
+
+    def _note_refusal(self, run: Run) -> None:
+        """A fault of the processes has led to an error, after which this run must get back to its work too."""
+        self._unrefused.remove(run)
+        run.has_left = False
+        run.refusals += 1
+        run.commits_at_errors.append(run.commits)
 
     def kill_hung(self, name: str, sign: str) -> None:
         """Kill the run of this name, as a health check would. `sign` says what shows its hang."""

@@ -48,3 +48,10 @@ def is_stored_commit(exchange: Exchange) -> bool:
     if exchange.key == api_keys.OFFSET_COMMIT:
         return any(not part.error_code for topic in exchange.answer.topics for part in topic.partitions)
     return not exchange.answer.error_code
+
+
+def is_refused_commit(exchange: Exchange) -> bool:
+    """Whether a response refuses an offset, also one of a transaction."""
+    if exchange.key not in {api_keys.OFFSET_COMMIT, api_keys.TXN_OFFSET_COMMIT}:
+        return False
+    return any(part.error_code for topic in exchange.answer.topics for part in topic.partitions)

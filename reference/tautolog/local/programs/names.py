@@ -20,7 +20,7 @@ ERRORS: Final = {
     "restart_broker": "sees the brokers restart",
     "reset": "has its connection reset",
     "fail_request": "gets an error response from {dependency}",
-    "outage": "cannot reach {dependency} for {lasts_s:g} s",
+    "outage": "cannot reach {party} for {lasts_s:g} s",
     PAIR: "gets SIGTERM while {party} is away",
 }
 """Each fault that the program sees as an error, and its words in a story."""

@@ -113,6 +113,7 @@ class Program:
                     is_silent=activity.may_commit and run.commits_at_errors[-1:] == [run.commits],
                     has_left=run.has_left,
                     commit_s=math.ceil(activity.hold_s),
+                    refusals=run.refusals,
                 )
 
     def _state_of(self, command: str) -> CommandState:

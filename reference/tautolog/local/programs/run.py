@@ -46,6 +46,8 @@ class Run:
         """The number of the run's commits that Kafka has stored."""
         self.commits_at_errors: list[int] = []
         """That number at the end of each error that the run has met."""
+        self.refusals = 0
+        """How many of these errors are refused commits after a fault of the processes."""
         self.has_fetched = False
         self._traffic = traffic
         self._kill_at = 0.0

@@ -6,10 +6,11 @@ long. So the supervisor leaves the groups in the name of the run, and aborts its
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import time
 from typing import Final
 
 from tautolog.client.traffic import HEARTBEATS, Exchange
+from tautolog.local.programs.members import Members, Tell
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -18,14 +19,12 @@ from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIden
 LEAVING: Final = -1
 """The member epoch in the last heartbeat of a member."""
 
-Tell = Callable[[int, int, Message], Awaitable[None]]
-"""Sends a request with this API key and version to all brokers. Those that are not the coordinator refuse it."""
-
 
 class Sessions:
     """The memberships and the transactions of one run. All runs share `owners`, which has the last user of each transactional id."""
 
     def __init__(self, tell: Tell, owners: dict[str, Sessions]) -> None:
+        self.members = Members()
         self._tell = tell
         self._owners = owners
         self._leaves: dict[tuple[str, str], tuple[int, int, Message]] = {}
@@ -34,6 +33,7 @@ class Sessions:
     def note(self, exchange: Exchange) -> None:
         """Look at a request, and later at its answer."""
         key, request, answer = exchange.key, exchange.request, exchange.answer
+        self.members.note(exchange, time.monotonic())
         if key == api_keys.INIT_PRODUCER_ID and (name := request.transactional_id):
             self._owners[name] = self
             self._aborts[name] = InitProducerIdRequest(name, request.transaction_timeout_ms)
@@ -47,14 +47,17 @@ class Sessions:
     async def leave_unknown(self, exchange: Exchange) -> None:
         """Remove the member of an answer that the run will never read, if it cannot know the member's id."""
         if exchange.key == api_keys.JOIN_GROUP and not exchange.request.member_id:
-            leave = self._leaves.pop((exchange.request.group_id, exchange.answer.member_id), None)
-            if leave is not None:
-                await self._tell(*leave)
+            await self._leave(exchange.request.group_id, exchange.answer.member_id)
 
     async def leave_groups(self) -> None:
         """Leave each group that the run has joined since the last call."""
         while self._leaves:
-            await self._tell(*self._leaves.popitem()[1])
+            await self._leave(*next(reversed(self._leaves)))
+
+    async def _leave(self, group: str, member_id: str) -> None:
+        self.members.forget(group, member_id)
+        if leave := self._leaves.pop((group, member_id), None):
+            await self._tell(*leave)
 
     async def abort_transactions(self) -> None:
         """Abort what is open, unless another run has taken over the transactional id."""

@@ -40,6 +40,16 @@ class Consumer:
     """Whether it has left its group, and has not joined again."""
     commit_s: int = 0
     """After so long without a commit, it is clear that no timer will send one."""
+    refusals: int = 0
+    """How many of its `errors` are commits that Kafka has refused after a fault of the processes."""
+
+
+@attrs.frozen
+class AbandonedMember:
+    """A member for which its `group` waits in a rebalance, and which has sent nothing since the time `heard_at`."""
+
+    group: str
+    heard_at: float
 
 
 @attrs.frozen(kw_only=True)
@@ -101,6 +111,7 @@ class ProgramState:
     """Whether the program seems to have `auto.offset.reset=latest`."""
     skips: list[Skip] = attrs.field(factory=list)
     consumers: list[Consumer] = attrs.field(factory=list)
+    abandoned: list[AbandonedMember] = attrs.field(factory=list)
 
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> ProgramState:
@@ -111,7 +122,9 @@ class ProgramState:
         }
         reads, skips = list(map(tuple, fields["reads"])), [Skip(**skip) for skip in fields["skips"]]
         consumers = [Consumer(**consumer) for consumer in fields["consumers"]]
-        return cls(**fields | {"commands": commands, "reads": reads, "skips": skips, "consumers": consumers})
+        abandoned = [AbandonedMember(**member) for member in fields["abandoned"]]
+        parts = {"commands": commands, "reads": reads, "skips": skips, "consumers": consumers, "abandoned": abandoned}
+        return cls(**fields | parts)
 
     @property
     def seen(self) -> set[str]:

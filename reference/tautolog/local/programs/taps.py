@@ -21,11 +21,12 @@ from tautolog.client.traffic import COMMITS, HEARTBEATS, Conversation, Exchange,
 from tautolog.history.consumption import actor_prefix
 from tautolog.local.broker_process import BrokerError
 from tautolog.local.ports import reserve
+from tautolog.local.programs import members
 from tautolog.local.programs.addresses import redirect
 from tautolog.local.programs.dependencies import Dependency
 from tautolog.local.programs.faults import Fault, Route
 from tautolog.local.programs.refusals import Refusals
-from tautolog.local.programs.sessions import Sessions, Tell
+from tautolog.local.programs.sessions import Sessions
 from tautolog.local.programs.state import TRACE
 from tautolog.local.proxy import CHUNK, Tap
 from tautolog.protocol.messages import api_keys
@@ -93,6 +94,7 @@ class RunTap(Tap):
     async def closed(self, answers: asyncio.StreamReader) -> None:
         """Read the last answers that matter."""
         self._run.connections.discard(self._client)
+        self._run.sessions.members.drop_requests(self._conversation.waiting)
         with suppress(TimeoutError):
             async with asyncio.timeout(LAST_ANSWER_S):
                 while any(one.key in AWAITED for one in self._conversation.waiting) and (
@@ -122,7 +124,7 @@ class RunTap(Tap):
 class Programs:
     """The commands of the supervisor for programs. A program is known by the path of its output."""
 
-    def __init__(self, tell: Tell) -> None:
+    def __init__(self, tell: members.Tell) -> None:
         self.traffic = Traffic(time.monotonic)
         self._tell = tell
         self._programs: dict[str, Program] = {}
@@ -273,7 +275,10 @@ class Programs:
 
     async def state(self, log: str) -> dict[str, Any]:
         """Return the fields of a `ProgramState`."""
-        return attrs.asdict(self._get(log).state())
+        program = self._get(log)
+        living = [run.sessions.members for run in program.runs.values() if not run.has_ended]
+        abandoned = await members.abandoned(living, self._tell, time.monotonic())
+        return attrs.asdict(attrs.evolve(program.state(), abandoned=abandoned))
 
     async def forget_failures(self) -> None:
         """A check begins. Before it, the test may have ended the programs with a fault of the brokers."""

@@ -138,7 +138,7 @@ class Arguments:
         named, kinds = (choose(self.faults, self.moments, excluded)[0] for excluded in ((), self.exclude_faults))
         possible = [kind for kind in KINDS if dependencies or kind not in DEPENDENCY_ERRORS]
         possible.remove(PAIR)  # it has a line for each party
-        seen = {fault.kind for fault in struck}
+        seen = {fault.kind for fault in struck if not fault.is_outage_of_kafka}
         rejected = rejected or {}
         if any(rejected.values()):
             seen.add("reject_produce")
@@ -167,8 +167,10 @@ class Arguments:
             "or a database: send them to a topic, and name it with --dead-letters": has_other_letters,
             **dict.fromkeys(self._pairs_left_out(struck, dependencies), True),
             f"outages of more than {self.outage_length_s:g} s: --outage SECONDS": "outage" in seen or has_kafka_pair,
-            "a long outage of Kafka without a restart, in which a running consumer may give up: the test stops the "
-            "process, and ends the outage early if the next one exits": has_kafka_pair,
+            "a long outage of Kafka without a restart, in which a running consumer may give up: the test adds one "
+            "only if a new process exits during stop-during-outage, and outage is not excluded": (
+                has_kafka_pair and not any(fault.is_outage_of_kafka for fault in struck)
+            ),
             "the other moments: leave out --moments": self.moments is not None,
             f"{NAMES.listed(never)}: no moment has come at which they can strike": never,
             f"{' and '.join(self.allow)}: leave out --allow": self.allow,

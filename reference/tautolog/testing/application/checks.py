@@ -10,8 +10,9 @@ from urllib.parse import urlsplit
 
 from tautolog.client.errors import InvalidInput
 from tautolog.history.consumption import actor_prefix
-from tautolog.local.programs.faults import Route
+from tautolog.local.programs.faults import Fault, Route
 from tautolog.local.programs.state import ProgramState
+from tautolog.testing.application import schedule
 from tautolog.testing.application.arguments import Arguments
 from tautolog.testing.application.check import Interrupted, NotProcessed
 from tautolog.testing.application.comparison import Several, ids_of
@@ -215,6 +216,10 @@ def _start(programs: Sequence[Restartable]) -> None:
         program.start_again()
 
 
+def _last_outage(driver: Driver, arguments: Arguments) -> list[Fault]:
+    return schedule.last_outage(driver.progress.pairs_with_exit, arguments.outage_length_s, arguments.exclude_faults)
+
+
 def by_ids(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:
     """Return the driver, and the function that returns the check by ids when the program reads its topic."""
     __tracebackhide__ = True
@@ -234,7 +239,8 @@ def by_ids(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:
         keeps_running = arguments.reset is None and setting.program.is_open
         driver.begin({topic: setting.partitions(topic)}, None if keeps_running else setting.restart)
         feeder = Feeder(driver, watcher, load, setting.other_places)
-        survival = Survival(driver, watcher, feeder, setting.announce, setting.forecast.outages)
+        last_outage = partial(_last_outage, driver, arguments)
+        survival = Survival(driver, watcher, feeder, setting.announce, setting.forecast.outages, last_outage)
         survival.begin(kafka.records(topic))
         return survival
 
@@ -297,8 +303,9 @@ def _experiment(setup: Setup, setting: Setting, announce: Callable[[ProgramState
 
     runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run())
     check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow, arguments.require)
+    last_outage = partial(_last_outage, setup.driver, arguments)
     experiment = Experiment(
-        check, arguments.records, setup.driver.deadline, setting.forecast.outages, setup.driver.repeats
+        check, arguments.records, setup.driver.deadline, setting.forecast.outages, setup.driver.repeats, last_outage
     )
     try:
         experiment.begin(setup.places)

@@ -10,6 +10,8 @@ from contextlib import AbstractContextManager, nullcontext
 from itertools import count
 from typing import Any, Final
 
+import attrs
+
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import GRACE_S, NAMES
 from tautolog.local.programs.state import ProgramState
@@ -25,10 +27,11 @@ from tautolog.testing.application.history import (
     Skipped,
     Supervised,
 )
-from tautolog.testing.application.real import POLL_S, QUICK_POLL_S, Check, Deadline, Monitor
+from tautolog.testing.application.real import DIGITS, POLL_S, QUICK_POLL_S, Check, Deadline, Monitor
 from tautolog.testing.application.repeats import Repeats
 from tautolog.testing.application.shell import CommandFailed
 from tautolog.testing.application.starts import Starts
+from tautolog.testing.application.stopwatch import SILENT_S
 from tautolog.testing.application.story import named
 
 FIRST_RETRY_S: Final = 2.0
@@ -53,7 +56,8 @@ def _goal_during(fault: Fault, state: ProgramState) -> str:
     return f"the end of {named(fault)}"
 
 
-def _supervised(now: float, state: ProgramState, used: set[str]) -> Supervised:
+def _supervised(now: float, state: ProgramState, used: set[str], origin: float) -> Supervised:
+    """`origin` is the begin of the test on the clock of the supervisor."""
     return Supervised(
         now,
         exits=state.exits,
@@ -63,6 +67,9 @@ def _supervised(now: float, state: ProgramState, used: set[str]) -> Supervised:
         uncommitted=sorted({place for command in state.commands.values() for place in command.uncommitted}),
         unused=sorted(state.requests.keys() - used),
         consumers=state.consumers,
+        abandoned=[
+            attrs.evolve(member, heard_at=round(member.heard_at - origin, DIGITS)) for member in state.abandoned
+        ],
     )
 
 
@@ -96,7 +103,8 @@ class Driver(Monitor):
         self.state = ProgramState()
         self.topics_after_error: set[str] = set()
         """The topics that the service has written only after an error, since a check last emptied this set."""
-        self.began = self._armed_at = self.now()
+        self.began = self._armed_at = self._refreshed_at = self.now()
+        self._explained_groups: set[str] = set()
         self._reads = 0
         self._has_begun = False
         self._starts = Starts()
@@ -228,11 +236,26 @@ class Driver(Monitor):
         self.repeats.note(state, self.progress.last_fault)
         for skip in state.skips[len(self.progress.skips) :]:
             self.record(Skipped(self.now(), skip))
-        if (supervised := _supervised(self.now(), state, self._used)) != self.progress.supervised:
+        if (supervised := _supervised(self.now(), state, self._used, self._origin)) != self.progress.supervised:
             self.record(supervised)
+        self._allow_for_rebalance()
         if reason := giving_up.reason(self.progress, self.now()):
             raise Interrupted(reason)
         return state
+
+    def _allow_for_rebalance(self) -> None:
+        """The wait for an abandoned member does not count against the deadline. Explain it, once for each group."""
+        now = self.now()
+        if self.progress.abandoned:
+            self.deadline.extend(now - self._refreshed_at)
+        self._refreshed_at = now
+        for member in self.progress.abandoned:
+            if now > member.heard_at + SILENT_S and member.group not in self._explained_groups:
+                self._explained_groups.add(member.group)
+                self.deadline.say(
+                    f"the group {member.group} waits for a member that the service has abandoned, so no timeout runs. "
+                    "A shorter session timeout ends that wait sooner."
+                )
 
     def look(self) -> None:
         """Record how far the service is, and its new events. Kill each process that has given up after an error."""

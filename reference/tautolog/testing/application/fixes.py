@@ -57,7 +57,7 @@ def for_loss(fault: Fault) -> str:
             "past the work that it has not acknowledged. Store accepted work on disk until it has."
         )
     if words := _OF_FAULTS.get("outage" if fault.lasts_s else fault.kind):
-        return _FIX + words.format(dependency=fault.dependency)
+        return _FIX + words.format(dependency=fault.party)
     if fault.kind != "kill":
         return ""
     words = _OF_MOMENTS.get(fault.moment)

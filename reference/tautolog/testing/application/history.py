@@ -17,7 +17,7 @@ import attrs
 from tautolog.client.backlog import Place, Standing
 from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
-from tautolog.local.programs.state import Consumer, Skip
+from tautolog.local.programs.state import AbandonedMember, Consumer, Skip
 from tautolog.testing.application.equality.lines import Line, View
 
 SETTLE_S: Final = 2.0
@@ -263,6 +263,8 @@ class Supervised:
     """The dependencies whose proxies have never got a request."""
     consumers: Sequence[Consumer] = ()
     """A history of 0.10 has none, so the rules that need them do not change its verdict."""
+    abandoned: Sequence[AbandonedMember] = ()
+    """The members for which a group waits in vain. A history of 0.11 has none, and no `refusals` of a consumer."""
 
 
 @attrs.frozen

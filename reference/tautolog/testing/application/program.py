@@ -280,8 +280,8 @@ class Program:
             exclude_faults: the faults to leave out, such as `outage` or `stop-during-outage`.
             outage: how long Kafka and each dependency are down in an outage, in seconds. By default 30. The error
                 responses of a dependency last as long, but at most 10 s.
-            require: `recovery` fails the test if the program hangs after a fault, or gives up healthy inputs. Otherwise that is only
-                named, in `not_recovered`.
+            require: `recovery` fails the test if the program hangs after an error or a refused commit, or gives up
+                healthy inputs. Otherwise that is only named, in `not_recovered`.
 
         """
         __tracebackhide__ = True

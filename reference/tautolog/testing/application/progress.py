@@ -10,6 +10,10 @@
 * No timeout runs during a fault. After an outage or lasting errors, it begins only when `Fault.backoff_s` has passed.
   After a pair, the service may back off for as long as that pair has lasted.
 * A consumer that is still starting at the end of an error first gets the start timeout, from that end.
+* No timeout runs while a group waits for a member that the service has abandoned, because only the broker can end that
+  wait. But the service must have abandoned it within the timeout plus the start timeout after its last progress.
+  Otherwise a service that abandons one member after the other would hold the check for ever.
+* A commit that Kafka refuses after a fault of the processes is an *error*, as the faults in `ERRORS` are.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ from tautolog.client.backlog import Place, Standing
 from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
-from tautolog.local.programs.state import Skip
+from tautolog.local.programs.state import AbandonedMember, Skip
 from tautolog.testing.application.changelogs import Changelogs
 from tautolog.testing.application.history import (
     Awaited,
@@ -77,6 +81,16 @@ class Progress:
         self.advanced_at = -math.inf
         """The time of the last progress. Unlike the timeout, it does not begin again when a process starts."""
         self.struck: list[Struck] = []
+        self.errors: list[Struck] = []
+        """The faults that the service has seen as errors. A later refused commit moves the end of its fault."""
+        self.is_after_error = False
+        """Whether the last fault is among them."""
+        self.pairs_with_exit: list[Fault] = earlier.pairs_with_exit if earlier else []
+        """The pairs with Kafka during which the new process has exited."""
+        self.abandoned: list[AbandonedMember] = []
+        """The members whose groups wait for them, if that wait excuses the service."""
+        self.rebalances_until = -math.inf
+        """The end of the last such wait. Infinite while it lasts."""
         self.last_fault: Fault | None = None
         """The last fault that has struck, unless the next one is armed."""
         self.armed_at: float | None = None
@@ -86,6 +100,9 @@ class Progress:
         self.unread_since = math.inf
         """Since when the service has a partition that no living process reads. Infinite if it has none."""
         self._read_since = -math.inf
+        self._refused_at = -math.inf
+        self._last_period: Struck | None = None
+        """The last fault that has struck, or has only caused the rebalance that it waits for."""
         self._changelogs: Changelogs = earlier._changelogs if earlier else Changelogs(settings)  # noqa: SLF001  # same class
         self._ids: set[str] = set()
         self._first_ends: dict[Place, int] = {}
@@ -136,10 +153,30 @@ class Progress:
             self.moved(event.seconds)
 
     def _note_supervised(self, supervised: Supervised) -> None:
+        self._note_refusals(supervised)
+        self._note_rebalance(supervised)
         self.supervised, before = supervised, self.fetching_since
         self.fetching_since = {consumer.name: math.inf for consumer in supervised.consumers}
         for name in (consumer.name for consumer in supervised.consumers if consumer.has_fetched):
             self.fetching_since[name] = min(supervised.seconds, before.get(name, math.inf))
+
+    def _note_refusals(self, supervised: Supervised) -> None:
+        known = {consumer.name: consumer.refusals for consumer in self.supervised.consumers}
+        if any(consumer.refusals > known.get(consumer.name, 0) for consumer in supervised.consumers):
+            now = self._refused_at = supervised.seconds
+            if self._last_period and not self._is_held_up:  # otherwise it counts at the end of its fault
+                self._note_error(self._last_period._replace(ended_at=now, excuses_until=max(now, self.backs_off_until)))
+
+    def _note_error(self, error: Struck) -> None:
+        self.errors.append(error)
+        self.is_after_error = True
+
+    def _note_rebalance(self, supervised: Supervised) -> None:
+        now, settings = supervised.seconds, self.settings
+        excused_until = max(self.advanced_at, self.undisturbed_since(now))
+        latest = excused_until + settings.timeout_s + settings.start_timeout_s
+        self.abandoned = [member for member in supervised.abandoned if member.heard_at <= latest]
+        self.rebalances_until = math.inf if self.abandoned else min(now, self.rebalances_until)
 
     def _note_input(self, record: Sent) -> None:
         place = record.topic, record.partition
@@ -150,16 +187,28 @@ class Progress:
         self._note_rest(record.seconds)
 
     def _note_end(self, entry: FaultEnded) -> None:
+        now, fault = entry.seconds, entry.fault
+        armed_at = now if self.armed_at is None else self.armed_at
+        backoff_s = now - armed_at if fault.is_pair else fault.backoff_s(self.settings.outage_s)
+        period = Struck(fault, armed_at, now, now + backoff_s)
         if self._is_held_up or entry.has_struck:
-            self.moved(entry.seconds)
+            self.moved(now)
+            self._last_period, self.is_after_error = period, False
+            if (entry.has_struck and fault.kind in ERRORS) or self._refused_at >= armed_at:
+                self._note_error(period)
         if entry.has_struck:
-            armed_at = entry.seconds if self.armed_at is None else self.armed_at
-            fault = entry.fault
-            backoff_s = entry.seconds - armed_at if fault.is_pair else fault.backoff_s(self.settings.outage_s)
-            self.struck.append(Struck(fault, armed_at, entry.seconds, entry.seconds + backoff_s))
+            self.struck.append(period)
+            if fault.is_pair and not fault.dependency and self._has_successor_exited(armed_at):
+                self.pairs_with_exit.append(fault)
         self.last_fault = self.struck[-1].fault if self.struck else None
         self._is_held_up = False
         self._changelogs.wait_again()
+
+    def _has_successor_exited(self, armed_at: float) -> bool:
+        """A pair notes an `outage` for the new process when that process first tries to reach the party."""
+        events = [event for event in self.events if event.seconds >= armed_at]
+        successors = {event.actor for event in events if event.kind == "outage"}
+        return any(event.kind == "ended" and event.actor in successors for event in events)
 
     def _note_position(self, position: Position) -> None:
         now, backlog = position.seconds, self._changelogs.work(position, self.events, is_calm=self.is_calm)
@@ -215,9 +264,10 @@ class Progress:
         return max(self.backs_off_until, last.ended_at + open_s)
 
     def must_work_from(self, error: Struck, consumer: str) -> float:
-        """Return the time from which neither a backoff nor a start excuses a living consumer after an error."""
+        """Return the time from which no backoff, start or rebalance excuses a living consumer after an error."""
         started_at = max(self.fetching_since[consumer], self._read_since)
-        return max(error.excuses_until, min(started_at, error.ended_at + self.settings.start_timeout_s))
+        started_at = min(started_at, error.ended_at + self.settings.start_timeout_s)
+        return max(error.excuses_until, started_at, self.rebalances_until)
 
     def undisturbed_since(self, now: float) -> float:
         """Return the time from which no fault is an excuse. Repetitions count only from then on."""
@@ -248,11 +298,12 @@ class Progress:
         )
 
     def _quiet_since(self, now: float) -> float:
-        if self._is_held_up:
+        if self._is_held_up or self.abandoned:
             return now
+        moved_at = max(self._moved_at, self.rebalances_until)
         if self._starts_since is None or not self.settings.start_timeout_s:
-            return self._moved_at
-        return max(self._moved_at, min(now, self._starts_since + self.settings.start_timeout_s))
+            return moved_at
+        return max(moved_at, min(now, self._starts_since + self.settings.start_timeout_s))
 
     def quiet_s(self, now: float) -> float:
         """Return the time since the last progress."""
@@ -276,9 +327,8 @@ class Progress:
 
     def is_stuck(self, now: float) -> bool:
         """Whether waiting is of no more use. A service that has just begun to rest gets the time until `is_overdue`."""
-        errors = [struck for struck in self.struck if struck.fault.kind in ERRORS]
-        excuses = [error.excuses_until for error in errors]
-        excuses += [self.must_work_from(error, name) for error in errors[-1:] for name in self.fetching_since]
+        excuses = [error.excuses_until for error in self.errors]
+        excuses += [self.must_work_from(error, name) for error in self.errors[-1:] for name in self.fetching_since]
         if now < max(excuses, default=-math.inf) + self.settings.timeout_s + self.settings.settle_s:
             return False  # the kill of a process that hangs must come first
         will_know = self._rests_since is not None and not self.is_overdue(now)

@@ -73,22 +73,32 @@ def dead_letters_after(progress: Progress, number: int) -> Setback:
     return Setback(text, fixes.DEAD_LETTERS, last, progress.events)
 
 
-def refused_commits(progress: Progress, now: float) -> NotRecovered | None:
-    """Return the violation of a stuck service that still repeats a commit which Kafka refuses, although no fault is active."""
-    if not (RECOVERY in progress.settings.require and progress.struck):
-        return None
-    committed_at = max((event.seconds for event in progress.events if event.kind == "committed"), default=-math.inf)
-    since = max(committed_at, progress.undisturbed_since(now))
+def _last_commit_at(progress: Progress) -> float:
+    return max((event.seconds for event in progress.events if event.kind == "committed"), default=-math.inf)
+
+
+def _repeated_refusals(progress: Progress, now: float) -> list[Event]:
+    """Return the refusals of a commit that the service still repeats, although no fault is active."""
+    since = max(_last_commit_at(progress), progress.undisturbed_since(now))
     refusals = [event for event in progress.events if event.kind == "refused" and event.seconds >= since]
     if not refusals or refusals[-1].seconds < now - progress.settings.timeout_s / 2:
-        return None
+        return []
     last = refusals[-1]
-    if (times := sum(event._replace(seconds=last.seconds) == last for event in refusals)) < ROUNDS:
+    same = [event for event in refusals if event._replace(seconds=last.seconds) == last]
+    return same if len(same) >= ROUNDS else []
+
+
+def refused_commits(progress: Progress, now: float) -> NotRecovered | None:
+    """Return the violation of a stuck service that still repeats a commit which Kafka refuses."""
+    if not (RECOVERY in progress.settings.require and progress.struck):
         return None
+    if not (refusals := _repeated_refusals(progress, now)):
+        return None
+    last, committed_at = refusals[-1], _last_commit_at(progress)
     cause = next((struck for struck in progress.struck if struck.ended_at >= committed_at), progress.struck[-1])
     text = (
         f"the service has not recovered from {named(cause.fault)}: {last.actor} repeats a commit, "
-        f"which Kafka has refused {times} times with {last.text}"
+        f"which Kafka has refused {len(refusals)} times with {last.text}"
     )
     return Setback(text, fixes.REFUSED_COMMIT, cause, progress.events).failure()
 
@@ -137,6 +147,7 @@ class Hangs:
         self.idle_kills: list[str] = []
         """A sentence for each kill that is no setback."""
         self._progress, self._finished = progress, finished
+        self._known_errors = 0
         self._errors: dict[str, int] = {}
         """How many errors each consumer had outlived at the end of the last one."""
         self._watched: dict[str, Struck] = {}
@@ -150,13 +161,14 @@ class Hangs:
     def add(self, entry: Entry) -> None:
         """Take the next entry."""
         progress = self._progress
+        if len(progress.errors) > self._known_errors:
+            self._known_errors, self._may_kill = len(progress.errors), True
+            self._ends = {standing[:2]: standing.end for standing in progress.backlog} | progress.ends
+            self._waiting = {}
+            self._watch(progress.errors[-1])
         match entry:
             case FaultEnded(has_struck=True):
-                self._may_kill = entry.fault.kind in ERRORS
-                if self._may_kill:
-                    self._ends = {standing[:2]: standing.end for standing in progress.backlog} | progress.ends
-                    self._waiting = {}
-                    self._watch(progress.struck[-1])
+                self._may_kill = progress.is_after_error
             case Position():
                 self._release(entry.seconds)
                 if self._ends:
@@ -190,12 +202,20 @@ class Hangs:
         """Return the processes that the runner must kill, each with the sign of its hang."""
         if self._progress.supervised.is_striking:
             return {}
-        return {consumer.name: sign for consumer, waited_s in self._due(now) if (sign := _sign(consumer, waited_s))}
+        signs = {consumer.name: sign for consumer, waited_s in self._due(now) if (sign := _sign(consumer, waited_s))}
+        return {} if signs and self._is_in_loop_after_refusal(now) else signs
+
+    def _is_in_loop_after_refusal(self, now: float) -> bool:
+        """A service may loop after a refused commit. A kill would hide the verdict on that loop."""
+        progress = self._progress
+        if progress.errors[-1].fault.kind in ERRORS:
+            return False
+        return bool(_repeated_refusals(progress, now)) or blocked.is_suspected(progress, now)
 
     def _note_kill(self, kill: Event) -> None:
         progress = self._progress
         self._watched.pop(kill.actor, None)
-        error = next((struck for struck in reversed(progress.struck) if struck.fault.kind in ERRORS), None)
+        error = progress.errors[-1] if progress.errors else None
         is_unread = kill.actor in progress.fetching_since and self._has_unread_input(kill.seconds)
         if error is None or not (is_unread or self._hanging(kill.seconds, 1 - SLACK_SHARE)):
             self.idle_kills.append(
@@ -204,7 +224,8 @@ class Hangs:
             )
             return
         self._may_kill = False
-        text = f"the service hung after {named(error.fault)}: the test had to kill {kill.actor}, which {kill.text}"
+        cause = named(error.fault) if error.fault.kind in ERRORS else f"{named(error.fault)} and a refused commit"
+        text = f"the service hung after {cause}: the test had to kill {kill.actor}, which {kill.text}"
         advice = STARTS_SLOWLY if is_unread else ONLY_SLOW
         self.setbacks.append(Setback(text, f"{advice}\n{fixes.HANG}", error, progress.events, kill.actor))
 
@@ -226,7 +247,9 @@ class Hangs:
         """Return the partitions whose readers the runner must kill, before it gives up on a silent service."""
         progress = self._progress
         is_due = self._may_kill and (self._hanging(now, 1) or progress.has_timed_out(now))
-        return self._hanging(now, 1 - SLACK_SHARE) if is_due and not blocked.is_suspected(progress, now) else []
+        if not is_due or blocked.is_suspected(progress, now) or self._is_in_loop_after_refusal(now):
+            return []
+        return self._hanging(now, 1 - SLACK_SHARE)
 
     def _note_position(self, now: float) -> None:
         progress, before, finished = self._progress, self._waiting, self._finished()
@@ -244,6 +267,6 @@ class Hangs:
     def _hanging(self, now: float, share: float) -> list[Place]:
         """Return the partitions that have waited for a share of the timeout."""
         latest = now - share * self._progress.settings.timeout_s
-        if self._progress.undisturbed_since(now) > latest:
+        if max(self._progress.undisturbed_since(now), self._progress.rebalances_until) > latest:
             return []
         return [place for place, wait in self._waiting.items() if max(wait.since, wait.due_since) <= latest]

@@ -22,6 +22,7 @@ with a kill after the next commit, to find a service that keeps a failed record 
 
 The pair with Kafka stops each command that produces more than dead letters at `before_produce`, and each other consumer
 at `after_fetch`. The pair with a dependency stops each command that uses it after its start, at `from_request`.
+A new process that exits during a pair with Kafka cuts that outage short, so the `last_outage` then ends the seed.
 
 The next error may crash a service, too. So after each error, both checks wait until its records are *settled*: they
 have their results, or are committed. An error that has caused a dead letter comes again; see `repeats`.
@@ -112,6 +113,17 @@ def pairs(
         for fault in faults
         if fault.moment in moments and (PAIR in kinds or {"stop", PAIRED[fault.moment]} <= set(kinds))
     ]
+
+
+def last_outage(pairs_with_exit: Sequence[Fault], lasts_s: float, excluded: Iterable[str] = ()) -> list[Fault]:
+    """Return an outage of Kafka without a restart, if a new process has exited during a pair, at that pair's moment.
+
+    >>> list(map(str, last_outage([Fault(PAIR, "after_fetch"), Fault(PAIR, "before_produce")], 30)))
+    ['outage@after_fetch for 30 s']
+    """
+    if "outage" in map(NAMES.key, excluded):
+        return []
+    return [Fault("outage", pair.moment, command=pair.command, lasts_s=lasts_s) for pair in pairs_with_exit[:1]]
 
 
 def possible(faults: Iterable[Fault], state: ProgramState) -> list[Fault]:
@@ -224,6 +236,11 @@ def needs_a_batch(fault: Fault) -> bool:
     A program that ends in good order may commit them. And of handlers that run side by side, a quick one may commit past the others.
     """
     return fault[:2] in {("stop", "after_fetch"), ("kill", "after_commit")}
+
+
+def ends_session(fault: Fault) -> bool:
+    """Whether a process outlives its session, so that Kafka may refuse its next commit."""
+    return fault.kind in {"pause", "cut_off"}
 
 
 def command_of(fault: Fault, state: ProgramState) -> CommandState:

@@ -114,6 +114,8 @@ def named(fault: Fault) -> str:
     ('cut-off at after_commit', 'reset at before_request of db')
     """
     target = f" of {fault.dependency}" if fault.dependency else f" to {fault.topic}" * bool(fault.topic)
+    if fault.is_outage_of_kafka:
+        target = " of Kafka"
     length = f" for {fault.lasts_s:g} s" if fault.is_lasting_error else ""
     letters = f" with reject-produce to {fault.dead_letters}" if fault.dead_letters else ""
     return f"{NAMES.name(fault.kind)} at {fault.moment}{target}{length}{letters}"

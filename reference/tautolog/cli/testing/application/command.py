@@ -232,7 +232,8 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     metavar="WHAT,…",
     multiple=True,
     callback=_names,
-    help="Further guarantees: recovery (after each fault, the program neither hangs nor gives up healthy inputs).",
+    help="Further guarantees: recovery (after an error or a refused commit, the program neither hangs nor gives up "
+    'healthy inputs). Any other hang is "unknown".',
 )
 @click.option(
     "--seeds",

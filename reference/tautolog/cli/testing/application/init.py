@@ -36,7 +36,7 @@ TITLE: Final = (
     "# The options of `tautolog test`. To answer a question, which begins with #:, remove the # before its example.\n"
 )
 RECOVERY: Final = Proposal(
-    "After each fault, the program must work again by itself: it must neither hang nor give up healthy inputs.",
+    "After an error or a refused commit, the program must neither hang nor give up healthy inputs.",
     {"require": ["recovery"]},
 )
 ONE_SEED: Final = Proposal(

@@ -6,7 +6,7 @@ connections, and the last 8 follow a restart.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -36,7 +36,7 @@ class Experiment:
     """The seeds of one program. `size` is the number of records in a run, if the user has chosen it.
 
     Each of the `outages`, with the pairs among them, has a run of its own, at the end of the first seed. So has each of
-    the `repeats`.
+    the `repeats`, and the `last_outage`, which is asked after all other runs of that seed.
     """
 
     def __init__(
@@ -46,12 +46,14 @@ class Experiment:
         deadline: Deadline,
         outages: Sequence[Fault] = (),
         repeats: Repeats | None = None,
+        last_outage: Callable[[], Sequence[Fault]] = tuple,
     ) -> None:
         self.check = check
         self.coverage = check.coverage
         self._baseline, self._source, self._deadline = check.baseline, check.source, deadline
         self._size = size or check.source.size or SIZE + RESERVE * (not check.source.topics)
         self._outages, self._repeats = outages, repeats or Repeats()
+        self._last_outage = last_outage
         self._seeds = 0
 
     def begin(self, places: Collection[str]) -> None:
@@ -76,6 +78,7 @@ class Experiment:
         runs = [*self._tasks(planned), *(Task("", self.check.items, [outage]) for outage in outages)]
         self._seeds += 1
         before, number = len(self.coverage.faults), 0
+        lacks_last_outage = bool(outages)
         while runs:
             number += 1
             task = runs.pop(0)._replace(name=f"seed {seed}, run {number}")
@@ -90,6 +93,9 @@ class Experiment:
             runs[:0] = self._decide(found)
             if repeat := self._repeats.take():
                 runs.insert(0, Task("", self.check.items, [repeat]))
+            if lacks_last_outage and not runs:
+                lacks_last_outage = False
+                runs = [Task("", self.check.items, [outage]) for outage in self._last_outage()]
         self.check.require_no_doubts()
         self.coverage.require_faults(before, kinds, moments)
 

@@ -10,10 +10,10 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from tautolog.local.programs.faults import Fault
-from tautolog.local.programs.names import ERRORS, MOST_REQUESTS, PAIR
+from tautolog.local.programs.names import MOST_REQUESTS, PAIR
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import giving_up
-from tautolog.testing.application.check import LATE_START, MISTAKES, ROUNDS, Interrupted, NotProcessed
+from tautolog.testing.application.check import LATE_START, MISTAKES, RECOVERY, ROUNDS, Interrupted, NotProcessed
 from tautolog.testing.application.dead_letters import Unnamed, lines_in
 from tautolog.testing.application.driver import Driver, Feed
 from tautolog.testing.application.equality.items import Item, Source, long_ids, marks, origins
@@ -36,7 +36,7 @@ from tautolog.testing.application.load import produce
 from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.places import Places
 from tautolog.testing.application.real import IDLE, POLL_S
-from tautolog.testing.application.schedule import COMMITS, needs_a_batch, requests_for
+from tautolog.testing.application.schedule import COMMITS, ends_session, needs_a_batch, requests_for
 from tautolog.testing.fixtures.last_read import noting_hidden
 from tautolog.testing.fixtures.record import Record
 
@@ -196,7 +196,10 @@ class Trial:
         """Wait until a fault cannot repair what an error has lost. Return False if it needs a new run for that."""
         __tracebackhide__ = True
         last = self._progress.last_fault
-        if last is None or last.kind not in ERRORS or fault[:2] == ("kill", "after_commit"):  # it waits for a commit
+        if last is None or fault[:2] == ("kill", "after_commit"):  # it waits for a commit
+            return True
+        may_be_refused = ends_session(last) and RECOVERY in self._driver.settings.require
+        if not (self._progress.is_after_error or may_be_refused):
             return True
         with self._driver.outside_deadline():
             return self._until_settled()

@@ -41,13 +41,20 @@ class FaultSequence:
 
     `state` returns the present state of the program, and a fault waits `moment_s` for its moment. The `outages` come once, at the end of
     the first seed and with the pairs among them, because all other faults are quicker.
+    The `last_outage` follows them.
     """
 
     def __init__(
-        self, state: Callable[[], ProgramState], coverage: Coverage, moment_s: float, outages: Iterable[Fault] = ()
+        self,
+        state: Callable[[], ProgramState],
+        coverage: Coverage,
+        moment_s: float,
+        outages: Iterable[Fault] = (),
+        last_outage: Callable[[], Sequence[Fault]] = tuple,
     ) -> None:
         self._state, self._coverage, self._moment_s = state, coverage, moment_s
         self._outages = list(outages)
+        self._last_outage = last_outage
         self._missed: set[tuple[str, str, str]] = set()
         """The commands, moments and topics for which a fault has waited in vain. No other fault waits for them."""
         self._requests: dict[Fault, int] = {}
@@ -85,6 +92,9 @@ class FaultSequence:
                 if (fault.command, fault.moment, "") not in self._missed:
                     yield "dependencies" if fault.dependency else "kafka"
                     yield Strike(fault)
+        for fault in self._last_outage() if outages else ():
+            yield "kafka"
+            yield Strike(fault)
 
     def _at_requests(self, seed: int, faults: Iterable[Fault]) -> Iterator[Strike]:
         """Strike each request of a record to a dependency. Later seeds strike one request, among those of several records."""

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from tautolog.local.programs.faults import Fault
-from tautolog.local.programs.names import ERRORS, UNDER_LOAD
+from tautolog.local.programs.names import UNDER_LOAD
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import evidence
 from tautolog.testing.application.check import LATE_START, RECOVERY
@@ -26,7 +26,7 @@ from tautolog.testing.application.ids.sequence import FaultSequence, Strike, exp
 from tautolog.testing.application.ids.watcher import Watcher
 from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.real import POLL_S
-from tautolog.testing.application.schedule import needs_a_batch
+from tautolog.testing.application.schedule import ends_session, needs_a_batch
 from tautolog.testing.fixtures.record import Record
 
 SINGLE_ROUNDS: Final = 2
@@ -45,11 +45,12 @@ class Survival:
         feeder: Feeder,
         announce: Callable[[ProgramState, Speed], None] | None = None,
         outages: Sequence[Fault] = (),
+        last_outage: Callable[[], Sequence[Fault]] = tuple,
     ) -> None:
         self.coverage = Coverage()
         self._driver, self._watcher, self._feeder, self._announce = driver, watcher, feeder, announce
         self._check = watcher.check
-        self._sequence = FaultSequence(driver.refresh, self.coverage, driver.moment_s, outages)
+        self._sequence = FaultSequence(driver.refresh, self.coverage, driver.moment_s, outages, last_outage)
         self._start_s = driver.now() - driver.began
         self._retries_later = False
         """Whether a skipped record has got its result much later. Then the waits for further retries can overlap."""
@@ -186,7 +187,9 @@ class Survival:
             return
         self.coverage.faults.append(fault)
         feeder.until_progress()
-        if fault.kind in ERRORS:
+        if ends_session(fault) and RECOVERY in driver.settings.require:
+            self._until_work_after_refusal()
+        if driver.progress.is_after_error:
             with driver.outside_deadline():
                 feeder.until_settled()
                 if RECOVERY in driver.settings.require:  # a crash at the next fault would end the hang of a partition
@@ -198,6 +201,15 @@ class Survival:
         while check.has_abandoned_record or (check.awaits_retry and not self._retries_later):
             feeder.wait_and_look()
         self._retries_later |= driver.now() > began + SETTLE_S
+
+    def _until_work_after_refusal(self) -> None:
+        """A refused commit comes after the results of its records, so only a later record shows a hang."""
+        __tracebackhide__ = True
+        self._feeder.until_idle()
+        self._driver.refresh()
+        if self._driver.progress.is_after_error:
+            with self._driver.outside_deadline():
+                self._feeder.until_progress()
 
     def _kill_before_retry(self) -> None:
         """Kill each command, to see whether a postponed record is only in memory. It is committed, so no redelivery can hide its loss."""
