@@ -41,6 +41,7 @@ nav:
       - reference/older-releases.md
       - reference/cluster-operations.md
       - When something fails:
+          - how-to/runbook.md
           - how-to/replace-a-disk.md
           - how-to/repair-a-damaged-log.md
           - how-to/check-a-data-directory.md

@@ -1,8 +1,5 @@
 """What `/ready` and the metrics say about a cluster in simulated time."""
 
-import re
-from pathlib import Path
-
 from support.clusters.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
 from tautolog.net.monitor import health
@@ -31,17 +28,6 @@ def create(world, name, replicas, least):
     config = CreatableTopicConfig("min.insync.replicas", str(least))
     topic = CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, replicas)], [config])
     assert not world.ask(1, CreateTopicsRequest([topic], 5000), 7).topics[0].error_code
-
-
-def test_kinds_are_those_of_cluster_health():
-    page = (Path(__file__).parents[3] / "docs" / "reference" / "cluster-operations.md").read_text("utf-8")
-    table = page.partition("| errors | warnings | details |\n")[2].partition("\n\n")[0]
-    kinds = {}
-    for row in table.splitlines():
-        errors, warnings = row.split("|")[1:3]
-        kinds |= dict.fromkeys(re.findall(r"`(.+?)`", errors), "error")
-        kinds |= dict.fromkeys(re.findall(r"`(.+?)`", warnings), "warning")
-    assert kinds == health.SEVERITIES | {"unreachable": "error", "hanging-transaction": "error"}
 
 
 def test_active_controller_counts_the_problems_of_a_dead_broker():

@@ -51,7 +51,7 @@ SEVERITIES: Final = {
     "remote-backlog": "warning",
     "remote-backlog-full": "error",
 }
-"""Each kind is an "error" or a "warning". `docs/reference/cluster-operations.md` lists them."""
+"""Each kind is an "error" or a "warning". `docs/how-to/runbook.md` has their remedies."""
 SET_ASIDE: Final = {True: "records-set-aside", False: "unacknowledged-set-aside"}
 """The kinds for records that are set aside, by whether they may have been acknowledged."""
 LOST: Final = {True: "records-lost", False: "records-maybe-lost"}
