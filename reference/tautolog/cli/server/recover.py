@@ -233,9 +233,7 @@ def _print(recovery: ClusterRecovery, lost: list[int], *, accepted: bool, is_nam
         printing.line(
             "to save them, copy their folders in the store before you start the cluster; `tautolog restore` reads the copy"
         )
-    printing.line(
-        "retention and compaction are paused until you have checked the configs, except on brokers of release 0.5 or older"
-    )
+    printing.line("retention and compaction are paused until you have checked the configs")
     if accepted:
         directories = "the lost nodes need empty data directories" if lost else "all nodes keep their data directories"
         printing.line(f"recovered: start node {node_id}, then the others; {directories}")
