@@ -38,7 +38,7 @@ Tell = Callable[[int, int, Message], Awaitable[list[Any]]]
 
 
 @attrs.define
-class Member:
+class KnownMember:
     """A member id, and the time of its last request."""
 
     group: str
@@ -53,7 +53,7 @@ class Members:
     """The member ids that one run has used."""
 
     def __init__(self) -> None:
-        self._members: dict[tuple[str, str], Member] = {}
+        self._members: dict[tuple[str, str], KnownMember] = {}
         self._held: list[tuple[Exchange, float]] = []
         """The requests in `HELD` that have no response yet, each with its time."""
 
@@ -75,7 +75,8 @@ class Members:
         if not member_id:
             return
         request, response = exchange.request, exchange.answer
-        member = self._members.setdefault((request.group_id, member_id), Member(request.group_id, member_id, now))
+        key = request.group_id, member_id
+        member = self._members.setdefault(key, KnownMember(*key, now))
         member.heard_at = now
         if exchange.key == api_keys.CONSUMER_GROUP_HEARTBEAT and request.member_epoch == 0:
             member.joined_at = now
@@ -96,7 +97,7 @@ class Members:
         yield from ((exchange.request.group_id, sent_at) for exchange, sent_at in self._held)
         yield from ((member.group, member.joined_at) for member in self._members.values())
 
-    def silent(self, waits: Collection[tuple[str, float]]) -> list[Member]:
+    def silent(self, waits: Collection[tuple[str, float]]) -> list[KnownMember]:
         """Return the members that have sent nothing since one of the `waits` has begun, and do not wait themselves."""
         waiting = {(exchange.request.group_id, exchange.request.member_id) for exchange, _ in self._held}
         return [
