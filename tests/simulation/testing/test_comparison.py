@@ -327,6 +327,54 @@ def test_defect_is_found_and_shrunk_to_a_few_requests(name):
     assert len(report.steps_of(finding)) <= 7, report.text_of(finding, "")
 
 
+def in_sessions(**fields):
+    def change(key, request):
+        if key == keys.FETCH and request.session_epoch > 0:
+            defects.request(key, **fields)["on_request"](key, request)
+
+    return {"on_request": change}
+
+
+def oldest_version(api, version):
+    def oldest(entry):
+        return version if entry.api_key == api else entry.min_version
+
+    return defects.response(keys.API_VERSIONS, "api_keys", min_version=oldest)
+
+
+@pytest.mark.parametrize(
+    ("hooks", "name", "values"),
+    [
+        ({}, None, ""),
+        (in_sessions(max_wait_ms=0), "Fetch: does not wait in a fetch session", "the broker: ok"),
+        (in_sessions(min_bytes=10**6), "Fetch: does not respond", "the reference: ok"),
+        (oldest_version(keys.PRODUCE, 3), "ApiVersions min_version.Produce: is too high", "without compression"),
+        (oldest_version(keys.JOIN_GROUP, 2), "ApiVersions min_version.JoinGroup: is too high", "Kerberos"),
+        (oldest_version(keys.FETCH, 0), None, ""),
+        (oldest_version(keys.LIST_GROUPS, 2), None, ""),
+    ],
+)
+def test_beginning_of_an_example_shows_what_idle_and_older_clients_need(monkeypatch, hooks, name, values):
+    monkeypatch.setattr(themes, "_themes", lambda _: ["sessions"])
+    monkeypatch.setattr(themes, "_LENGTHS", [0])
+    comparison = BrokerComparison(Changed(**hooks))
+    script = comparison.draw(Chooser(0))
+    waits = [exchange.request for index, exchange in enumerate(script.exchanges) if exchange.ends_after > index]
+    assert [(request.values["session_epoch"], len(request.values["topics"])) for request in waits] == [(1, 0), (2, 1)]
+    played = comparison.play(script)
+    assert {difference.name for difference in failing(played)} == {name} - {None}
+    assert name is None or values in report.values_of(shrunk(comparison, played, name))
+
+
+def test_null_is_not_the_empty_metadata_of_an_offset():
+    hooks = defects.response(keys.OFFSET_FETCH, "groups.topics.partitions", metadata=None)
+    comparison = BrokerComparison(Changed(**hooks))
+    played = comparison.play(comparison.rehearse(plain_steps("offset_commit admin, offset_fetch reader")))
+    assert [difference.name for difference in failing(played)] == [
+        "OffsetFetch groups.topics.partitions.metadata: null instead of empty"
+    ]
+
+
 def test_one_cause_with_two_signs_is_reported_once_and_another_cause_beside_it():
     def change(key, request):
         for partition in entries(request, "topics.partitions") if key == keys.OFFSET_COMMIT else ():

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.testing.compare.requests import ERROR_FIELDS, FAILURE, Request, Values, errors_of
+from tautolog.testing.compare.requests import ERROR_FIELDS, FAILURE, IDLE_CONSUMER, Request, Values, errors_of, find
 from tautolog.testing.compare.sides.normal import identity
 from tautolog.testing.compare.sides.symbols import UNSEEN
 
@@ -128,6 +128,8 @@ def differences(request: Request, expected: Values | None, actual: Values) -> li
         return []
     if FAILURE in actual:
         return [FieldDifference(Kind.NO_RESPONSE, request, "", actual[FAILURE], expected, actual)]
+    if _has_skipped_its_wait(request, expected, actual):
+        return [FieldDifference(Kind.WRONG_DATA, request, "", "does not wait in a fetch session", expected, actual)]
     if expected is None:
         errors = ", ".join(sorted(errors_of(actual)))
         if errors:
@@ -141,6 +143,14 @@ def differences(request: Request, expected: Values | None, actual: Values) -> li
             FieldDifference(kind, request, "", f"goes on where the reference {expected[FAILURE]}", expected, actual)
         ]
     return list(_of_entries(request, "", expected, actual, has_failed=False))
+
+
+def _has_skipped_its_wait(request: Request, expected: Values | None, actual: Values) -> bool:
+    """An idle consumer then fetches in a busy loop. The empty response may arrive after the write that ends the wait."""
+    if request.client != IDLE_CONSUMER or not request.values["max_wait_ms"]:
+        return False
+    must_wait = expected is None or any(find(expected, "records"))
+    return must_wait and not errors_of(actual) and not any(find(actual, "records"))
 
 
 def _of_entries(
@@ -182,8 +192,8 @@ def _of_entries(
 
 
 def _is_stored(path: str) -> bool:
-    """Null and empty are different contents of a record."""
-    return path.endswith(("records.key", "records.value"))
+    """Null and empty are different contents of a record. Some clients cannot read null as the metadata of an offset."""
+    return path.endswith(("records.key", "records.value", "partitions.metadata"))
 
 
 def _kind_of_errors(request: Request, expected: set[str], actual: set[str], ours: str, theirs: str) -> Kind:

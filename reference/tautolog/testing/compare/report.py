@@ -20,7 +20,7 @@ from tautolog.testing.compare.drawing.themes import APIS
 from tautolog.testing.compare.findings import RepeatedDifference
 from tautolog.testing.compare.requests import DETAIL, OWN, Request, Values, find
 from tautolog.testing.compare.script import Script, ScriptedExchange, outcome_of
-from tautolog.testing.compare.sides import wire
+from tautolog.testing.compare.sides import versions, wire
 from tautolog.testing.compare.sides.normal import identity
 from tautolog.testing.compare.sides.symbols import Symbols
 
@@ -107,7 +107,9 @@ def values_of(finding: RepeatedDifference) -> str:
         return f"the broker: {shown(actual)}"
     if type(expected) is type(actual) is list:
         expected, actual = list(map(identity, expected)), list(map(identity, actual))
-    return f"the reference: {shown(expected)}; the broker: {shown(actual)}"
+    values = f"the reference: {shown(expected)}; the broker: {shown(actual)}"
+    consequence = versions.consequence(difference.path)
+    return f"{values}; {consequence}" if consequence else values
 
 
 def steps_of(finding: RepeatedDifference, *, is_brief: bool = False) -> list[str]:

@@ -25,6 +25,8 @@ FAILURE: Final = "failure"
 DETAIL: Final = "detail"
 """Beside `FAILURE`, it has the field and the bytes of a malformed response."""
 TRANSACTIONAL_IDS: Final = ("~tx-1", "~tx-2")
+IDLE_CONSUMER: Final = "session-idle"
+"""This client has a fetch session at the end of a log, and its incremental fetches wait for the next write."""
 ERROR_FIELDS: Final = ("error_code", "partition_error_code", "acknowledge_error_code")
 _READS: Final = frozenset(["api_versions", "fetch", "find_coordinator", "offset_fetch", "offset_for_leader_epoch"])
 _PARTITION_LISTS: Final = ("partitions", "partition_data", "partition_responses", "partition_indexes")

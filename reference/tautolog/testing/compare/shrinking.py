@@ -10,7 +10,7 @@ from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.drawing.choices import Choices
 from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.playing import Observation, Pace, Played
-from tautolog.testing.compare.requests import Request, errors_of, is_read
+from tautolog.testing.compare.requests import Request, errors_of, is_read, role_of
 
 _Item = TypeVar("_Item")
 _PACE: Final = Pace(pause=0.002, retries=0.5, response=1.5)
@@ -67,7 +67,8 @@ class Shrinker:
 
     def _shrink(self) -> None:
         steps = self._steps
-        self._try([step for step in steps[:-1] if not is_read(step.api) or step.client == "session"] + steps[-1:])
+        changes = [step for step in steps[:-1] if not is_read(step.api) or role_of(step.client) == "session"]
+        self._try([*changes, steps[-1]])
         self._try([*map(_plain, self._steps[:-1]), self._steps[-1]])
         for client in dict.fromkeys(step.client for step in self._steps[1:-1]):
             steps = self._steps

@@ -37,7 +37,7 @@ def requests_of(state: ExampleState, step: DrawnStep) -> tuple[list[Request], Dr
             if draw.unusual_options and chooser.chance.random() < _share_of_unusual(draw, chooser):
                 draw, request = _with_unusual_value(state, step, chooser, draw, request)
     step = step._replace(choices=draw.made)
-    if request is None or (chooser is not None and chooser.is_avoided(step.api, situation_of(draw))):
+    if request is None or (state.chooser is not None and state.chooser.is_avoided(step.api, situation_of(draw))):
         return [], step
     if step.api == "again":
         return [request], step

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from tautolog.testing.compare.drawing.draw import DrawnStep, ExampleState
 from tautolog.testing.compare.drawing.knowledge import JANITOR, JOINS
-from tautolog.testing.compare.requests import role_of
+from tautolog.testing.compare.requests import IDLE_CONSUMER, role_of
 
 
 class Actions(NamedTuple):
@@ -129,11 +129,15 @@ def steps(state: ExampleState) -> Iterator[DrawnStep]:
     assert chooser is not None
     chance = chooser.chance
     offered = state.offer.versions
-    lines = [line for theme in _themes(state) for line in THEMES[theme] for _ in range(line.weight)]
+    themes = _themes(state)
+    lines = [line for theme in themes for line in THEMES[theme] for _ in range(line.weight)]
     options = [(line, api) for line in lines for api in chance.choices(line.apis.split(), k=40)]
     options = [(line, api) for line, api in options if api in offered or api == "again"]
     audits: set[str] = set()
     yield DrawnStep("create_topics", "founder")
+    yield DrawnStep("api_versions", "founder", {})
+    if "sessions" in themes:
+        yield from _idle_consumer(state)
     for _ in range(chance.choice(_LENGTHS) if options else 0):
         rivals = [
             (api, chance.choice(line.clients.split())) for line, api in chance.sample(options, min(2, len(options)))
@@ -161,6 +165,19 @@ def steps(state: ExampleState) -> Iterator[DrawnStep]:
         if api in _EFFECTS and chance.random() < 0.25:
             yield DrawnStep(chance.choice(_EFFECTS[api]), chance.choice(["reader", "auditor"]))
     yield from (DrawnStep(api, "auditor") for api in sorted(audits))
+
+
+def _idle_consumer(state: ExampleState) -> Iterator[DrawnStep]:
+    """Two incremental fetches that wait for a write: one without partitions, and one with a new position.
+
+    They come before all other steps, because a deletion or a transaction would give a broker a reason to respond early.
+    """
+    write, fetch = DrawnStep("produce", "plain", {}), DrawnStep("fetch", IDLE_CONSUMER, {})
+    yield write
+    if state.knowledge.logs["~a", 0].end:  # otherwise the topic refuses such writes, and no wait would end
+        yield fetch
+    if state.knowledge.actors[IDLE_CONSUMER].session_epoch:
+        yield from (fetch, write, fetch, write)
 
 
 def _end_of_rebalance(state: ExampleState) -> DrawnStep | None:

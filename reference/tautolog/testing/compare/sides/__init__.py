@@ -8,5 +8,6 @@
 | `symbols.py` | what each symbol stands for on one side |
 | `wire.py`, `batches.py` | turn values into bytes, and back |
 | `normal.py` | turns a response into symbols, and leaves out what says nothing about a broker |
+| `versions.py` | the advertised versions on which clients depend |
 | `offer.py` | asks the target for its versions, brokers and settings |
 """

@@ -19,7 +19,7 @@ from tautolog.testing.compare.requests import (
     partitions_of,
     role_of,
 )
-from tautolog.testing.compare.sides import wire
+from tautolog.testing.compare.sides import versions, wire
 from tautolog.testing.compare.sides.brokers import Address, Connection, Side
 from tautolog.testing.compare.sides.normal import Normalizer
 from tautolog.testing.compare.sides.symbols import Symbols
@@ -178,6 +178,8 @@ class Client:
 
     def normal(self, request: Request, raw: Values) -> Values:
         """The response in symbols. Call `learn` first, for all responses that have come together."""
+        if request.api == "api_versions" and raw.get("error_code") == ErrorCode.NONE:
+            raw = raw | versions.oldest_versions(raw)
         return self._normalizer.entry(raw, request.values.get("group_id", ""))
 
     def close(self) -> None:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from tautolog.testing.compare.drawing.draw import Draw
 from tautolog.testing.compare.drawing.meanings import topics
-from tautolog.testing.compare.requests import Values
+from tautolog.testing.compare.requests import IDLE_CONSUMER, Values
 
 _MEGABYTE: Final = 2**20
 _TIMES: Final = tuple(f"t+{ms}" for ms in range(0, 100, 10))
@@ -27,6 +27,8 @@ def offset(draw: Draw) -> int:
     log = draw.known.logs[draw.place]
     if draw.role == "auditor":
         return log.start
+    if draw.client == IDLE_CONSUMER:
+        return log.end
     if draw.role == "waiter":
         return int(draw(log.end, log.end, log.end, max(log.start, log.end - 1)))
     inside = [log.start + (log.end - log.start) * fifths // 5 for fifths in range(1, 5)]
@@ -110,6 +112,17 @@ def _is_incremental(draw: Draw) -> bool:
     return bool(draw.entry.get("session_epoch", 0) > 0)
 
 
+def _max_wait_ms(draw: Draw) -> int:
+    is_waiting = draw.role == "waiter" or (draw.client == IDLE_CONSUMER and draw.actor.session_epoch > 0)
+    return 60_000 if is_waiting else int(draw(0, 0, 0, 5))
+
+
+def _fetched_topics(draw: Draw) -> list[Values] | None:
+    if draw.client == IDLE_CONSUMER and draw.actor.session_epoch == 1:
+        return []  # its position has not changed, so only the session knows its partition
+    return [] if _is_incremental(draw) and draw.rarely(2) else topics.topics(draw)
+
+
 def _isolation_level(draw: Draw) -> int:
     return int(draw.trait("isolation", 0, 1) if draw.role == "session" else draw(0, 1))
 
@@ -120,12 +133,12 @@ MEANINGS: Final[dict[str, Callable[[Draw], Any]]] = {
     "records": _batch,
     "replica_id": lambda _: -1,
     "isolation_level": _isolation_level,
-    "max_wait_ms": lambda draw: 60_000 if draw.role == "waiter" else draw(0, 0, 0, 5),
+    "max_wait_ms": _max_wait_ms,
     "min_bytes": lambda draw: draw(1, 1, 1, 0, 300),
     "max_bytes partition_max_bytes": _max_bytes,
     "session_id": _session_id,
     "session_epoch": _session_epoch,
-    "fetch.topics": lambda draw: [] if _is_incremental(draw) and draw.rarely(2) else topics.topics(draw),
+    "fetch.topics": _fetched_topics,
     "forgotten_topics_data": lambda draw: topics.topics(draw) if _is_incremental(draw) and draw.rarely() else [],
     "fetch.rack_id": lambda draw: draw("", "", "", "rack-1"),
     "current_leader_epoch committed_leader_epoch": lambda draw: draw(-1, 0, unusual=[1, 7]),
