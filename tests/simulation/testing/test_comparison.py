@@ -346,7 +346,7 @@ def oldest_version(api, version):
     ("hooks", "name", "values"),
     [
         ({}, None, ""),
-        (in_sessions(max_wait_ms=0), "Fetch: does not wait in a fetch session", "the broker: ok"),
+        (in_sessions(max_wait_ms=0), "Fetch: responds while the reference waits in a fetch session", "the broker: ok"),
         (in_sessions(min_bytes=10**6), "Fetch: does not respond", "the reference: ok"),
         (oldest_version(keys.PRODUCE, 3), "ApiVersions min_version.Produce: is too high", "without compression"),
         (oldest_version(keys.JOIN_GROUP, 2), "ApiVersions min_version.JoinGroup: is too high", "Kerberos"),

@@ -18,6 +18,7 @@ from tautolog.testing.compare import report
 from tautolog.testing.compare.comparison import BrokerComparison
 from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.findings import RepeatedDifference
+from tautolog.testing.compare.replaying import DifferenceReplay
 from tautolog.testing.compare.search import Search
 from tautolog.testing.compare.sides import wire
 from tautolog.testing.stateful.entries import entries
@@ -197,3 +198,58 @@ def test_malformed_response_shows_its_field_and_bytes_but_no_names_of_others(mon
     [difference] = failing(played)
     assert difference.name.endswith(": sends a malformed response")
     assert re.search(values, report.values_of(RepeatedDifference(difference.name, played)))
+
+
+# what users have stored with release 0.11
+
+
+@pytest.mark.parametrize(
+    ("name", "hooks", "steps"),
+    [
+        (f"{RECORDS}.value: has another value", rebuilt(value=b"X0"), WRITE_AND_READ),
+        (f"{RECORDS}.has_valid_checksum: false instead of true", fetches(with_wrong_checksum), WRITE_AND_READ),
+        (
+            "ConsumerGroupHeartbeat member_epoch: is too low",
+            defects.response(keys.CONSUMER_GROUP_HEARTBEAT, member_epoch=2),
+            plain_steps("consumer_group_heartbeat consumer-1, consumer_group_heartbeat consumer-2"),
+        ),
+        (
+            "InitProducerId producer_epoch: is too low",
+            defects.response(keys.INIT_PRODUCER_ID, producer_epoch=0),
+            plain_steps("init_producer_id transactional-1"),
+        ),
+        (
+            "OffsetFetch groups.topics.partitions.metadata: null instead of empty",
+            defects.response(keys.OFFSET_FETCH, "groups.topics.partitions", metadata=None),
+            plain_steps("offset_fetch reader"),
+        ),
+        (
+            "Fetch: responds while the reference waits",
+            defects.request(keys.FETCH, max_wait_ms=0),
+            plain_steps("fetch session-idle, fetch session-idle, produce plain"),
+        ),
+    ],
+    ids=["value", "checksum", "member epoch", "producer epoch", "offset metadata", "wait"],
+)
+def test_name_that_release_0_11_has_printed_still_excuses_its_defect(name, hooks, steps):
+    compared = searched(hooks, steps, f"difference {name}")
+    assert (compared.has_known_failure, compared.has_new_failure) == (True, False)
+
+
+SAVED_BY_0_11 = """{"format": "tautolog-comparison-1",
+"difference": "DescribeTransactions transaction_states.transaction_timeout_ms: is too low", "requests": [
+{"api": "init_producer_id", "version": 5, "client": "transactional-1", "values": {"transactional_id": "~tx-1",
+ "transaction_timeout_ms": 60000}, "purpose": "setup", "route": "right", "unusual": [], "usual": null},
+{"api": "init_producer_id", "version": 5, "client": "transactional-1", "values": {"transactional_id": "~tx-1",
+ "transaction_timeout_ms": 120000, "producer_id": -1, "producer_epoch": -1}, "purpose": "step", "route": "right",
+ "unusual": [], "usual": null}
+]}"""
+
+
+@pytest.mark.parametrize(
+    ("hooks", "returned"), [(defects.request(keys.INIT_PRODUCER_ID, transaction_timeout_ms=60_000), 2), ({}, 0)]
+)
+def test_failure_that_release_0_11_has_saved_replays(hooks, returned):
+    replay = DifferenceReplay(BrokerComparison(Changed(**hooks)), *report.read(SAVED_BY_0_11))
+    replay.run(2, 0, lambda: None)
+    assert (replay.tries, replay.returned, replay.others) == (2, returned, {})

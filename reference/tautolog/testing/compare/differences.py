@@ -129,7 +129,7 @@ def differences(request: Request, expected: Values | None, actual: Values) -> li
     if FAILURE in actual:
         return [FieldDifference(Kind.NO_RESPONSE, request, "", actual[FAILURE], expected, actual)]
     if _has_skipped_its_wait(request, expected, actual):
-        return [FieldDifference(Kind.WRONG_DATA, request, "", "does not wait in a fetch session", expected, actual)]
+        return [FieldDifference(Kind.WRONG_DATA, request, "", f"{EARLY} in a fetch session", expected, actual)]
     if expected is None:
         errors = ", ".join(sorted(errors_of(actual)))
         if errors:
