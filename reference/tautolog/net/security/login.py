@@ -144,10 +144,7 @@ class SaslConnection(SecureConnection):
         elif key == SASL_HANDSHAKE:
             self._choose(*self._open(frame))
         elif key == API_VERSIONS and self._mechanism:
-            request, body = self._open(frame)
-            request.version = 0 if body is None else request.version  # each client can read version 0
-            response = ApiVersionsResponse(ErrorCode.ILLEGAL_SASL_STATE)
-            self._fail(request, response, LoginError("ApiVersions during the login: it must precede the handshake"))
+            self._refuse_versions(*self._open(frame))
         elif key == API_VERSIONS and self._asked < MOST_API_VERSIONS:
             self._asked += 1
             super()._request(now, frame)
@@ -160,6 +157,12 @@ class SaslConnection(SecureConnection):
         request = OpenRequest(self, key, version, correlation_id)
         self._answers.open.append(request)
         return request, body
+
+    def _refuse_versions(self, request: OpenRequest, body: Message | None) -> None:
+        if body is None:  # the version is unknown, but each client can read version 0
+            request.version = 0
+        response = ApiVersionsResponse(ErrorCode.ILLEGAL_SASL_STATE)
+        self._fail(request, response, LoginError("ApiVersions during the login: it must precede the handshake"))
 
     def _choose(self, request: OpenRequest, body: SaslHandshakeRequest) -> None:
         answer = SaslHandshakeResponse(ErrorCode.NONE, list(self._loaded.mechanisms))
