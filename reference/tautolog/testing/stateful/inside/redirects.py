@@ -39,6 +39,15 @@ class Redirects(Rule):
         ShareAcknowledgeRequest,
     )
 
+    def received(self, node: Node, asked: Asked) -> None:
+        """Note the ids of the topics, because a topic can be deleted and created again while a response waits."""
+        asked.notes[self] = {name: topic.topic_id for name, topic in node.broker.image.topics.items()}
+
+    def _is_replaced(self, node: Node, asked: Asked, name: str) -> bool:
+        """Whether the response may describe an earlier topic with this name."""
+        topic = node.broker.image.topics.get(name)
+        return topic is not None and asked.notes[self].get(name) not in {None, topic.topic_id}
+
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
         if asked.peer.listener == CONTROLLERS:
             return
@@ -51,20 +60,26 @@ class Redirects(Rule):
             if node.request is asked:  # a response that has waited may be older
                 _check_controller(node, answer.controller_id)
             for topic in answer.topics:
-                for part in topic.partitions:
+                for part in () if self._is_replaced(node, asked, topic.name) else topic.partitions:
                     _check_leader(node, asked, topic.name, part.partition_index, part)
         else:
             named = answer.node_endpoints
             for topic in answer.responses:
-                _check_partitions(node, asked, topic)
+                name = _name_of(node, topic)
+                if not self._is_replaced(node, asked, name):
+                    _check_partitions(node, asked, name, topic)
         for broker in named:
             if (broker.host, broker.port) != (f"broker-{broker.node_id}", PORT):
                 _fail(node, f"{broker.host}:{broker.port} for broker {broker.node_id}")
 
 
-def _check_partitions(node: Node, asked: Asked, topic: Any) -> None:
+def _name_of(node: Node, topic: Any) -> str:
+    """Depending on its API and its version, a response has the id of a topic or its name."""
     known = node.broker.image.by_id.get(topic.topic_id)
-    name = known.name if known else getattr(topic, "name", "") or getattr(topic, "topic", "")
+    return known.name if known else getattr(topic, "name", "") or getattr(topic, "topic", "")
+
+
+def _check_partitions(node: Node, asked: Asked, name: str, topic: Any) -> None:
     if isinstance(asked.body, ProduceRequest):
         for part in topic.partition_responses:
             _check_leader(node, asked, name, part.index, part.current_leader)
