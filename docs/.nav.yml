@@ -1,94 +1,106 @@
 nav:
   - index.md
-  - tutorial/first-ten-minutes.md
-  - how-to/run-property-tests-in-ci.md
-  - how-to/replay-a-failure.md
-  - how-to/deploy-on-three-hosts.md
-  - Test a broker:
-      - how-to/test-a-broker.md
-      - how-to/check-your-kafka.md
-      - reference/stateful-test.md
-      - reference/checkers.md
-      - reference/anomalies.md
-      - reference/histories.md
-  - Test your application:
-      - how-to/test-my-application.md
-      - how-to/test-with-pytest.md
-      - reference/testing.md
-      - reference/fixtures.md
-      - reference/simulated-python.md
-      - reference/simulated-confluent-kafka.md
-      - explanation/experiments.md
-      - explanation/other-tools.md
-  - Prove a design:
-      - how-to/prove-your-own-model.md
-      - reference/model-language.md
-      - reference/models.md
-      - reference/traces.md
+  - Test and prove:
+      - Read in order:
+          - how-to/run-property-tests-in-ci.md
+          - how-to/replay-a-failure.md
+          - how-to/prove-your-own-model.md
+          - how-to/test-my-application.md
+          - how-to/test-with-pytest.md
+          - how-to/test-a-broker.md
+      - When you need it:
+          - how-to/simulate.md
+          - how-to/check-your-kafka.md
   - Run a broker:
-      - how-to/replace-the-kafka-container.md
-      - how-to/run-a-broker.md
-      - reference/deployment.md
-      - how-to/secure-a-cluster.md
-      - how-to/permissions-and-quotas.md
-      - how-to/monitor-a-cluster.md
-      - how-to/back-up-a-topic.md
-      - how-to/move-a-data-directory.md
-      - how-to/keep-old-data-in-an-object-store.md
-      - how-to/mirror-a-cluster.md
-      - how-to/grow-a-cluster.md
-      - how-to/upgrade-a-cluster.md
-      - reference/older-releases.md
-      - reference/cluster-operations.md
-      - When something fails:
+      - Read in order:
+          - tutorial/first-ten-minutes.md
+          - how-to/run-a-broker.md
+          - how-to/deploy-on-three-hosts.md
+          - how-to/monitor-a-cluster.md
+          - how-to/back-up-a-topic.md
           - how-to/runbook.md
+      - Procedures of the runbook:
           - how-to/replace-a-disk.md
+          - reference/full-and-stalled-disks.md
           - how-to/repair-a-damaged-log.md
           - how-to/check-a-data-directory.md
-          - how-to/end-an-open-transaction.md
-          - reference/full-and-stalled-disks.md
           - reference/clocks-and-identity.md
-      - explanation/scaling.md
+          - how-to/end-an-open-transaction.md
+      - When you need it:
+          - how-to/replace-the-kafka-container.md
+          - how-to/secure-a-cluster.md
+          - how-to/permissions-and-quotas.md
+          - how-to/grow-a-cluster.md
+          - how-to/upgrade-a-cluster.md
+          - how-to/move-a-data-directory.md
+          - how-to/mirror-a-cluster.md
+          - how-to/keep-old-data-in-an-object-store.md
   - Write a worker:
-      - tutorial/survive-a-burst-and-failures.md
-      - how-to/write-a-worker.md
-      - how-to/come-from-celery-or-faststream.md
-      - how-to/choose-a-guarantee.md
-      - how-to/use-postgresql.md
-      - how-to/use-the-inbox-with-postgresql.md
-      - how-to/send-from-a-worker.md
-      - how-to/delay-messages.md
-      - how-to/route-records.md
-      - how-to/handle-dead-letters.md
-      - how-to/scale-workers.md
-      - reference/managed-kafka.md
-      - how-to/use-a-topic-as-a-queue.md
-      - reference/handlers.md
-      - reference/schemas.md
-      - reference/postgresql.md
-      - explanation/workers.md
-      - explanation/which-queue.md
-  - Why you can trust it:
-      - explanation/evidence.md
-      - explanation/replication.md
-      - reference/compatibility.md
-      - reference/differences.md
-      - reference/losses.md
-      - reference/removals.md
-      - explanation/security.md
-      - explanation/benchmarks.md
-      - explanation/models
-  - Reference:
-      - reference/guarantees.md
-      - reference/cli.md
-      - reference/python.md
-      - reference/configs.md
-      - reference/apis.md
-      - reference/inputs.md
-      - reference/limits.md
-      - reference/glossary.md
-  - For maintainers:
-      - ARCHITECTURE.md
-      - how-to/simulate.md
-      - reference/faults.md
-      - decisions
+      - Read in order:
+          - how-to/write-a-worker.md
+          - how-to/choose-a-guarantee.md
+          - how-to/handle-dead-letters.md
+          - how-to/send-from-a-worker.md
+          - how-to/scale-workers.md
+      - When you need it:
+          - tutorial/survive-a-burst-and-failures.md
+          - how-to/use-postgresql.md
+          - how-to/use-the-inbox-with-postgresql.md
+          - how-to/delay-messages.md
+          - how-to/route-records.md
+          - how-to/use-a-topic-as-a-queue.md
+          - how-to/come-from-celery-or-faststream.md
+  - Look up:
+      - Names in failures:
+          - reference/guarantees.md
+          - reference/anomalies.md
+          - reference/glossary.md
+      - Interfaces:
+          - reference/cli.md
+          - reference/python.md
+          - reference/configs.md
+          - reference/apis.md
+          - reference/inputs.md
+      - Tests of brokers:
+          - reference/stateful-test.md
+          - reference/faults.md
+          - reference/checkers.md
+          - reference/histories.md
+      - Tests of applications:
+          - reference/testing.md
+          - reference/fixtures.md
+          - reference/simulated-python.md
+          - reference/simulated-confluent-kafka.md
+      - Models:
+          - explanation/models
+          - reference/model-language.md
+          - reference/models.md
+          - reference/traces.md
+      - The broker:
+          - reference/deployment.md
+          - reference/cluster-operations.md
+          - reference/limits.md
+          - explanation/scaling.md
+          - reference/older-releases.md
+      - The worker:
+          - explanation/workers.md
+          - reference/handlers.md
+          - reference/schemas.md
+          - reference/postgresql.md
+          - reference/managed-kafka.md
+      - Why you can trust it:
+          - explanation/evidence.md
+          - explanation/replication.md
+          - explanation/security.md
+          - reference/losses.md
+          - reference/removals.md
+          - explanation/experiments.md
+      - Comparisons:
+          - reference/compatibility.md
+          - reference/differences.md
+          - explanation/benchmarks.md
+          - explanation/which-queue.md
+          - explanation/other-tools.md
+      - Changing Tautolog:
+          - ARCHITECTURE.md
+          - decisions

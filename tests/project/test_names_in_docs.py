@@ -135,3 +135,12 @@ def test_menu_of_the_site_has_each_page_once():
     listed = re.findall(r"- (\S+/\S+\.md)$", (ROOT / "docs/.nav.yml").read_text("utf-8"), re.MULTILINE)
     pages = [page for page in ROOT.glob("docs/*/*.md") if page.parent.name != "decisions"]
     assert sorted(listed) == sorted(str(page.relative_to(ROOT / "docs")) for page in pages)
+
+
+@pytest.mark.parametrize("way", ["Test and prove", "Run a broker", "Write a worker"])
+def test_each_way_has_at_most_six_pages_in_the_order_of_the_menu(way):
+    section = PAGES["docs/index.md"].split(f"## {way}\n")[1].split("\n## ")[0]
+    numbered = re.findall(r"^\d\. \[.*?\]\((\S+)\)", section, re.MULTILINE)
+    menu = (ROOT / "docs/.nav.yml").read_text("utf-8").split(f"- {way}:\n")[1].split(":\n")[1]
+    assert numbered == re.findall(r"- (\S+\.md)", menu)
+    assert 0 < len(numbered) <= 6
