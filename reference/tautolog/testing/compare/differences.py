@@ -146,7 +146,7 @@ def differences(request: Request, expected: Values | None, actual: Values) -> li
 
 
 def _has_skipped_its_wait(request: Request, expected: Values | None, actual: Values) -> bool:
-    """An idle consumer then fetches in a busy loop. The empty response may arrive after the write that ends the wait."""
+    """An idle consumer then fetches in a busy loop. The empty response may arrive after the next write."""
     if request.client != IDLE_CONSUMER or not request.values["max_wait_ms"]:
         return False
     must_wait = expected is None or any(find(expected, "records"))

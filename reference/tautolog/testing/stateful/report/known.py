@@ -126,16 +126,15 @@ def parse(content: str) -> list[KnownFailure]:
         finding = _without_label(entry)
         kind, *text = finding.split(maxsplit=1)
         kind = kind.removesuffix(":")
-        if kind in OF_CHECKERS and kind not in GUARANTEES:  # the checkers have their own names for their findings
+        is_pasted = finding != entry
+        if is_pasted and kind in OF_CHECKERS:  # the checkers have their own names for their findings
             kind = guarantee_name(kind)
-            text = [finding]
         if kind not in {*GUARANTEES, FLAW_NAME}:
             raise ValueError(
                 f"line {number}: there is no guarantee {kind!r}; begin with '{KEYWORD}', '{_DIFFERENCE}', or one of "
                 + ", ".join(GUARANTEES)
             )
-        if finding == entry:
-            known.append(KnownFailure(kind, *text))
-        else:
-            known.append(KnownFailure(kind, " ".join(finding.split()), is_pasted=True))
+        if is_pasted:
+            text = [" ".join(finding.split())]
+        known.append(KnownFailure(kind, "".join(text), is_pasted))
     return known
