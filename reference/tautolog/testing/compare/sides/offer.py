@@ -206,7 +206,7 @@ def _settings(configs: Mapping[str, str | None], brokers: int) -> dict[str, str]
     """A broker that does not describe its configs is expected to have Kafka's defaults."""
     defaults = definitions.broker_defaults()
     settings = {name: value for name, value in configs.items() if value is not None and _COPIED.fullmatch(name)}
-    if settings.get("default.replication.factor") not in map(str, range(1, brokers + 1)):
+    if settings.get("default.replication.factor", "") not in map(str, range(1, brokers + 1)):
         settings.pop("default.replication.factor", None)  # a broker that names more than it has cannot mean it
     return {
         name: value
