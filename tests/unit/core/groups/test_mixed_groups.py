@@ -113,3 +113,14 @@ def test_only_a_static_member_converts_its_group_by_joining_with_the_classic_pro
     classic.member_id = "a"
     assert classic.join().error_code == 0
     assert described(world).members[0].member_type == 0
+
+
+def test_converted_member_loses_its_partitions_if_it_subscribes_only_to_a_missing_topic(world):
+    classic = ClassicMember(world, "missing", instance_id="i")
+    classic.join()
+    classic.sync([(classic, [("t", 0)])])
+    assert classic.owned == {("t", 0)}
+    successor = ConsumerMember(world, "a", "missing", instance_id="i")
+    settle(successor)
+    (member,) = described(world).members
+    assert (member.assignment.topic_partitions, member.target_assignment.topic_partitions) == ([], [])

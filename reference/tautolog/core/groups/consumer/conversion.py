@@ -35,6 +35,9 @@ CHANGES = Part.GROUPS
 
 _PLAIN_ASSIGNORS: Final = {"range", "roundrobin", "sticky", "cooperative-sticky"}
 """The assignors whose members need only the partitions of an assignment, although some clients add user data."""
+_UNKNOWN_TOPICS: Final = 1
+"""A hash that the next heartbeat replaces, so that it computes new targets. 0 would be the right hash if no subscribed
+topic exists, and a member would then keep the partitions of a topic that it no longer reads."""
 
 
 def subscription_of(member: ClassicGroupMember | Applicant, topics: Iterable[str]) -> Subscription:
@@ -89,7 +92,8 @@ def upgraded(
         new.set_target(member.member_id, frozenset(given))
         current = Assignment(old.generation, old.generation, assigned=dict.fromkeys(given, old.generation))
         new.set_assignment(member.member_id, current)
-    new.set_epoch(max(old.generation, 1), 0)  # 0 is the epoch of a member that joins
+    topics_hash = _UNKNOWN_TOPICS if new.in_use else 0
+    new.set_epoch(max(old.generation, 1), topics_hash)  # 0 is the epoch of a member that joins
     new.set_assignment_epoch(old.generation, 0)
     return new
 
