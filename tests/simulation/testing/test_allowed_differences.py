@@ -16,6 +16,7 @@ from tautolog.testing.compare.drawing.choices import Chooser
 from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.requests import ERROR_FIELDS, FAILURE, errors_of
 from tautolog.testing.compare.sides.client import SILENT
+from tautolog.testing.compare.sides.normal import regrouped
 from tautolog.testing.compare.sides.reference import Reference
 
 pytestmark = pytest.mark.slow
@@ -27,6 +28,7 @@ def entries_for(script, index, actual):
     """For each failing difference of this response: the entry that allows it, or None."""
     exchange = script.exchanges[index]
     history = script.exchanges[: exchange.ends_after + 1]
+    actual = regrouped(actual, exchange.request.values)
     return {
         difference.name: entry_for(Case(difference, exchange.expected, actual, history, False, script.offer))
         for difference in differences(exchange.request, exchange.expected, actual)
@@ -53,7 +55,9 @@ def damaged(response, chance):
     entry = chance.choice([entry for entry, other in fields if other == name])
     value = entry[name]
     if name in ERROR_FIELDS:
-        entry[name] = chance.choice(ERRORS if value == "NONE" else ["NONE", chance.choice(ERRORS)])
+        entry[name] = chance.choice(
+            ERRORS if value == "NONE" else ["NONE", "UNKNOWN_SERVER_ERROR", chance.choice(ERRORS)]
+        )
     elif type(value) is int:
         entry[name] += chance.choice([-1, 1])
     else:

@@ -2,6 +2,8 @@
 
 import pytest
 
+from support.compared import as_after, create, excuses, keeps, write
+from support.compared import fetch as read
 from tautolog.testing.compare.allowed import Case, entry_for
 from tautolog.testing.compare.differences import Kind, differences
 from tautolog.testing.compare.requests import Request
@@ -40,38 +42,6 @@ def is_excused(request, expected, actual, *later):
     return all(entry_for(Case(seen, expected or {}, actual, history)) for seen in failing)
 
 
-@pytest.mark.parametrize(
-    ("request_", "actual", "is_allowed"),
-    [
-        (fetch(max_bytes=400), [partition(0, [0, 1]), partition(1)], True),
-        (fetch(max_bytes=400), [partition(0, [0, 1]), partition(1, [0, 1, 2], aborted=[0, 2])], True),
-        (fetch(), [partition(0, [0, 1]), partition(1)], False),
-        (fetch(max_bytes=400), [partition(0), partition(1)], False),
-        (fetch(max_bytes=400), [partition(0, [1]), partition(1, [0], aborted=[0])], False),
-        (fetch(max_bytes=400), [partition(0, [0, 1, 2, 3]), partition(1, [0], aborted=[0])], False),
-        (fetch(max_bytes=400), [partition(0, [0, 1]), partition(1, [0, 1])], False),
-        (fetch(max_bytes=400), [partition(0, [0, 1])], False),
-        (fetch(partition_max_bytes=1, session_epoch=1), [partition(0, [0, 1])], True),
-        (fetch(partition_max_bytes=1), [partition(0, [0, 1]), partition(1)], False),
-    ],
-)
-def test_fetch_may_end_elsewhere_only_at_a_limit_and_without_a_gap(request_, actual, is_allowed):
-    expected = response(partition(0, [0, 1]), partition(1, [0], aborted=[0]))
-    assert is_excused(request_, expected, response(*actual)) == is_allowed
-
-
-@pytest.mark.parametrize(("timestamp", "is_allowed"), [(0, True), ("t+10", False)])
-def test_fetch_may_end_with_a_segment_only_after_a_distant_timestamp(timestamp, is_allowed):
-    batch = {"entries": [{"timestamp": timestamp}]}
-    write = Request(
-        "produce", 9, "plain", {"topic_data": [{"name": "~a", "partition_data": [{"index": 0, "records": batch}]}]}
-    )
-    expected, actual = response(partition(0, [0, 1])), response(partition(0, [0]))
-    [difference] = differences(request := fetch(), expected, actual)
-    history = [ScriptedExchange(write, 0, {}), ScriptedExchange(request, 1, expected)]
-    assert (entry_for(Case(difference, expected, actual, history)) is not None) == is_allowed
-
-
 @pytest.mark.parametrize(("index", "is_allowed"), [(0, True), (1, False)])
 @pytest.mark.parametrize("is_reference_first", [False, True])
 def test_waiting_fetch_may_fail_early_or_late_only_for_a_deleted_offset(index, is_allowed, is_reference_first):
@@ -81,3 +51,39 @@ def test_waiting_fetch_may_fail_early_or_late_only_for_a_deleted_offset(index, i
     failed = response(partition(0, error="OFFSET_OUT_OF_RANGE"), partition(1))
     expected, actual = (failed, {"failure": "does not respond"}) if is_reference_first else (None, failed)
     assert is_excused(fetch(), expected, actual, deletion) == is_allowed
+
+
+FULL = [create(), *[write(value=100, index=index) for index in (0, 0, 1, 1)]]
+WHOLE = as_after(*FULL, read(0, 0))
+
+
+@pytest.mark.parametrize(
+    ("last", "change", "is_allowed"),
+    [
+        (read(0, 0, max_bytes=530), keeps([0, 1], []), True),
+        (read(0, 0, max_bytes=530), keeps([], []), False),
+        (read(0, 0, max_bytes=530), keeps([1], [0]), False),
+        (read(0, 0, max_bytes=200), keeps([], []), False),
+        (read(0, 0), keeps([0, 1], [0]), False),
+        (read(0, 0, max_bytes=400), WHOLE, False),
+        (read(0, 0, partition_max_bytes=1), as_after(*FULL, read(0, 0), then=keeps([0], [0])), False),
+        (read(0, 0, partition_max_bytes=1), as_after(*FULL, read(0, 0), then=keeps([], [0])), False),
+        (read(0, 0, max_bytes=530), lambda response: response["responses"][0]["partitions"].pop() and None, False),
+    ],
+)
+def test_fetch_may_end_elsewhere_only_at_a_limit_and_without_a_gap(last, change, is_allowed):
+    assert (None not in excuses([*FULL, last], change)) == is_allowed
+
+
+def test_session_may_read_its_partitions_in_any_order():
+    def session(*order):
+        first = read(0, 0, client="session", session_epoch=0, partition_max_bytes=1)
+        first.values["topics"][0]["partitions"].sort(key=lambda partition: order.index(partition["partition"]))
+        return [FULL[0], first, *FULL[1:], read(client="session", session_id="session#1", session_epoch=1, topics=[])]
+
+    assert excuses(session(0, 1), as_after(*session(1, 0))) == {"records-within-the-limits"}
+
+
+@pytest.mark.parametrize(("timestamp", "name"), [(0, "records-within-the-limits"), ("t+10", None)])
+def test_fetch_may_end_with_a_segment_only_after_a_distant_timestamp(timestamp, name):
+    assert excuses([create(), write(), write(timestamp), read()], keeps([0])) == {name}

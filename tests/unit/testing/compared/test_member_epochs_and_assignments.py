@@ -151,7 +151,7 @@ def test_returning_member_loses_its_partitions_only_with_another_instance_id(ins
 
 @pytest.mark.parametrize(
     ("between", "epoch", "entry"),
-    [([], 2, "epoch-of-a-join"), ([], 4, "epoch-of-a-join"), ([], 1, None), ([beat(1, -1)], 2, None)],
+    [([], 2, "epoch-of-a-join"), ([], 4, "epoch-of-a-join"), ([], 1, None), ([commit(0, 2), beat(1, -1)], 2, None)],
 )
 def test_join_in_the_place_of_a_member_may_keep_its_epoch(between, epoch, entry):
     assert entries([join(1, server_assignor="range"), *between, join(1)], {"member_epoch": epoch}) == {entry}

@@ -1,4 +1,4 @@
-"""What the entries about share groups allow, and what they still reject."""
+"""What the entries about share groups allow by the earlier responses alone, and what they still reject."""
 
 import pytest
 
@@ -88,107 +88,9 @@ def alter(start_offset, error="NONE"):
     return exchange("alter_share_group_offsets", values, outcome(error))
 
 
-def config(name, value):
-    resource = {"resource_name": "~share", "configs": [{"name": name, "value": value}]}
-    return exchange("incremental_alter_configs", {"resources": [resource]}, {"responses": []})
-
-
-def delete_records(offset):
-    result = {"partition_index": 0, "low_watermark": offset, "error_code": "NONE"}
-    return exchange("delete_records", {"topics": []}, {"topics": of_topic(result)})
-
-
-CREATION = exchange("metadata", {}, {"topics": [{"name": "~a", "topic_id": TOPIC_ID, "error_code": "NONE"}]})
-TRANSACTION = exchange(
-    "produce",
-    {"topic_data": of_topic({"index": 0, "records": {"transactional": True, "entries": [{}], "copies": 1}})},
-    {"responses": of_topic({"index": 0, "base_offset": 0, "error_code": "NONE"})},
-)
-READ_COMMITTED = config("share.isolation.level", "read_committed")
-CHOICE = {"choice-of-available-records"}
-
-
-@pytest.mark.parametrize(
-    ("actual", "is_allowed"),
-    [
-        (results(acquired(0)), True),
-        (results(acquired(0, index=1)), True),
-        (results(acquired(1)), False),
-        (results(acquired(0, value="other")), False),
-        (results(acquired(0, deliveries=2)), False),
-        (results(acquired(0) | {"records": []}), False),
-        (results(), False),
-    ],
-)
-def test_fetch_may_acquire_fewer_records_if_it_skips_none(actual, is_allowed):
-    last = fetch(acquired(0, 1), acquired(0, index=1), indexes=(0, 1))
-    assert (excuses([], last, actual) == CHOICE) == is_allowed
-
-
-@pytest.mark.parametrize(
-    ("acknowledgement", "deliveries", "limits", "is_allowed"),
-    [
-        ([(1, RELEASE)], 2, {}, True),
-        ([(1, RELEASE)], 2, {"share_acquire_mode": 1}, False),
-        ([(1, RELEASE)], 1, {}, False),
-        ([(1, ACCEPT)], 2, {}, False),
-        ([], 2, {}, False),
-    ],
-)
-def test_fetch_may_acquire_more_records_only_if_they_are_available(acknowledgement, deliveries, limits, is_allowed):
-    history = [fetch(acquired(0, 1)), acknowledge((0, RELEASE), *acknowledgement)]
-    last = fetch(acquired(0, deliveries=2), member="m2", max_records=1, **limits)
-    actual = acquired(0, 1, deliveries=2)
-    actual["acquired_records"][1]["delivery_count"] = deliveries
-    assert (excuses(history, last, results(actual)) == CHOICE) == is_allowed
-
-
-def test_first_delivery_keeps_the_limit_and_the_start():
-    assert excuses([], fetch(acquired(0), max_records=1), results(acquired(0, 1))) == {None}
-    assert excuses([], fetch(), results(acquired(0))) == {None}
-
-
-def test_fetch_need_not_acquire_what_it_releases_itself():
-    history = [fetch(acquired(0))]
-    ours = acquired(0, deliveries=2)
-    assert excuses(history, fetch(ours, acknowledgements=[(0, RELEASE)]), results(acquired())) == CHOICE
-    assert excuses([*history, acknowledge((0, RELEASE))], fetch(ours), results(acquired())) == {None}
-
-
-@pytest.mark.parametrize("before", [[delete_records(1)], [READ_COMMITTED, TRANSACTION]])
-def test_fetch_may_end_at_a_deleted_or_aborted_record_only_once(before):
-    history = [CREATION, *before]
-    assert excuses(history, fetch(acquired(1)), results()) == CHOICE
-    assert excuses([*history, fetch(acquired(1))], fetch(acquired(2)), results()) == {None}
-
-
-def test_committed_record_must_come_and_an_aborted_one_must_not():
-    history = [CREATION, READ_COMMITTED, TRANSACTION]
-    assert excuses(history, fetch(acquired(0)), results()) == {None}
-    last = fetch(acquired(0, index=1), indexes=(0, 1))
-    assert excuses(history, last, results(acquired(0), acquired(0, index=1))) == {None}
-
-
-@pytest.mark.parametrize(("before", "is_allowed"), [([READ_COMMITTED, TRANSACTION], True), ([], False)])
-def test_batch_size_decides_the_ranges_unless_records_are_skipped(before, is_allowed):
-    joined = acquired(1, 2) | {"acquired_records": [{"first_offset": 1, "last_offset": 2, "delivery_count": 1}]}
-    names = excuses([CREATION, *before], fetch(acquired(1, 2)), results(joined))
-    assert names == {"ranges-of-acquired-records" if is_allowed else None}
-
-
 def test_result_of_an_acknowledgement_must_be_listed():
     assert excuses([], acknowledge(), results()) == {"idle-share-partition"}
     assert excuses([], acknowledge((0, ACCEPT)), results()) == {None}
-
-
-@pytest.mark.parametrize(("index", "name"), [(1, "locks-in-a-dropped-partition"), (0, None)])
-def test_end_of_a_session_releases_the_records_of_its_partitions(index, name):
-    history = [fetch(acquired(0)), fetch(epoch=0, indexes=[index]), fetch(epoch=-1)]
-    assert excuses(history, fetch(acquired(0, deliveries=2), epoch=0), results()) == {name}
-    late = acknowledge((0, ACCEPT), error="INVALID_RECORD_STATE")
-    assert excuses(history, late, outcome("NONE")) == {name}
-    foreign = acknowledge((0, ACCEPT), member="m2", error="INVALID_RECORD_STATE")
-    assert excuses(history, foreign, outcome("NONE")) == {None}
 
 
 @pytest.mark.parametrize(
@@ -205,12 +107,6 @@ def test_end_of_a_session_releases_the_records_of_its_partitions(index, name):
 def test_only_the_holder_of_an_unfinished_record_can_acknowledge_it(last, error, is_allowed):
     history = [fetch(acquired(0, 1, 2)), acknowledge((0, ACCEPT), (2, RELEASE))]
     assert excuses(history, last, outcome(error)) == {"acknowledgement-without-a-lock" if is_allowed else None}
-
-
-def test_latest_skips_only_records_of_a_topic_that_is_newer_than_the_subscription():
-    latest, last = config("share.auto.offset.reset", "latest"), fetch(acquired(0, 1))
-    assert excuses([latest, heartbeat(), CREATION], last, results(acquired(1))) == {"topic-after-its-subscription"}
-    assert excuses([latest, CREATION, heartbeat()], last, results(acquired(1))) == {None}
 
 
 def test_assigned_partition_has_a_state():
@@ -240,30 +136,10 @@ def test_altered_start_offset_must_be_described():
     assert excuses([fetch(), alter(1)], describe(1, 0), progress(0, 0)) == {None}
 
 
-@pytest.mark.parametrize("before", [[delete_records(1)], [READ_COMMITTED, TRANSACTION]])
-def test_lag_may_count_only_the_skipped_records(before):
-    assert excuses([CREATION, *before], describe(0, 1), progress(0, 2)) == {"lag-of-skipped-records"}
-    assert excuses([CREATION, *before], describe(0, 1), progress(0, 3)) == {None}
-
-
 def test_only_an_altered_topic_starts_at_zero():
     refused = alter(0, error="UNKNOWN_TOPIC_OR_PARTITION")
     assert excuses([refused], describe(-1, -1), progress(0, 0)) == {"rest-of-an-altered-topic"}
     assert excuses([], describe(-1, -1), progress(0, 0)) == {None}
-
-
-def test_altered_offsets_count_for_a_partition_that_was_not_in_memory():
-    last = fetch(acquired(0), epoch=0)
-    assert excuses([fetch(), alter(0)], last, results()) == {"share-state-in-memory-after-a-reset"}
-    assert excuses([alter(0)], last, results()) == {None}
-
-
-@pytest.mark.parametrize(
-    ("error", "name"), [("UNKNOWN_TOPIC_OR_PARTITION", "deletion-without-share-offsets"), ("NONE", None)]
-)
-def test_deleted_offsets_must_have_a_result(error, name):
-    response = {"error_code": "NONE", "responses": [{"topic_name": "~a", "error_code": error}]}
-    assert excuses([], exchange("delete_share_group_offsets", {"group_id": "~share"}, response), results()) == {name}
 
 
 def test_unknown_error_of_a_whole_change_ends_the_example():
@@ -295,40 +171,11 @@ def test_idle_partition_does_not_end_the_example(extra, parts):
     assert difference.parts_states == parts
 
 
-def test_fetch_need_not_wait_for_the_records_of_an_ended_session_if_it_has_others():
-    history = [fetch(acquired(0)), fetch(epoch=-1)]
-    last = fetch(acquired(0, deliveries=2), member="m2", max_records=1)
-    assert excuses(history, last, results(acquired(1))) == CHOICE
-    assert excuses(history, last, results()) == {None}
-    assert excuses([*history, fetch(member="m2", indexes=[1])], last, results(acquired(1))) == {None}
-
-
-@pytest.mark.parametrize(("start_offset", "name"), [(1, "share-start-inside-an-aborted-batch"), (0, None)])
-def test_fetch_must_skip_a_whole_aborted_batch(start_offset, name):
-    batch = {"index": 0, "records": {"transactional": True, "entries": [{}, {}], "copies": 1}}
-    transaction = exchange("produce", {"topic_data": of_topic(batch)}, TRANSACTION.expected)
-    history = [CREATION, READ_COMMITTED, transaction, alter(start_offset), heartbeat()]
-    assert excuses(history, fetch(acquired(2)), results(acquired(error="UNKNOWN_SERVER_ERROR"))) == {name}
-
-
 def test_offsets_must_be_described_unless_a_topic_was_just_deleted():
     deletion = exchange("delete_topics", {}, {"responses": [{"name": "~a", "error_code": "NONE"}]})
     silence = {"failure": "does not respond"}
     assert excuses([deletion], describe(-1, -1), silence) == {"share-offset-of-an-unknown-partition"}
     assert excuses([deletion, alter(0)], describe(0, 0), silence) == {None}
-
-
-def test_latest_is_fixed_when_a_fetch_has_waited_for_the_partition():
-    history = [config("share.auto.offset.reset", "latest"), fetch(acquired(0, index=1), indexes=(0, 1))]
-    last = fetch(acquired(0, 1))
-    assert excuses(history, last, results(acquired(1))) == {"latest-while-a-partition-loads"}
-    assert excuses([*history, fetch()], last, results(acquired(1))) == {None}
-
-
-def test_fetch_may_end_with_records_before_another_partition_fails():
-    last = fetch(acquired(index=1, error="UNKNOWN_TOPIC_ID"), indexes=(0, 1))
-    assert excuses([], last, results(acquired(0))) == CHOICE
-    assert None in excuses([], last, results(acquired(0, index=1)))
 
 
 @pytest.mark.parametrize(("offsets", "parts"), [([], False), ([0], True)])

@@ -1,14 +1,16 @@
 """The differences that fail no broker, each as a narrow predicate with its reason, in a module for each subject.
 
-A predicate must say exactly when the difference is right, because a defect can show in the same field. Tautolog itself
-needs none of these entries: its tests demand that a comparison with it uses none. For each behaviour or bug of Apache
-Kafka they also replay recorded responses, in which the reference must still differ.
+An entry names its APIs and fields, and its predicate must say exactly when the difference is right, because a defect
+can show in the same field. It asks the reference for the state of a broker (`alternatives.py`). For each behaviour or
+bug of Apache Kafka, tests replay recorded responses, in which the reference must still differ. A comparison of Tautolog
+with itself must need none of those entries.
 """
 
 from __future__ import annotations
 
 from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their entries
     assignments,
+    fetch_limits,
     fetches,
     general,
     groups,
@@ -16,7 +18,6 @@ from tautolog.testing.compare.allowed import (  # noqa: F401  # they add their e
     leaves,
     member_epochs,
     offsets,
-    pending_offsets,
     producers,
     reads,
     share_assignments,

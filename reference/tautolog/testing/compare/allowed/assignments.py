@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 from tautolog.testing.compare.allowed.consumer_state import (
     Partitions,
     description,
+    gives_only_free_partitions,
     member_of,
     memberships,
     owned_by_others,
@@ -15,23 +16,30 @@ from tautolog.testing.compare.allowed.consumer_state import (
     places_in,
     synced_places,
 )
-from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
+from tautolog.testing.compare.allowed.entries import OTHER_ITEMS, Case, Status, allow
 from tautolog.testing.compare.allowed.group_history import differing_groups
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.requests import Values, find, role_of
 from tautolog.testing.compare.script import ScriptedExchange
 
-_ASSIGNED_STATES: Final = ("Reconciling", "Stable")
+_STATE: Final = "(Reconciling|Stable)"
+_OF_ASSIGNMENTS: Final = (
+    "ConsumerGroupHeartbeat (assignment|member_epoch)",
+    rf"ConsumerGroupDescribe (.*assignment\.|groups.group_state: {_STATE} instead of {_STATE})",
+)
+_OF_THEIR_EFFECTS: Final = (
+    f"ListGroups groups(: {OTHER_ITEMS}|.group_state: {_STATE} instead of {_STATE})",
+    "SyncGroup assignment: ",
+    "Heartbeat error_code: (NONE|REBALANCE_IN_PROGRESS) instead of (NONE|REBALANCE_IN_PROGRESS)",
+    "(Txn)?OffsetCommit .*error_code: ((NONE|ILLEGAL_GENERATION|STALE_MEMBER_EPOCH)( instead of |$)){2}",
+)
 _Cause: TypeAlias = Callable[[list[ScriptedExchange]], bool]
 """Whether the memberships of a group have something that lets the assignments differ."""
 
 
-@allow(Status.LEGAL)
+@allow(Status.LEGAL, "(Consumer|Share)GroupHeartbeat assignment: ")
 def _repeated_assignment(case: Case) -> bool:
     """A heartbeat may repeat an assignment that has not changed."""
-    difference = case.difference
-    if not case.request.api.endswith("group_heartbeat") or difference.path != "assignment":
-        return False
     before = [
         exchange.expected["assignment"]
         for exchange in case.earlier(case.request.api)
@@ -40,28 +48,28 @@ def _repeated_assignment(case: Case) -> bool:
         if exchange.expected["member_id"] == case.expected["member_id"]
     ]
     is_joining = case.request.values["member_epoch"] == 0
-    return not is_joining and before[-1:] == [difference.expected or difference.actual]
+    return not is_joining and before[-1:] == [case.difference.expected or case.difference.actual]
 
 
-@allow(Status.LEGAL, ends_example=True)
+@allow(Status.LEGAL, *_OF_ASSIGNMENTS, *_OF_THEIR_EFFECTS, ends_example=True)
 def _choice_of_the_assignor(case: Case) -> bool:
     """Only the assignor `range` defines which of several members gets a partition, by the ids that they have chosen."""
-    return any(_can_show_choice(case, group) for group in _safe(case, _has_choice))
+    return any(_can_show_choice(case, group) for group in _complete(case, _has_choice))
 
 
-@allow(Status.LEGAL, ends_example=True)
+@allow(Status.LEGAL, *_OF_ASSIGNMENTS, *_OF_THEIR_EFFECTS, ends_example=True)
 def _new_topics_during_a_revocation(case: Case) -> bool:
     """If a member changes its topics while it must revoke partitions, a broker may ask for more now or afterwards."""
-    return any(_safe(case, _changes_topics_while_revoking))
+    return any(_complete(case, _changes_topics_while_revoking))
 
 
-@allow(Status.BUG, ends_example=True)
+@allow(Status.BUG, *_OF_ASSIGNMENTS, ends_example=True)
 def _assignment_from_outdated_members(case: Case) -> bool:
     """A member that joins with another instance id, or without topics after one has left, can spoil the assignment."""
     has_left = any(find([beat.expected for beat in case.earlier("leave_group")], "error_code")) or any(
         beat.request.values["member_epoch"] == -1 for beat in case.earlier("consumer_group_heartbeat")
     )
-    return any(_affected(case, _changes_instance_id)) or (has_left and any(_affected(case, _joins_without_topics)))
+    return any(_safe(case, _changes_instance_id)) or (has_left and any(_safe(case, _joins_without_topics)))
 
 
 # -- the causes
@@ -118,49 +126,31 @@ def _heartbeats(exchanges: list[ScriptedExchange]) -> Iterator[tuple[Values, Val
 # -- how other assignments show
 
 
-def _affected(case: Case, cause: _Cause) -> Iterator[Values]:
-    """The consumer groups, as the request leaves them, in which this cause can explain the difference."""
-    if case.difference.kind == Kind.MINOR or not _may_show_assignment(case):
+def _safe(case: Case, cause: _Cause) -> Iterator[Values]:
+    """The groups, as the request leaves them, in which this cause explains a difference that is safe."""
+    if case.difference.kind == Kind.MINOR:
         return
+    if case.is_at("list_groups", "groups"):
+        states = {state.capitalize() for state in case.request.values["states_filter"]}
+        if states.isdisjoint({"Reconciling", "Stable"}):
+            return
     for group_id in differing_groups(case):
         exchanges = memberships(case, group_id)
-        if any(_heartbeats(exchanges)) and cause(exchanges):
-            group = description(case, group_id, after=True)
-            if group and _fits_the_epochs(case, group):
-                yield group
-
-
-def _safe(case: Case, cause: _Cause) -> Iterator[Values]:
-    """Those of them in which the broker's assignment is as good as the reference's."""
-    for group in _affected(case, cause):
-        if case.request.api == "consumer_group_heartbeat":
-            is_safe = _gives_only_free_partitions(case, group)
-        else:
-            is_safe = case.request.api != "consumer_group_describe" or _has_complete_target(case, group)
-        if is_safe and not _has_second_owner(case, group):
+        if not any(_heartbeats(exchanges)) or not cause(exchanges):
+            continue
+        group = description(case, group_id, after=True)
+        if group and _fits_the_epochs(case, group) and not _has_second_owner(case, group):
             yield group
 
 
-def _may_show_assignment(case: Case) -> bool:
-    difference = case.difference
-    sides = difference.expected, difference.actual
-    match case.request.api:
-        case "consumer_group_heartbeat":
-            return difference.path.startswith("assignment") or difference.path == "member_epoch"
-        case "consumer_group_describe" | "list_groups" if difference.path == "groups.group_state":
-            return all(state in _ASSIGNED_STATES for state in sides)
-        case "consumer_group_describe":
-            return "assignment." in difference.path
-        case "list_groups":
-            states = {state.capitalize() for state in case.request.values["states_filter"]}
-            return difference.how in OF_LISTS and not states.isdisjoint(_ASSIGNED_STATES)
-        case "sync_group":
-            return difference.path == "assignment"
-        case "heartbeat":
-            return all(error in ("NONE", "REBALANCE_IN_PROGRESS") for error in sides)
-        case "offset_commit" | "txn_offset_commit":
-            return all(error in ("NONE", "ILLEGAL_GENERATION", "STALE_MEMBER_EPOCH") for error in sides)
-    return False
+def _complete(case: Case, cause: _Cause) -> Iterator[Values]:
+    """Those of them in which a described, current target assignment also has each partition once."""
+    for group in _safe(case, cause):
+        if case.request.api == "consumer_group_describe" and group["group_state"] != "Assigning":
+            theirs = [other for other in case.actual["groups"] if other["group_id"] == group["group_id"]]
+            if partitions_in(find(theirs, "target_assignment")) != partitions_in(find(group, "target_assignment")):
+                continue
+        yield group
 
 
 def _can_show_choice(case: Case, group: Values) -> bool:
@@ -190,23 +180,13 @@ def _fits_the_epochs(case: Case, group: Values) -> bool:
     return True
 
 
-def _gives_only_free_partitions(case: Case, group: Values) -> bool:
-    """Each partition must exist in a topic of the member, and no other member may have been told that it owns it."""
-    member = member_of(group, case.expected["member_id"])
-    others = [other for other in group["members"] if other is not member and role_of(other["client_id"]) == "consumer"]
-    free = set(partitions_in(find(group, "target_assignment")))
-    free = {partition for partition in free if partition[0].partition("#")[0] in member["subscribed_topic_names"]}
-    free -= set(partitions_in(find(others, "assignment")))
-    given = partitions_in([case.actual["assignment"]])
-    kept = set(partitions_in([case.expected["assignment"]]))  # these can be of a deleted topic
-    return len(given) == len(set(given)) and set(given) <= free | kept
-
-
 def _has_second_owner(case: Case, group: Values) -> bool:
     """Whether only the broker lets the member read, or commit for, a partition that another member still reads."""
     member_id = case.request.values.get("member_id", "")
     match case.request.api:
         case "consumer_group_heartbeat":
+            if not gives_only_free_partitions(case, group):
+                return True
             member_id = case.expected["member_id"]
             granted = places_in([case.actual["assignment"]]) - places_in([case.expected["assignment"]])
         case "sync_group":
@@ -216,11 +196,3 @@ def _has_second_owner(case: Case, group: Values) -> bool:
         case _:
             return False
     return not granted.isdisjoint(owned_by_others(case, group, member_id))
-
-
-def _has_complete_target(case: Case, group: Values) -> bool:
-    """A current target assignment has each partition once."""
-    if group["group_state"] == "Assigning":
-        return True
-    actual = [other for other in case.actual["groups"] if other["group_id"] == group["group_id"]]
-    return partitions_in(find(actual[0], "target_assignment")) == partitions_in(find(group, "target_assignment"))

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from tautolog.core.groups.classic.subscription import read_assignment
 from tautolog.protocol.records.errors import RecordsError
+from tautolog.testing.compare.allowed.alternatives import probe
 from tautolog.testing.compare.allowed.entries import Case
 from tautolog.testing.compare.requests import OWN, Values, errors_of, find, role_of
 from tautolog.testing.compare.script import ScriptedExchange, outcome_of
@@ -18,8 +19,7 @@ Places = set[tuple[str, int]]
 
 def description(case: Case, group: str, *, after: bool = False) -> Values:
     """The reference's group before the request, or `after` it. It is empty unless that is a consumer group."""
-    assert case.offer is not None
-    describe = case.offer.request("consumer_group_describe", {"group_ids": [group]})
+    describe = probe("consumer_group_describe", 1, group_ids=[group])
     requests = [case.request, describe] if after else [describe]
     [described] = case.response_to(*requests)["groups"]
     return {} if errors_of(described) else dict(described)
@@ -50,6 +50,17 @@ def synced_places(case: Case, response: Values) -> Places:
     except RecordsError as error:
         raise ValueError(error) from error
     return {(name.replace(prefix, OWN), index) for name, index in partitions}
+
+
+def gives_only_free_partitions(case: Case, group: Values) -> bool:
+    """Whether each partition in a heartbeat's response exists in a topic of the member, and has no other owner."""
+    member = member_of(group, case.expected["member_id"])
+    others = [other for other in group["members"] if other is not member and role_of(other["client_id"]) == "consumer"]
+    free = set(partitions_in(find(group, "target_assignment"))) - set(partitions_in(find(others, "assignment")))
+    free = {partition for partition in free if partition[0].partition("#")[0] in member["subscribed_topic_names"]}
+    given = partitions_in([case.actual["assignment"]])
+    kept = set(partitions_in([case.expected["assignment"]]))  # these can be of a deleted topic
+    return len(given) == len(set(given)) and set(given) <= free | kept
 
 
 def owned_by_others(case: Case, group: Values, member_id: str) -> Places:
@@ -86,8 +97,3 @@ def memberships(case: Case, group: str) -> list[ScriptedExchange]:
         if exchange.request.values["group_id"] == group
         if errors_of(exchange.expected) <= {"REBALANCE_IN_PROGRESS"}
     ]
-
-
-def epochs_in(exchanges: Iterable[ScriptedExchange]) -> list[int]:
-    """The member epochs and generations that the reference has given in these exchanges."""
-    return list(find([exchange.expected for exchange in exchanges], "member_epoch", "generation_id"))

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from enum import StrEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
-from tautolog.testing.compare.differences import FieldDifference
-from tautolog.testing.compare.requests import Request, Values, partitions_of
-from tautolog.testing.compare.script import ScriptedExchange, rehearse
+from tautolog.testing.compare.allowed.alternatives import Alternative, Replacements, alternative
+from tautolog.testing.compare.differences import FieldDifference, Kind, differences
+from tautolog.testing.compare.requests import FAILURE, Request, Values, find, partitions_of
+from tautolog.testing.compare.script import ScriptedExchange
+from tautolog.testing.compare.sides.client import SILENT
 from tautolog.testing.compare.sides.offer import Offer
+
+OTHER_ITEMS: Final = "(lacks|has more|has other) items"
+"""For the pattern of an entry."""
 
 
 class Status(StrEnum):
@@ -46,11 +52,7 @@ class Case(NamedTuple):
     @property
     def later_requests(self) -> list[Request]:
         """The requests that were sent while this one waited, without the barriers."""
-        return [other.request for other in self.history[self._position + 1 :] if other.request.purpose != "barrier"]
-
-    @property
-    def _position(self) -> int:
-        return max(index for index, other in enumerate(self.history) if other.request is self.request)
+        return [other.request for other in self.history[position_of(self) + 1 :] if other.request.purpose != "barrier"]
 
     @property
     def place(self) -> tuple[str, int]:
@@ -74,10 +76,9 @@ class Case(NamedTuple):
 
         It is empty if that request waits. This repeats the example, so ask only after all cheaper conditions.
         """
-        assert self.offer is not None
-        before = [other.request for other in self.history[: self._position] if other.request.purpose != "barrier"]
-        exchanges = reversed(rehearse(self.offer, [*before, *requests]).exchanges)
-        return next((other.expected for other in exchanges if other.request is requests[-1]), None) or {}
+        position = position_of(self)
+        exchanges = alternative(self.offer, self.history[:position], {position: requests}).exchanges
+        return exchanges[position][-1].expected or {}
 
 
 Predicate: TypeAlias = Callable[[Case], bool]
@@ -96,16 +97,22 @@ class Allowed(NamedTuple):
 ALLOWED: Final[list[Allowed]] = []
 
 
-OF_LISTS: Final = ("lacks items", "has more items", "has other items")
+def allow(status: Status, *patterns: str, ends_example: bool = False) -> Callable[[Predicate], Predicate]:
+    """The name of the function names the entry, and its docstring is the reason.
 
+    The patterns say in which APIs and fields the entry applies. They are regular expressions, of which one must match
+    the beginning of the difference's name. The function then tests the cause.
+    """
+    assert patterns
+    scope = re.compile("|".join(patterns))
 
-def allow(status: Status, *, ends_example: bool = False) -> Callable[[Predicate], Predicate]:
-    """The name of the function names the entry, and its docstring is the reason."""
+    def add(has_cause: Predicate) -> Predicate:
+        def applies(case: Case) -> bool:
+            return scope.match(case.difference.name) is not None and has_cause(case)
 
-    def add(applies: Predicate) -> Predicate:
-        name = applies.__name__.strip("_").replace("_", "-")
-        ALLOWED.append(Allowed(name, status, " ".join((applies.__doc__ or "").split()), applies, ends_example))
-        return applies
+        name = has_cause.__name__.strip("_").replace("_", "-")
+        ALLOWED.append(Allowed(name, status, " ".join((has_cause.__doc__ or "").split()), applies, ends_example))
+        return has_cause
 
     return add
 
@@ -118,3 +125,58 @@ def entry_for(case: Case) -> Allowed | None:
             if entry.applies(case):
                 return entry
     return None
+
+
+def position_of(case: Case) -> int:
+    """The index of the exchange that has the difference."""
+    return max(index for index, other in enumerate(case.history) if other.request is case.request)
+
+
+def by_partition(values: Values) -> dict[tuple[str, int], Any]:
+    """The entries of a request or a response, by the name of their topic and the index of their partition."""
+    return {(topic, index): entry for topic, index, entry in partitions_of(values)}
+
+
+def response_at_the_end(case: Case, request: Request, replacements: Replacements) -> Values:
+    """What the reference responds to a further request, if the example has had these replacements."""
+    end = len(case.history)
+    return alternative(case.offer, case.history, {**replacements, end: [request]}).exchanges[end][0].expected or {}
+
+
+def follows_from_any(case: Case, alternatives: Iterable[Replacements]) -> bool:
+    """Whether one of these histories changes the reference's response to the broker's, but for allowed differences.
+
+    Such an entry needs no list of symptoms, and excuses nothing else. The broker's earlier responses about groups must
+    fit that history too. The differing request itself can be replaced by a list that ends with its substitute.
+    """
+    if case.difference.kind == Kind.MINOR and case.expected:
+        return False
+    own = {position_of(case): [case.request]}
+    return any(_follows_from(case, {**own, **replacements}) for replacements in alternatives)
+
+
+def _follows_from(case: Case, replacements: Replacements) -> bool:
+    other = alternative(case.offer, case.history, replacements)
+    exchange = other.exchanges[position_of(case)][-1]
+    if (exchange.expected or {}) == case.expected or _is_refuted(case, replacements, other):
+        return False
+    if exchange.expected is None and case.actual.get(FAILURE) == SILENT:
+        return True
+    return all(
+        entry_for(case._replace(difference=difference, expected=exchange.expected or {}, history=other.history))
+        for difference in differences(exchange.request, exchange.expected, case.actual)
+        if difference.kind != Kind.MINOR or exchange.expected is None
+    )
+
+
+def _is_refuted(case: Case, replacements: Replacements, other: Alternative) -> bool:
+    """Whether the other history changes a response about a group that the broker has already given."""
+    for index, exchanges in other.exchanges.items():
+        original = case.history[index]
+        request = original.request
+        is_given = original.ends_after is not None and original.ends_after < len(case.history) - 1
+        if is_given and ("group" in request.api or any(find(request.values, "group_id"))):
+            pairs = zip(replacements.get(index, [request]), exchanges, strict=True)
+            if any(sent is request and new.expected != original.expected for sent, new in pairs):
+                return True
+    return False

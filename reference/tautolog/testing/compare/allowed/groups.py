@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from itertools import takewhile
 from statistics import multimode
 
-from tautolog.testing.compare.allowed.entries import Case, Status, allow
+from tautolog.testing.compare.allowed.entries import Case, Status, allow, position_of
 from tautolog.testing.compare.allowed.group_history import completed_joins, heartbeats
 from tautolog.testing.compare.differences import EARLY
 from tautolog.testing.compare.requests import Values, find
@@ -14,25 +14,21 @@ from tautolog.testing.compare.script import outcome_of
 from tautolog.testing.compare.sides.client import SILENT
 
 
-@allow(Status.LEGAL)
+@allow(Status.LEGAL, "DescribeGroups .*member_assignment: empty instead of a value")
 def _assignment_during_a_rebalance(case: Case) -> bool:
     """The description of a group that is not stable may leave out the old assignments."""
-    if not case.is_at("describe_groups", "member_assignment", "empty instead of a value"):
-        return False
     entry = case.difference.actual_entry
     groups = [group for group in case.actual["groups"] if any(member is entry for member in group["members"])]
     return all(group["group_state"] != "Stable" for group in groups)
 
 
-@allow(Status.LEGAL, ends_example=True)
+@allow(Status.LEGAL, "JoinGroup (leader|members|skip_assignment): ", ends_example=True)
 def _next_leader(case: Case) -> bool:
     """Any member may be the leader of a new generation, and only the leader gets the list of members."""
-    if case.request.api != "join_group" or case.difference.path not in {"leader", "members", "skip_assignment"}:
-        return False
     leader = case.actual["leader"]
     if not case.expected["leader"] or leader == case.expected["leader"]:
         return False
-    end = next(other.ends_after for other in reversed(case.history) if other.request is case.request)
+    end = case.history[position_of(case)].ends_after
     joined_now = {
         exchange.expected["member_id"]
         for exchange in case.earlier("join_group")
@@ -45,26 +41,22 @@ def _next_leader(case: Case) -> bool:
     return (has_choice or was_converted) and is_listed == (leader == case.actual["member_id"])
 
 
-@allow(Status.LEGAL, ends_example=True)
+@allow(Status.LEGAL, "JoinGroup (protocol_name|members.metadata): ", ends_example=True)
 def _tie_of_protocols(case: Case) -> bool:
     """If several protocols have the most votes, any of them may win."""
-    if not case.is_at("join_group", "protocol_name") and not case.is_at("join_group", "members.metadata"):
-        return False
     names = {case.expected["protocol_name"], case.actual["protocol_name"]}
     return len(names) == 2 and names <= _winners(_wishes(completed_joins(case)).values())
 
 
-@allow(Status.LEGAL, ends_example=True)
+@allow(Status.LEGAL, f"JoinGroup: ({SILENT}|{EARLY})", "DescribeGroups", ends_example=True)
 def _tie_after_a_static_member_returns(case: Case) -> bool:
     """A static member that returns causes a rebalance if the protocol changes, and a tie of the votes may change it."""
     join = case.last_step
     if join.api != "join_group" or join.values["member_id"] or not join.values.get("group_instance_id"):
         return False
-    if case.request is join:
-        is_about_rebalance = case.difference.how in {SILENT, EARLY}
-    else:
-        states = list(find([case.expected, case.actual], "group_state"))
-        is_about_rebalance = case.request.purpose == "barrier" and states == ["PreparingRebalance", "Stable"]
+    states = list(find([case.expected, case.actual], "group_state"))
+    is_barrier = case.request.purpose == "barrier" and states == ["PreparingRebalance", "Stable"]
+    is_about_rebalance = case.request is join or is_barrier
     group, instance_id = join.values["group_id"], join.values["group_instance_id"]
     joins = completed_joins(case, group)
     wishes = _wishes(joins)

@@ -4,33 +4,32 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.testing.compare.allowed.consumer_state import description, epochs_in, memberships
-from tautolog.testing.compare.allowed.entries import OF_LISTS, Case, Status, allow
+from tautolog.testing.compare.allowed.consumer_state import description, gives_only_free_partitions, memberships
+from tautolog.testing.compare.allowed.entries import OTHER_ITEMS, Case, Status, allow, position_of
 from tautolog.testing.compare.allowed.group_history import differing_groups
 from tautolog.testing.compare.differences import EARLY
-from tautolog.testing.compare.requests import Values, errors_of, find
+from tautolog.testing.compare.requests import Values, find
 from tautolog.testing.compare.script import ScriptedExchange, outcome_of
 
 _REFUSED_CONVERSIONS: Final = ("GROUP_ID_NOT_FOUND", "INVALID_REGULAR_EXPRESSION")
-_OF_A_REBALANCE: Final = {
-    "join_group": ("generation_id", "leader", "members", "skip_assignment"),
-    "describe_groups": (
-        *("groups.group_state", "groups.protocol_data"),
-        *("groups.members.member_metadata", "groups.members.member_assignment"),
-    ),
-    "list_groups": ("groups.group_state",),
-}
+_OF_A_REBALANCE: Final = (
+    f"JoinGroup(: {EARLY}| (generation_id|leader|members|skip_assignment): )",
+    "(Heartbeat|SyncGroup) error_code: NONE instead of REBALANCE_IN_PROGRESS",
+    "DescribeGroups groups.(group_state|protocol_data|members.member_metadata|members.member_assignment): ",
+    f"ListGroups groups(.group_state: |: {OTHER_ITEMS})",
+)
 """The fields that show whether a classic group rebalances."""
 
 
-@allow(Status.LEGAL, ends_example=True)
+@allow(Status.LEGAL, "ConsumerGroupHeartbeat member_epoch: ", ends_example=True)
 def _epoch_of_a_join(case: Case) -> bool:
     """A join that replaces a member or converts its group may begin a new epoch or not, but no epoch may fall."""
     values = case.request.values
-    if not case.is_at("consumer_group_heartbeat", "member_epoch") or values["member_epoch"] != 0:
+    if values["member_epoch"] != 0:
         return False
     earlier = memberships(case, values["group_id"])[:-1]
-    if case.difference.actual < min(max([1, *epochs_in(earlier)]), case.difference.expected):
+    epochs = find([exchange.expected for exchange in earlier], "member_epoch", "generation_id")
+    if case.difference.actual < min(max([1, *epochs]), case.difference.expected):
         return False
     group = description(case, values["group_id"])
     if not group:
@@ -39,32 +38,31 @@ def _epoch_of_a_join(case: Case) -> bool:
     return not own_ids.isdisjoint(find(group, "member_id", "instance_id"))
 
 
-@allow(Status.BEHAVIOUR, ends_example=True)
+@allow(Status.BEHAVIOUR, "ConsumerGroupHeartbeat assignment", *_OF_A_REBALANCE, ends_example=True)
 def _static_member_changes_its_protocol(case: Case) -> bool:
     """If a static member converts its group by changing its protocol, Apache Kafka can do without a rebalance."""
+    if case.is_at("list_groups", "groups") and not case.request.values["states_filter"]:
+        return False
     return any(_follows_change_of_protocol(case, group) for group in differing_groups(case))
 
 
 def _follows_change_of_protocol(case: Case, group: str) -> bool:
     exchanges = memberships(case, group)
     if case.request.api == "consumer_group_heartbeat":  # it gets the partitions of the classic member, if any
-        is_assignment = case.difference.path.startswith("assignment")
-        return is_assignment and _changes_protocol(exchanges) and not description(case, group)
+        if not _changes_protocol(exchanges) or description(case, group):
+            return False
+        return gives_only_free_partitions(case, description(case, group, after=True))
     # If Apache Kafka does rebalance, it gives the member the generation 0.
     if not case.is_at("join_group", "generation_id") or case.difference.actual != 0:
         exchanges = [exchange for exchange in exchanges if not _is_open(case, exchange)]
-        if not exchanges or not _shows_rebalance(case):
-            return False
     # The last JoinGroup names no leader if it has reached a consumer group, and no rebalance has ended since.
-    has_no_leader = (exchanges[-1].expected or {}).get("leader") == ""
+    has_no_leader = bool(exchanges) and (exchanges[-1].expected or {}).get("leader") == ""
     return has_no_leader and _changes_protocol(exchanges) and not description(case, group, after=True)
 
 
-@allow(Status.LEGAL)
+@allow(Status.LEGAL, "DescribeGroups .*member_assignment: ")
 def _assignment_after_a_downgrade(case: Case) -> bool:
     """Until its leader assigns partitions, a group that has become classic may describe its last target assignment."""
-    if not case.is_at("describe_groups", "member_assignment"):
-        return False
     for group in differing_groups(case):
         has_target = has_leader = False
         for exchange in case.earlier("consumer_group_heartbeat", "join_group", "sync_group"):
@@ -99,39 +97,30 @@ def _instance_id(values: Values) -> str | None:
     return values.get("instance_id") or values.get("group_instance_id")
 
 
-def _shows_rebalance(case: Case) -> bool:
-    difference, api = case.difference, case.request.api
-    if api in {"heartbeat", "sync_group"}:
-        return (difference.expected, difference.actual) == ("REBALANCE_IN_PROGRESS", "NONE")
-    if api == "list_groups" and difference.how in OF_LISTS:
-        return bool(case.request.values["states_filter"])
-    return difference.path in _OF_A_REBALANCE.get(api, ()) or case.is_at("join_group", "", EARLY)
-
-
-@allow(Status.BUG, ends_example=True)
+@allow(
+    Status.BUG,
+    "ConsumerGroupHeartbeat error_code: UNKNOWN_SERVER_ERROR",
+    "(Join|Sync)Group( error_code)?: REBALANCE_IN_PROGRESS",
+    ends_example=True,
+)
 def _conversion_during_a_rebalance(case: Case) -> bool:
     """A heartbeat can fail to convert a classic group that rebalances, and yet ends its members' waiting requests."""
     group = case.request.values["group_id"]
-    if case.is_at("consumer_group_heartbeat", "error_code") and case.difference.actual == "UNKNOWN_SERVER_ERROR":
+    if case.request.api == "consumer_group_heartbeat":
         joins = [join for join in case.earlier("join_group") if join.request.values["group_id"] == group]
         return case.request.values["member_epoch"] == 0 and any(_is_open(case, join) for join in joins)
-    if case.request.api not in {"join_group", "sync_group"} or errors_of(case.actual) != {"REBALANCE_IN_PROGRESS"}:
-        return False
-    position = max(index for index, exchange in enumerate(case.history) if exchange.request is case.request)
     return any(
         exchange.request.values["group_id"] == group
         and exchange.request.values["member_epoch"] == 0
         and outcome_of(exchange.expected) in _REFUSED_CONVERSIONS
-        for exchange in case.history[position:]
+        for exchange in case.history[position_of(case) :]
         if exchange.request.api == "consumer_group_heartbeat"
     )
 
 
-@allow(Status.BUG, ends_example=True)
+@allow(Status.BUG, "ConsumerGroupHeartbeat error_code: UNRELEASED_INSTANCE_ID", ends_example=True)
 def _static_member_repeats_its_join(case: Case) -> bool:
     """A static member of a consumer group that repeats its join gets UNRELEASED_INSTANCE_ID for its own instance id."""
-    if not case.is_at("consumer_group_heartbeat", "error_code") or case.difference.actual != "UNRELEASED_INSTANCE_ID":
-        return False
     values = case.request.values
     earlier = [
         (_instance_id(exchange.request.values), exchange.expected)

@@ -7,10 +7,10 @@ from typing import Final
 
 import attrs
 
-from tautolog.testing.compare.allowed.alternatives import Replacements, creation, follows_from_any
-from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.allowed.group_history import differing_groups, leavers
-from tautolog.testing.compare.requests import errors_of
+from tautolog.testing.compare.allowed.alternatives import Replacements
+from tautolog.testing.compare.allowed.entries import Case, Status, allow, follows_from_any
+from tautolog.testing.compare.allowed.group_history import creation, differing_groups, leavers
+from tautolog.testing.compare.requests import Request, errors_of
 from tautolog.testing.compare.script import outcome_of
 from tautolog.testing.compare.sides.client import SILENT
 
@@ -18,11 +18,11 @@ _ELSEWHERE: Final = "elsewhere"
 """A group that is not the example's own, so that no response shows it. Only the reference ever sees it."""
 
 
-@allow(Status.BEHAVIOUR, ends_example=True)
+@allow(Status.BEHAVIOUR, f"(Join|Sync)Group: {SILENT}", ends_example=True)
 def _replaced_request_of_a_member(case: Case) -> bool:
     """Apache Kafka never responds to a waiting SyncGroup whose member leaves, or to a request that it repeats."""
     last = case.history[-1].request
-    if case.request.api not in {"join_group", "sync_group"} or case.difference.how != SILENT or last is case.request:
+    if last is case.request:
         return False
     if last.api == "leave_group":
         return case.request.api == "sync_group" and errors_of(case.expected) == {"UNKNOWN_MEMBER_ID"}
@@ -30,7 +30,7 @@ def _replaced_request_of_a_member(case: Case) -> bool:
     return is_repeated and errors_of(case.expected) == {"REBALANCE_IN_PROGRESS"}
 
 
-@allow(Status.LEGAL, ends_example=True)
+@allow(Status.LEGAL, ".*", ends_example=True)
 def _members_leave_one_by_one(case: Case) -> bool:
     """A LeaveGroup with several members may have the effect of one request for each of them."""
     groups = differing_groups(case)
@@ -43,7 +43,7 @@ def _members_leave_one_by_one(case: Case) -> bool:
     return bool(separate) and follows_from_any(case, [separate])
 
 
-@allow(Status.LEGAL, ends_example=True)
+@allow(Status.LEGAL, ".*", ends_example=True)
 def _pending_member_leaves(case: Case) -> bool:
     """A client that has only got its member id owns no partition, so its LeaveGroup need not start a rebalance."""
     return any(follows_from_any(case, _without_pending_members(case, group)) for group in differing_groups(case))
@@ -66,7 +66,7 @@ def _without_pending_members(case: Case, group: str) -> Iterator[Replacements]:
         indexes = [pending.pop(leaver["member_id"]) for leaver in leavers(exchange) if leaver["member_id"] in pending]
         if indexes and has_had_members:
             left.append((index, indexes))
-    replacements: Replacements = {}
+    replacements: dict[int, list[Request]] = {}
     for leave, joins in reversed(left):
         replacements[leave] = [attrs.evolve(case.history[leave].request)]  # as a copy, it may get another response
         for index in joins:

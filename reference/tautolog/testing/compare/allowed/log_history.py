@@ -1,46 +1,64 @@
-"""What the earlier exchanges of an example say about a topic or a partition."""
+"""What the reference and the earlier exchanges of an example say about a topic or a partition."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from typing import Final
 
-from tautolog.testing.compare.allowed.entries import Case
-from tautolog.testing.compare.requests import Values, errors_of, find, partitions_of, topic_of
-from tautolog.testing.compare.script import ScriptedExchange
+from tautolog.testing.compare.allowed.alternatives import probe
+from tautolog.testing.compare.allowed.entries import Case, by_partition
+from tautolog.testing.compare.requests import Values, errors_of, find, topic_of
+
+CODECS: Final = ("gzip", "snappy", "lz4", "zstd")
+ABORT: Final = "\0\0\0\0"
+COMMIT: Final = "\0\0\0\1"
+_ALL_BYTES: Final = 2**23
 
 
 def log_start(case: Case, topic: str, index: int) -> int:
     """The log start offset of a partition, after the DeleteRecords requests so far."""
     start = 0
     for exchange in case.earlier("delete_records", "delete_topics"):
-        if exchange.request.api == "delete_topics" and topic in deleted_topics(exchange):
+        response = exchange.expected or {}
+        if topic in {topic_of(result) for result in response.get("responses", ()) if not errors_of(result)}:
             start = 0
-        for *place, result in partitions_of(exchange.expected or {}):
-            if place == [topic, index]:
-                start = max(start, result["low_watermark"])
+        start = max(start, by_partition(response).get((topic, index), {}).get("low_watermark", 0))
     return start
 
 
-def deleted_topics(exchange: ScriptedExchange) -> set[str]:
-    """The topics that a DeleteTopics has deleted."""
-    return {topic_of(topic) for topic in (exchange.expected or {})["responses"] if not errors_of(topic)}
+def records_in(case: Case, topic: str, index: int) -> list[Values]:
+    """All records of a partition in the reference, with the markers."""
+    records: list[Values] = []
+    offset = log_start(case, topic, index)
+    while True:  # a response can end with a segment
+        partition = {"partition": index, "fetch_offset": offset, "partition_max_bytes": _ALL_BYTES}
+        response = case.response_to(probe("fetch", 12, topics=[{"topic": topic, "partitions": [partition]}]))
+        result = by_partition(response)[topic, index]
+        records += result["records"]
+        if not result["records"] or (offset := records[-1]["offset"] + 1) >= result["high_watermark"]:
+            return records
 
 
-def topics_with_config(case: Case, word: str) -> set[str]:
-    """The topics to which a request has given a config with this word in its value."""
+def marker_of(record: Values, records: list[Values]) -> str | None:
+    """`COMMIT` or `ABORT`, or None if these records do not end its transaction. A plain record is committed."""
+    if not record["is_transactional"] or record["is_control"]:
+        return COMMIT
+    markers = [other for other in records if other["is_control"] and other["producer_id"] == record["producer_id"]]
+    return next((marker["key"] for marker in markers if marker["offset"] > record["offset"]), None)
+
+
+def topic_configs(case: Case, topic: str) -> dict[str, str]:
+    """The drawn configs of a topic in the reference. It is empty if there is no such topic."""
+    resource = {"resource_type": 2, "resource_name": topic, "configuration_keys": None}
+    [result] = case.response_to(probe("describe_configs", 4, resources=[resource]))["results"]
+    return {config["name"]: config["value"] for config in result["configs"]}
+
+
+def topics_with_config(case: Case, *words: str) -> set[str]:
+    """The topics to which a request has given a config with one of these words in its value, at any time."""
     changes = case.earlier("create_topics", "alter_configs", "incremental_alter_configs")
     return {
         entry.get("name") or entry["resource_name"]
         for entries in find([change.request.values for change in changes], "topics", "resources")
         for entry in entries
-        if any(word in (config["value"] or "") for config in entry["configs"])
+        if any(word in (config["value"] or "") for config in entry["configs"] for word in words)
     }
-
-
-def written_batches(case: Case, topic: str, index: int) -> Iterator[Values]:
-    """The batches that may have been written to a partition. A Produce with acks=0 has no response that says so."""
-    for exchange in case.earlier("produce"):
-        refused = {place[:2] for place in partitions_of(exchange.expected or {}) if errors_of(place[2])}
-        for *place, entry in partitions_of(exchange.request.values):
-            if place == [topic, index] and (topic, index) not in refused:
-                yield entry["records"]

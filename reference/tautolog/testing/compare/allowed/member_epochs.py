@@ -7,28 +7,26 @@ from typing import Final
 import attrs
 
 from tautolog.testing.compare.allowed.consumer_state import description, member_of, memberships, places_in
-from tautolog.testing.compare.allowed.entries import Case, Status, allow
+from tautolog.testing.compare.allowed.entries import Case, Status, allow, by_partition
 from tautolog.testing.compare.allowed.group_history import differing_groups
-from tautolog.testing.compare.requests import Request, partitions_of
+from tautolog.testing.compare.requests import Request
 from tautolog.testing.compare.script import ScriptedExchange
 
-_COMMITS: Final = ("offset_commit", "txn_offset_commit")
+_ERROR: Final = "(Txn)?OffsetCommit .*error_code: "
 
 
-@allow(Status.BEHAVIOUR, ends_example=True)
+@allow(
+    Status.BEHAVIOUR,
+    f"{_ERROR}(NONE|OFFSET_METADATA_TOO_LARGE) instead of (UNKNOWN_MEMBER_ID|ILLEGAL_GENERATION)",
+    "OffsetFetch .*partitions.",
+    ends_example=True,
+)
 def _commit_of_a_foreign_partition(case: Case) -> bool:
     """Apache Kafka stores what a member of a consumer group commits with its current epoch for another's partition."""
     if case.request.api == "offset_fetch":
         return _shows_commit_that_is_not_stored(case)
-    if case.request.api not in _COMMITS or case.difference.expected not in ("UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"):
-        return False
-    notes = [
-        entry["committed_metadata"]
-        for *place, entry in partitions_of(case.request.values)
-        if tuple(place) == case.place
-    ]
-    errors = ["NONE", "OFFSET_METADATA_TOO_LARGE"] if any(notes) else ["NONE"]
-    return case.difference.actual in errors and bool(_foreign_partitions(case))
+    has_metadata = bool(by_partition(case.request.values)[case.place]["committed_metadata"])
+    return (has_metadata or case.difference.actual == "NONE") and bool(_foreign_partitions(case))
 
 
 def _foreign_partitions(case: Case) -> set[tuple[str, int]]:
@@ -39,12 +37,12 @@ def _foreign_partitions(case: Case) -> set[tuple[str, int]]:
     member = member_of(description(case, values["group_id"]), values.get("member_id"))
     if not member or member["member_epoch"] != values["generation_id_or_member_epoch"]:
         return set()
-    return {place[:2] for place in partitions_of(values)} - places_in([member["assignment"]])
+    return by_partition(values).keys() - places_in([member["assignment"]])
 
 
 def _shows_commit_that_is_not_stored(case: Case) -> bool:
     """Tautolog accepts the position at which a member has lost a partition, and does not store it."""
-    for commit in reversed(case.earlier(*_COMMITS)):
+    for commit in reversed(case.earlier("offset_commit", "txn_offset_commit")):
         request = commit.request
         if request.values["group_id"] not in differing_groups(case) or not _has_succeeded(commit, case.place):
             continue
@@ -57,9 +55,7 @@ def _shows_commit_that_is_not_stored(case: Case) -> bool:
 
 
 def _has_succeeded(commit: ScriptedExchange, place: tuple[str, int]) -> bool:
-    return any(
-        result[:2] == place and result[2]["error_code"] == "NONE" for result in partitions_of(commit.expected or {})
-    )
+    return bool(by_partition(commit.expected or {}).get(place, {}).get("error_code") == "NONE")
 
 
 def _is_shown(case: Case, commit: Request) -> bool:
@@ -67,22 +63,19 @@ def _is_shown(case: Case, commit: Request) -> bool:
     fetched = case.difference.actual_entry
     if fetched["error_code"] == "UNSTABLE_OFFSET_COMMIT":
         return commit.api == "txn_offset_commit" and bool(case.request.values["require_stable"])
-    return fetched["error_code"] == "NONE" and any(
-        entry["committed_offset"] == fetched["committed_offset"]
+    entry = by_partition(commit.values)[case.place]
+    return (
+        fetched["error_code"] == "NONE"
+        and entry["committed_offset"] == fetched["committed_offset"]
         and (entry["committed_metadata"] or "") == fetched["metadata"]
         and fetched.get("committed_leader_epoch") in {None, entry.get("committed_leader_epoch", -1)}
-        for topic, index, entry in partitions_of(commit.values)
-        if (topic, index) == case.place
     )
 
 
-@allow(Status.BEHAVIOUR, ends_example=True)
+@allow(Status.BEHAVIOUR, f"{_ERROR}NONE instead of (STALE_MEMBER_EPOCH|ILLEGAL_GENERATION)", ends_example=True)
 def _old_epoch_of_a_returning_member(case: Case) -> bool:
     """After a static member of a consumer group returns, Apache Kafka accepts any older epoch for its partitions."""
-    difference, values = case.difference, case.request.values
-    is_stale = difference.expected in ("STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION")
-    if case.request.api not in _COMMITS or not is_stale or difference.actual != "NONE":
-        return False
+    values = case.request.values
     beats = [exchange.request.values for exchange in memberships(case, values["group_id"])]
     away = {beat["instance_id"] for beat in beats if beat.get("member_epoch") == -2}
     member = member_of(description(case, values["group_id"]), values["member_id"]) if away else {}

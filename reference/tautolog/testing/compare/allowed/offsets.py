@@ -4,23 +4,25 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.allowed.group_history import completed_joins
-from tautolog.testing.compare.requests import Request, errors_of, find
+import attrs
 
-_OF_PRODUCERS: Final = frozenset(
-    ["INVALID_PRODUCER_EPOCH", "INVALID_PRODUCER_ID_MAPPING", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE"]
-)
-_OF_MEMBERS: Final = frozenset(["FENCED_INSTANCE_ID", "UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"])
+from tautolog.testing.compare.allowed.alternatives import probe
+from tautolog.testing.compare.allowed.entries import Case, Status, allow, follows_from_any, response_at_the_end
+from tautolog.testing.compare.allowed.group_history import completed_joins, group_of
+from tautolog.testing.compare.allowed.transaction_history import FENCED, ends_transaction
+from tautolog.testing.compare.requests import Request, errors_of, find, index_of, partitions_of, topic_of
+
+_OF_PRODUCERS: Final = "(INVALID_PRODUCER_EPOCH|INVALID_PRODUCER_ID_MAPPING|INVALID_TXN_STATE|TRANSACTION_ABORTABLE)"
+_OF_MEMBERS: Final = "(FENCED_INSTANCE_ID|UNKNOWN_MEMBER_ID|ILLEGAL_GENERATION)"
+_SUBSCRIBED: Final = "(NONE|GROUP_SUBSCRIBED_TO_TOPIC)"
 _FIRST_STATIC_HEARTBEAT: Final = 3
 
 
-@allow(Status.BEHAVIOUR, ends_example=True)
+@allow(
+    Status.BEHAVIOUR, f"OffsetDelete .*partitions.error_code: {_SUBSCRIBED} instead of {_SUBSCRIBED}", ends_example=True
+)
 def _subscription_of_a_returning_member(case: Case) -> bool:
     """Until the next rebalance, OffsetDelete of Apache Kafka goes by the old topics of a static member that returns."""
-    errors = {case.difference.expected, case.difference.actual}
-    if not case.is_at("offset_delete", "partitions.error_code") or errors != {"NONE", "GROUP_SUBSCRIBED_TO_TOPIC"}:
-        return False
     has_returned = False
     subscriptions: list[str] = []  # those with which the generation has begun
     for join, joined in completed_joins(case):
@@ -34,14 +36,10 @@ def _subscription_of_a_returning_member(case: Case) -> bool:
     return has_returned and was_subscribed == (case.difference.actual != "NONE")
 
 
-@allow(Status.LEGAL)
+@allow(Status.LEGAL, f"TxnOffsetCommit .*error_code: {_OF_MEMBERS} instead of {_OF_PRODUCERS}")
 def _stale_member_before_a_stale_producer(case: Case) -> bool:
     """If both the member and the producer of a TxnOffsetCommit are stale, a broker may name either."""
-    difference, values = case.difference, case.request.values
-    if not case.is_at("txn_offset_commit", "error_code"):
-        return False
-    if difference.expected not in _OF_PRODUCERS or difference.actual not in _OF_MEMBERS:
-        return False
+    values = case.request.values
     member = {
         "member_id": values["member_id"],
         "group_instance_id": values["group_instance_id"],
@@ -49,18 +47,56 @@ def _stale_member_before_a_stale_producer(case: Case) -> bool:
     }
     if not member["member_id"] and not member["group_instance_id"] and member["generation_id"] < 0:
         return False
-    heartbeat = Request("heartbeat", _FIRST_STATIC_HEARTBEAT, "admin", member | {"group_id": values["group_id"]})
-    return errors_of(case.response_to(heartbeat)) == {difference.actual}
+    heartbeat = probe("heartbeat", _FIRST_STATIC_HEARTBEAT, group_id=values["group_id"], **member)
+    return errors_of(case.response_to(heartbeat)) == {case.difference.actual}
 
 
-@allow(Status.BEHAVIOUR)
+@allow(Status.BEHAVIOUR, "OffsetFetch topics: lacks items")
 def _first_offset_fetch_at_another_broker(case: Case) -> bool:
     """Apache Kafka 3 returns no partitions if OffsetFetch 1, which has no error of its own, misses the coordinator."""
-    is_empty = case.is_at("offset_fetch", "topics", "lacks items") and not case.difference.actual
-    return is_empty and case.request.version == 1 and errors_of(case.expected) == {"NOT_COORDINATOR"}
+    return not case.difference.actual and case.request.version == 1 and errors_of(case.expected) == {"NOT_COORDINATOR"}
 
 
-@allow(Status.BEHAVIOUR)
+@allow(Status.BEHAVIOUR, "OffsetCommit .*error_code: ILLEGAL_GENERATION instead of GROUP_ID_NOT_FOUND")
 def _commit_for_an_unknown_group(case: Case) -> bool:
     """If a member commits for an unknown group, Apache Kafka 3 returns ILLEGAL_GENERATION in all versions."""
-    return case.is_at("offset_commit", "error_code", "ILLEGAL_GENERATION instead of GROUP_ID_NOT_FOUND")
+    return bool(case.request.values["generation_id_or_member_epoch"] >= 0)
+
+
+@allow(Status.BUG, "OffsetFetch ", ends_example=True)
+def _stale_commit_drops_a_pending_offset(case: Case) -> bool:
+    """Apache Kafka 3 loses an offset of an open transaction if it refuses a stale TxnOffsetCommit for its partition."""
+    replacements: dict[int, list[Request]] = {}
+    pending: list[int] = []  # the commits of all open transactions
+    for index, exchange in enumerate(case.history):
+        values = exchange.request.values
+        if ends_transaction(exchange, case):
+            name = values["transactional_id"]
+            pending = [other for other in pending if case.history[other].request.values["transactional_id"] != name]
+        elif exchange.request.api == "txn_offset_commit":
+            refused = {place[:2] for place in partitions_of(exchange.expected or {}) if errors_of(place[2]) & FENCED}
+            for other in pending if refused else ():
+                [commit] = replacements.get(other, [case.history[other].request])
+                if all(commit.values[field] == values[field] for field in ("group_id", "producer_id")):
+                    replacements[other] = [_without(commit, refused)]
+            pending.append(index)
+    return bool(replacements) and follows_from_any(case, [replacements])
+
+
+def _without(commit: Request, places: set[tuple[str, int]]) -> Request:
+    topics = [
+        topic | {"partitions": [own for own in topic["partitions"] if (topic_of(topic), index_of(own)) not in places]}
+        for topic in commit.values["topics"]
+    ]
+    return attrs.evolve(commit, values=commit.values | {"topics": topics})
+
+
+@allow(Status.BEHAVIOUR, "OffsetFetch .*error_code: UNSTABLE_OFFSET_COMMIT instead of NONE")
+def _replaced_offset_stays_unstable(case: Case) -> bool:
+    """In Apache Kafka, an offset is unstable until its transaction ends, even if a later commit has replaced it."""
+    group_id = group_of(case)
+    commits = {index: () for index, exchange in enumerate(case.history) if exchange.request.api == "offset_commit"}
+    topics = [{"name": case.place[0], "partition_indexes": [case.place[1]]}]
+    fetch = probe("offset_fetch", 7, group_id=group_id, topics=topics, require_stable=True)
+    response = response_at_the_end(case, fetch, commits)
+    return bool(case.request.values["require_stable"]) and errors_of(response) == {"UNSTABLE_OFFSET_COMMIT"}

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from tautolog.testing.compare.allowed.consumer_state import partitions_in
 from tautolog.testing.compare.allowed.entries import Case, Status, allow
-from tautolog.testing.compare.allowed.share_history import Place, by_place
 from tautolog.testing.compare.differences import Kind
 from tautolog.testing.compare.requests import Values, find
 from tautolog.testing.compare.script import outcome_of
 
 
-@allow(Status.LEGAL)
+@allow(Status.LEGAL, "ShareGroup(Heartbeat |Describe groups.members.)assignment[.:]")
 def _choice_of_the_share_assignor(case: Case) -> bool:
     """A share group's assignor chooses which of several members get a partition. Each gets some of its own topics."""
-    if case.difference.kind != Kind.WRONG_DATA or "assignment" not in case.difference.path.split("."):
+    if case.difference.kind != Kind.WRONG_DATA:
         return False
     if case.request.api == "share_group_describe":
         groups = [group for group in case.actual["groups"] if group["members"]]
@@ -24,8 +23,6 @@ def _choice_of_the_share_assignor(case: Case) -> bool:
             for group in groups
             for member in group["members"]
         )
-    if case.request.api != "share_group_heartbeat":
-        return False
     values = case.request.values
     subscriptions = _subscriptions(case, values["group_id"])
     ours, theirs = case.expected["assignment"], case.actual["assignment"]
@@ -33,7 +30,7 @@ def _choice_of_the_share_assignor(case: Case) -> bool:
         return False
     if theirs is None:  # the broker's choice has not changed
         return values["member_epoch"] > 0 and values["subscribed_topic_names"] is None
-    has_nothing = ours is not None and bool(_places(ours)) and not _places(theirs)
+    has_nothing = bool(partitions_in([ours])) and not partitions_in([theirs])
     return not has_nothing and _is_subscribed(theirs, subscriptions[values["member_id"]])
 
 
@@ -53,10 +50,6 @@ def _subscriptions(case: Case, group_id: str) -> dict[str, list[str]]:
         if beat.request.values["group_id"] == group_id and outcome_of(beat.expected) == "ok"
         if beat.request.values["member_epoch"] >= 0 and beat.request.values["subscribed_topic_names"] is not None
     }
-
-
-def _places(assignment: Values) -> set[Place]:
-    return set(by_place(assignment, "topic_partitions"))
 
 
 def _is_subscribed(assignment: Values, topics: list[str]) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import takewhile
 from typing import Final
 
+from tautolog.testing.compare.allowed.alternatives import probe
 from tautolog.testing.compare.allowed.entries import Case
 from tautolog.testing.compare.requests import Values
 from tautolog.testing.compare.script import ScriptedExchange, outcome_of
@@ -19,9 +20,9 @@ def open_transaction(case: Case, producer_id: str) -> Values:
         for exchange in case.earlier("init_producer_id")
         if (exchange.expected or {}).get("producer_id") == producer_id
     } - {None}
-    if not names or case.offer is None:
+    if not names:
         return {}
-    description = case.offer.request("describe_transactions", {"transactional_ids": sorted(names)})
+    description = probe("describe_transactions", 0, transactional_ids=sorted(names))
     state: Values = case.response_to(description)["transaction_states"][0]
     return state if state["transaction_state"] == "Ongoing" else {}
 

@@ -21,7 +21,7 @@ from tautolog.testing.compare.requests import (
 )
 from tautolog.testing.compare.sides import versions, wire
 from tautolog.testing.compare.sides.brokers import Address, Connection, Side
-from tautolog.testing.compare.sides.normal import Normalizer
+from tautolog.testing.compare.sides.normal import Normalizer, regrouped
 from tautolog.testing.compare.sides.symbols import Symbols
 
 CLOSED: Final = "closes the connection"
@@ -180,7 +180,7 @@ class Client:
         """The response in symbols. Call `learn` first, for all responses that have come together."""
         if request.api == "api_versions" and raw.get("error_code") == ErrorCode.NONE:
             raw = raw | versions.oldest_versions(raw)
-        return self._normalizer.entry(raw, request.values.get("group_id", ""))
+        return regrouped(self._normalizer.entry(raw, request.values.get("group_id", "")), request.values)
 
     def close(self) -> None:
         """End all connections, and with them the waiting requests. A later request opens a new one."""

@@ -12,7 +12,7 @@ from tautolog.core.configs import definitions
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.testing.compare.drawing.config_values import TOPIC_CONFIGS
-from tautolog.testing.compare.requests import OWN, Values, topic_of
+from tautolog.testing.compare.requests import OWN, Values, find
 from tautolog.testing.compare.sides import batches
 from tautolog.testing.compare.sides.brokers import Address
 from tautolog.testing.compare.sides.symbols import FOREIGN, ID_FIELDS, Symbols
@@ -47,6 +47,11 @@ _TIMES: Final = frozenset(
 )
 _LISTINGS: Final = frozenset(["topics", "groups", "transaction_states", "config_resources"])
 """These lists can have the entries of other users."""
+_NAMING: Final = (
+    *("groups", "topics", "topic_names", "resources", "responses", "results"),
+    *("partitions", "partition_indexes", "partition_responses", "members"),
+)
+"""The lists in which a request can name something twice, and those that have the results."""
 _ORDERED: Final = frozenset(["synonyms", "acquired_records"])
 _IDENTITY: Final = (
     *("name", "topic", "topic_name", "resource_name", "group_id", "transactional_id", "key", "topic_id"),
@@ -124,8 +129,6 @@ class Normalizer:
         if name in _LISTINGS:
             items = [item for item in items if not self._is_foreign(item)]
         normal = [self._field(name, item, group) for item in items]
-        if name == "responses":
-            normal = _joined(normal)
         if len(normal) > 1 and name not in _ORDERED:
             normal.sort(key=identity)
         return normal
@@ -153,16 +156,39 @@ class Normalizer:
         return record
 
 
-def _joined(topics: list[Values]) -> list[Values]:
-    """A fetch may list a topic once for each run of its partitions, and Apache Kafka puts those with errors last."""
-    if not any("records" in partition for topic in topics for partition in topic.get("partitions", ())):
-        return topics
-    joined: dict[object, Values] = {}
+def regrouped(response: Values, request: Values) -> Values:
+    """A normal response with one entry for each topic, and one result for each name that the request repeats.
+
+    A broker may list a topic once for each run of its partitions, and may respond to each copy of a name or only once.
+    Other duplicates stay, and so do two different results for one name.
+    """
+    lists = [items for name in _NAMING for items in find(request, name) if items]
+    return _regrouped(response, has_repeats=any(len(set(map(identity, items))) < len(items) for items in lists))
+
+
+def _regrouped(entry: Values, *, has_repeats: bool) -> Values:
+    lists = {}
+    for name, items in entry.items():
+        if name in _NAMING and items and type(items[0]) is dict:
+            joined = _joined(items, has_repeats=has_repeats) if name in {"topics", "responses"} else items
+            results = [_regrouped(item, has_repeats=has_repeats) for item in joined]
+            lists[name] = list({str(item): item for item in results}.values()) if has_repeats else results
+    return entry | lists
+
+
+def _joined(topics: list[Values], *, has_repeats: bool) -> list[Values]:
+    """A topic with a result of its own is more than a heading for its partitions, so it stays."""
+    joined: list[Values] = []
     for topic in topics:
-        first = joined.setdefault((topic_of(topic), topic.get("topic_id")), topic)
-        if first is not topic:
-            first["partitions"] = sorted(first["partitions"] + topic["partitions"], key=identity)
-    return list(joined.values())
+        field = "partition_responses" if "partition_responses" in topic else "partitions"
+        if joined and identity(joined[-1]) == identity(topic) and field in topic and "error_code" not in topic:
+            partitions = sorted(joined[-1][field] + topic[field], key=identity)
+            is_disjoint = len(set(map(identity, partitions))) == len(partitions)
+            if is_disjoint or has_repeats or any(True for _ in find(partitions, "records")):
+                joined[-1] = topic | {field: partitions}
+                continue
+        joined.append(topic)
+    return joined
 
 
 def _configs(configs: list[Values]) -> Values:
