@@ -17,7 +17,8 @@ from tautolog.protocol.messages.alter_client_quotas import OpData
 
 CHANGES = Part.QUORUM
 
-MAX_RATE: Final = 2**63 - 1
+MAX_RATE: Final = 2**63
+"""Java's `Long.MAX_VALUE` as a double. Clients send it for a quota without a limit."""
 KEYS: Final = PRODUCED, CONSUMED, REQUESTS, CONNECTIONS, MUTATIONS
 
 
@@ -72,7 +73,7 @@ def _problem(entity: Entity, change: OpData) -> str | None:
     if change.key not in keys:
         return f"Tautolog does not support the quota {change.key} for this entity. It supports {', '.join(keys)}."
     if not 0 < change.value <= MAX_RATE:
-        return f"{change.key} must be a positive number, not {change.value:g}."
+        return f"{change.key} must be a positive number up to 2^63, not {change.value:g}."
     if change.key not in {REQUESTS, MUTATIONS} and not change.value.is_integer():
         return f"{change.key} must be a whole number, not {change.value:g}."
     return None

@@ -4,6 +4,7 @@ import pytest
 
 from support.broker.whole_broker import WholeBroker
 from support.clusters.cluster_world import ClusterWorld
+from tautolog.core.controller.quota_changes import CONNECTIONS, KEYS
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_client_quotas as quotas
@@ -105,3 +106,17 @@ def test_all_brokers_share_the_quota_and_still_create_internal_topics():
     follower = next(one for one in world.processes.values() if one is not world.controller())
     world.ask(follower.node_id, FindCoordinatorRequest(key_type=0, coordinator_keys=["readers"]), 4)
     assert OFFSETS_TOPIC in follower.broker.image.topics
+
+
+@pytest.mark.parametrize("key", KEYS)
+def test_each_quota_can_have_the_largest_long_of_java(key):
+    world = limited()
+    entity = [quotas.AlterClientQuotasRequestEntityData("ip" if key == CONNECTIONS else "user", None)]
+
+    def set_to(value):
+        entry = quotas.AlterClientQuotasRequestEntryData(entity, [quotas.OpData(key, value)])
+        return world.ask(quotas.AlterClientQuotasRequest([entry]), 1).entries[0].error_code
+
+    assert set_to(float(2**63 - 1)) == ErrorCode.NONE
+    assert create(world, "new") == ErrorCode.NONE
+    assert set_to(float(2**64)) == ErrorCode.INVALID_REQUEST
