@@ -12,7 +12,7 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import Link
 from tautolog.common.passwords import has_value, only_name
 from tautolog.core.configs.definitions import base_name
-from tautolog.core.configs.throttles import RATES
+from tautolog.core.configs.throttles import DIRECTORY_RATE, RATES
 from tautolog.core.metadata import displaced
 
 _UNLISTED: Final = (
@@ -24,7 +24,7 @@ _UNLISTED: Final = (
     displaced.ENABLE,
     displaced.RATE,
     displaced.MAX_MOVES,
-    "replica.alter.log.dirs.io.max.bytes.per.second",
+    DIRECTORY_RATE,
 )
 """Kafka lists these configs only while they are set."""
 

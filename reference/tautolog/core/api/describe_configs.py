@@ -18,7 +18,7 @@ from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Definition, Resource, Source
 from tautolog.core.configs.effective import Synonym
-from tautolog.core.configs.throttles import RATES
+from tautolog.core.configs.throttles import DIRECTORY_RATE, RATES
 from tautolog.core.confirmed_metadata import PAUSED
 from tautolog.core.controller import config_changes
 from tautolog.core.controller.creation import Refusal
@@ -43,6 +43,7 @@ from tautolog.protocol.messages.describe_configs import (
 _Result = DescribeConfigsResourceResult
 _LISTED_WHILE_SET = (
     *RATES,
+    DIRECTORY_RATE,
     PAUSED,
     repairs.DISCARD,
     scrubber.RATE,

@@ -518,3 +518,12 @@ def test_list_config_resources_filters_by_type(world):
     assert listed(world, version=0) == (0, [(METRICS, "m")])
     for bad in (0, 7, 64):
         assert listed(world, TOPIC, bad) == (35, [])
+
+
+@pytest.mark.parametrize(
+    "throttle", ["leader.replication.throttled.rate", "replica.alter.log.dirs.io.max.bytes.per.second"]
+)
+def test_throttle_is_listed_only_while_it_is_set(world, throttle):
+    assert describe(world, BROKER, "1", [throttle]).configs == []
+    assert change(world, BROKER, "1", (throttle, SET, "789")) == (0, None)
+    assert shown(world, BROKER, "1", throttle)[0] == "789"
