@@ -78,7 +78,7 @@ OTHERS: dict[str, list[Other]] = {
             "Fetch, at the size limit",
             "ends with a whole batch",
             "cuts the last batch, and clients drop the rest",
-            Why.ALSO,
+            Why.HARMLESS,
         ),
         Other(
             "The disk is full",
@@ -478,6 +478,38 @@ OTHERS: dict[str, list[Other]] = {
         Other("A reassignment keeps a replica on a cordoned broker", "is accepted", "is rejected", Why.HARMLESS),
         Other(
             "A keystore password changes together with other configs", "is accepted", "can be rejected", Why.HARMLESS
+        ),
+        Other("A cordon is sent to a controller", "INVALID_REQUEST", "INVALID_CONFIG", Why.HARMLESS),
+        Other(
+            "An internal config of Kafka is set in a broker's file",
+            "DescribeConfigs leaves it out",
+            "lists it",
+            Why.HARMLESS,
+        ),
+        Other(
+            "`producer.id.expiration.check.interval.ms`",
+            "has no effect; `log.retention.check.interval.ms` applies",
+            "applies",
+            Why.HARMLESS,
+        ),
+        Other("`kraft.version`", "is always 1, so voters have directory ids", "is 0 with static voters", Why.HARMLESS),
+        Other(
+            "DescribeClientQuotas filters by an IP address and a user or client id",
+            "finds nothing",
+            "INVALID_REQUEST",
+            Why.HARMLESS,
+        ),
+        Other(
+            "A heartbeat without a member id, while its feature is off",
+            "INVALID_REQUEST",
+            "UNSUPPORTED_VERSION",
+            Why.HARMLESS,
+        ),
+        Other(
+            "A static member restarts with the classic protocol, and its group becomes a classic one",
+            "the group rebalances",
+            "does not if the assignment is current",
+            Why.HARMLESS,
         ),
         Other("The synonyms of a group config", "lack its default", "have it", Why.HARMLESS),
         Other("Metadata version 0, and a replica is down", "lists it", "REPLICA_NOT_AVAILABLE", Why.HARMLESS),
