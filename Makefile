@@ -14,7 +14,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 MINUTES ?= 60
 
-.PHONY: run test test-slow test-installs test-newest test-image drivers check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
+.PHONY: run test test-slow test-installs test-newest test-image drivers check nightly nightly-bugs nightly-lowest nightly-kafka kafka-tests bench docs format update clean
 
 run: $(DEMO_READY)
 	@$(BIN)/tautolog demo
@@ -107,6 +107,23 @@ nightly-lowest: $(READY)
 # A real Apache Kafka must give the recorded answers. One process keeps the conversations in the order of the recording.
 nightly-kafka: $(READY)
 	@$(PYTEST) --timeout=1800 -m apache_kafka
+
+# Apache Kafka's own integration tests. ARGS=--help shows how to choose classes, and how to run them on Apache Kafka.
+SUITE := build/kafka-tests
+SUITE_JAVA := java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '$(SUITE)/classes:$(SUITE)/jars/*'
+kafka-tests: $(READY) $(SUITE)/methods.txt
+	@PYTHONPATH=tests $(BIN)/python -m kafka_suite $(ARGS)
+
+$(SUITE)/jars: tests/kafka_suite/java/pom.xml
+	@rm -rf $@
+	@mvn --quiet --batch-mode --file $< dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$@"
+
+$(SUITE)/methods.txt: $(wildcard tests/kafka_suite/java/*.java) $(SUITE)/jars
+	@rm -rf $(SUITE)/classes $(SUITE)/common $(SUITE)/tautolog
+	@javac -J-XX:TieredStopAtLevel=1 -proc:none -cp '$(SUITE)/jars/*' -d $(SUITE)/classes $(filter %.java,$^)
+	@for patches in common tautolog; do $(SUITE_JAVA) kafkasuite.Patch $(SUITE)/$$patches $$patches || exit; done
+	@$(SUITE_JAVA) kafkasuite.Catalog $(SUITE)/jars/*-test.jar >$@.new
+	@mv $@.new $@
 
 # With COMMITS="OLD [NEW]" or ROWS="NAME ...", it only compares brokers.
 bench: $(READY)

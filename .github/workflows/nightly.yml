@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [nightly, nightly-bugs, nightly-lowest, nightly-kafka, test-image, docs]
+        target: [nightly, nightly-bugs, nightly-lowest, nightly-kafka, kafka-tests, test-image, docs]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -40,7 +40,7 @@ jobs:
           sudo ln -s "$RUNNER_TEMP/valkey/bin/valkey-server" /usr/local/bin/
           micromamba create --quiet --yes --prefix "$RUNNER_TEMP/seaweedfs" --override-channels --channel conda-forge seaweedfs
           sudo ln -s "$RUNNER_TEMP/seaweedfs/bin/weed" /usr/local/bin/
-      - name: Allow user namespaces, because the tests with small disks and several hosts are skipped without them
+      - name: Allow user namespaces, because Kafka's tests and those with small disks and several hosts need them
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - name: Restore the queue of the last night
         if: matrix.target == 'nightly'
@@ -50,6 +50,12 @@ jobs:
           key: nightly-queue-${{ github.run_id }}-${{ github.run_attempt }} # a cache cannot be overwritten
           restore-keys: nightly-queue-
       - run: make ${{ matrix.target }} MINUTES=330
+      - name: Keep the results and the logs of Kafka's tests
+        if: always() && matrix.target == 'kafka-tests'
+        uses: actions/upload-artifact@v4
+        with:
+          name: kafka-tests
+          path: build/kafka-tests/runs/
       - name: Save the queue, also after a failure
         if: always() && matrix.target == 'nightly'
         uses: actions/cache/save@v4

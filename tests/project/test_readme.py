@@ -66,6 +66,17 @@ def test_headline_figures_are_those_of_the_benchmarks():
     assert int(memory) == pytest.approx(tables.largest_memory_mb(ordinary, published, OURS), rel=0.1)
 
 
+def test_figures_of_kafkas_own_tests_are_those_of_their_table():
+    page = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
+    rows = re.findall(r"(?m)^\| ([^|]+) \| [\d,]+ \| [\d,]+ \| ([\d,]+) \|$", page)
+    counts = {title: int(count.replace(",", "")) for title, count in rows}
+    total = counts.pop("**all**")
+    assert sum(counts.values()) == total
+    cannot_run = counts["reads the broker's internals"] + counts["needs what Tautolog lacks"]
+    (figures,) = re.findall(r"own ([\d,]+) broker tests\S+ ([\d,]+) pass unchanged; ([\d,]+)", README)
+    assert figures == (f"{total:,}", f"{counts['passed']:,}", f"{cannot_run:,}")
+
+
 def test_rule_in_the_readme_is_that_of_the_model():
     path, excerpt = re.search(r"model of replication\]\((\S+)\).*?```python\n(.*?)```", README, re.DOTALL).groups()
     assert excerpt in (ROOT / path).read_text(encoding="utf-8")

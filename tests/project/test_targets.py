@@ -91,7 +91,7 @@ def test_each_proof_runs():
 def test_workflow_schedules_each_nightly_target():
     targets = re.findall(r"(?m)^(nightly[a-z-]*):", (ROOT / "Makefile").read_text("utf-8"))
     (scheduled,) = re.findall(r"target: \[(.*)\]", (ROOT / ".github/workflows/nightly.yml").read_text("utf-8"))
-    assert scheduled.split(", ") == [*targets, "test-image", "docs"]
+    assert scheduled.split(", ") == [*targets, "kafka-tests", "test-image", "docs"]
 
 
 def test_demo_installs_only_the_extra_of_the_worker():
