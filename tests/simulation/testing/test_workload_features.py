@@ -183,6 +183,11 @@ def test_share_group_must_get_each_record(busy, monkeypatch):
     cluster.wait(1000)
     assert [violation.name for violation in cluster._work.pending()] == ["undelivered-record"]
 
+    # Compaction removes a record after the stray commit of a later one. That is a flaw of the protocol, not the broker.
+    stray_commit = ((7, "commit"),)
+    monkeypatch.setattr(type(cluster._session.model.records), "if_missing", lambda *_: stray_commit)
+    assert [violation.suspicions for violation in cluster._work.pending()] == [stray_commit]
+
 
 @pytest.mark.parametrize(
     ("feature", "key", "change", "finding"),

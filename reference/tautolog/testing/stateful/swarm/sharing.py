@@ -154,7 +154,7 @@ class ShareGroups(Feature):
                     member.node.max_records = _MOST_RECORDS  # otherwise a backlog might outlast the wait
                     member.host.act(self._poll, member, (AcknowledgeType.ACCEPT,))
                 text = f"record {sent.number} at offset {sent.offset} of {key_of(sent.place)} was not delivered to group {GROUP}"
-                return Violation("undelivered-record", text, sent.place, sent.number)
+                return Violation("undelivered-record", text, sent.place, sent.number, records.if_missing(sent))
         self._model.violations.tested("undelivered-record", "records", len(owed))
         return None
 
