@@ -13,6 +13,20 @@ Read in this order:
 The others only save time (`shared_reads`, `read_ahead`, and the short path in `caught_up`) or bound the memory
 (`large_batches`).
 
+A wait begins in `Fetches._waits` or in `caught_up`. The first of these events ends it:
+
+    the leader has committed `min_bytes`, or more than fits   `Purgatory.wake_fetches`, `WaitingFetch.arrived`
+    the last stable offset moves, behind an open transaction  `Purgatory.wake_fetches`, only for `read_committed`
+    a follower learns a new high watermark                    `Purgatory.complete_fetches`
+    a log has derived its producer states again               `Purgatory.complete_fetches`
+    the leader epoch of a partition ends                      `Purgatory.abort_all`
+    a read of the disk or of the object store ends            `core/runtime/disk_reads.py`, `core/remote/cache.py`
+    there is room for a large batch                           `large_batches`
+    the deadline passes, which is usually `max_wait_ms`       the timer of `WaitingFetches.add`
+
+Each calls `WaitingFetch.complete`. The fetch then reads again and responds, unless it must wait for another read. If
+its connection ends first, `WaitingFetches.forget` drops it without a response.
+
 A broker reads the records of a response into memory. Unlike Apache Kafka, it does not use `sendfile`, for these reasons:
 
 * `sendfile` gives the socket the pages of the file, not a copy. If the log is truncated before the peer has read them, the peer gets
