@@ -36,7 +36,7 @@ from tautolog.protocol.messages.broker_registration import (
     Listener,
 )
 
-CHANGES = Part.LIFECYCLE
+RELOAD_AFTER_EXCEPTION = Part.LIFECYCLE
 
 REGISTRATION: Final = api_keys.BROKER_REGISTRATION, (4, 4)
 HEARTBEAT: Final = api_keys.BROKER_HEARTBEAT, (1, 1)

@@ -26,17 +26,17 @@ def modules_of(package):
 
 
 def test_module_keeps_its_part_wherever_it_is():
-    assert interrupted(raised_in("tautolog.core.elsewhere", CHANGES=Part.GROUPS)).parts == {Part.GROUPS}
+    assert interrupted(raised_in("tautolog.core.elsewhere", RELOAD_AFTER_EXCEPTION=Part.GROUPS)).parts == {Part.GROUPS}
     assert interrupted(raised_in("tautolog.core.quorum.log")).parts == set()
     with pytest.raises(InvariantBroken, match="the state of the metadata quorum is unknown"):
-        interrupted(raised_in("tautolog.core.elsewhere", CHANGES=Part.METADATA_LOG))
+        interrupted(raised_in("tautolog.core.elsewhere", RELOAD_AFTER_EXCEPTION=Part.METADATA_LOG))
 
 
 @pytest.mark.parametrize("package", ["groups", "share", "transactions", "controller", "quorum"])
 def test_each_module_of_a_package_with_loaded_state_declares_its_part(package):
     modules = modules_of(package)
     assert modules
-    assert [module for module in modules if not isinstance(getattr(module, "CHANGES", None), Part)] == []
+    assert [module for module in modules if not isinstance(getattr(module, "RELOAD_AFTER_EXCEPTION", None), Part)] == []
 
 
 def test_each_module_of_the_follower_that_schedules_a_callback_declares_the_replication():
@@ -44,9 +44,11 @@ def test_each_module_of_the_follower_that_schedules_a_callback_declares_the_repl
     schedules = re.compile(r"runtime\.(after|call|slices|sync_folder|timers|when_\w+)\b")
     modules = [module for module in modules_of("partition.follower") if schedules.search(getsource(module))]
     assert modules
-    assert [module for module in modules if getattr(module, "CHANGES", None) is not Part.REPLICATION] == []
+    assert [
+        module for module in modules if getattr(module, "RELOAD_AFTER_EXCEPTION", None) is not Part.REPLICATION
+    ] == []
 
 
 @pytest.mark.parametrize("name", ["log", "election", "state"])
 def test_exception_in_the_metadata_log_or_a_vote_stops_the_node(name):
-    assert import_module(f"tautolog.core.quorum.{name}").CHANGES is Part.METADATA_LOG
+    assert import_module(f"tautolog.core.quorum.{name}").RELOAD_AFTER_EXCEPTION is Part.METADATA_LOG

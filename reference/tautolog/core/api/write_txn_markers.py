@@ -26,7 +26,7 @@ from tautolog.protocol.messages.write_txn_markers import (
 )
 from tautolog.protocol.records.control import ControlType, EndMarker
 
-CHANGES = Part.GROUPS  # a marker changes the log before the offsets
+RELOAD_AFTER_EXCEPTION = Part.GROUPS  # a marker changes the log before the offsets
 
 TIMEOUT_MS: Final = 4000
 """Less than the timeout of the coordinator, which would close the connection and lose the responses for other transactions."""

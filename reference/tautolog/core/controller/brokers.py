@@ -51,7 +51,7 @@ from tautolog.protocol.messages.api_versions import ApiVersionsRequest
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 PROBE: Final = api_keys.API_VERSIONS, (3, 4)
 PROBE_TIMEOUT_MS: Final = 1000

@@ -33,7 +33,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.report_logs import ReportedLog, ReportLogsRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 TIMEOUT: Final = "unclean.recovery.timeout.ms"
 LOOK_MS: Final = 500

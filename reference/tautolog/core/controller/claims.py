@@ -31,7 +31,7 @@ from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.store_calls import NotFound, Page, StoreFailure, Swapped
 from tautolog.protocol.errors import ErrorCode
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 SHORTEST_INTERVAL_MS: Final = 500
 LONGEST_INTERVAL_MS: Final = 5000

@@ -30,7 +30,7 @@ from tautolog.core.metadata.records import (
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.errors import ErrorCode
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 MIN_INSYNC: Final = "min.insync.replicas"
 MAX_VALUE_BYTES: Final = 32767

@@ -48,7 +48,7 @@ from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.create_partitions import CreatePartitionsTopic
 from tautolog.protocol.messages.create_topics import CreatableTopic
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 RESERVED_IDS: Final = frozenset([bytes(16), bytes(15) + b"\x01"])

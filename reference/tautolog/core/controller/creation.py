@@ -25,7 +25,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.create_partitions import CreatePartitionsTopic
 from tautolog.protocol.messages.create_topics import CreatableTopic
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 MAX_PARTITIONS: Final = 10_000
 """The maximum number of new partitions in one request."""

@@ -19,7 +19,7 @@ from tautolog.core.replication import elections
 from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 def handed_over(image: Image, rules: Callable[[Topic], Rules]) -> Iterator[MetadataRecord]:

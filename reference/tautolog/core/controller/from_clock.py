@@ -12,7 +12,7 @@ from typing import Final
 
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 PRODUCER_IDS_PER_MS: Final = 1000
 FIRST_PRODUCER_IDS: Final = 2**52

@@ -14,7 +14,7 @@ from tautolog.core.metadata.records import MetadataRecord, ProducerIdsRecord, Re
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 def check_records(image: Image, records: Sequence[MetadataRecord]) -> None:

@@ -23,7 +23,7 @@ from tautolog.core.replication.elections import Roles, Rules
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.timers import Timer
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 SINCE_VERSION: Final = 5
 """A controller of an older release would never remove the notes."""

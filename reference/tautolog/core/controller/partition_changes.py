@@ -7,7 +7,7 @@ from tautolog.core.metadata.records import NO_LEADER, SAME_LEADER, PartitionChan
 from tautolog.core.replication.elections import Roles
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 def change_record(

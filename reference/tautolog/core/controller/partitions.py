@@ -35,7 +35,7 @@ from tautolog.protocol.messages.alter_partition import (
     AlterPartitionResponseTopicData,
 )
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 PREFERRED: Final = 0
 UNCLEAN: Final = 1

@@ -26,7 +26,7 @@ from tautolog.common.leveling import level
 from tautolog.core.runtime.ports import Chance
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 _CORRECTED: Final = 300
 """The first choice is nearly even. So it is enough to correct the last partitions, which keeps the step short."""

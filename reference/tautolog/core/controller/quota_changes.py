@@ -15,7 +15,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_client_quotas import OpData
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 MAX_RATE: Final = 2**63
 """Java's `Long.MAX_VALUE` as a double. Clients send it for a quota without a limit."""

@@ -49,7 +49,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.topic_partition import TopicPartition
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 SKIPPED_EPOCHS: Final = 10_000
 SKIPPED_OFFSETS: Final = 100_000_000

@@ -24,7 +24,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 def altered(image: Image, body: AlterRemoteLogRequest) -> list[MetadataRecord] | ErrorCode:

@@ -10,7 +10,7 @@ from tautolog.core.metadata.records import MetadataRecord, PartitionRecord, Remo
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 _MOST_EPOCH = 2**30
 """The highest leader epoch that is restored, because a restored partition needs room for its own epochs."""

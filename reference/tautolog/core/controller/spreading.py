@@ -34,7 +34,7 @@ from tautolog.core.runtime.timers import Timer
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 NEXT_MS: Final = 1000
 """The time between two looks while there is work."""

@@ -16,7 +16,7 @@ from tautolog.protocol import scram
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_user_scram_credentials import ScramCredentialDeletion, ScramCredentialUpsertion
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 Change: TypeAlias = ScramCredentialDeletion | ScramCredentialUpsertion
 

@@ -42,7 +42,7 @@ from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Pair
 
-CHANGES = Part.JOURNALS
+RELOAD_AFTER_EXCEPTION = Part.JOURNALS
 
 READ_AGAIN_MS: Final = 5_000
 """The pause before the next attempt to read a partition that could not be read."""

@@ -22,7 +22,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 Readers: TypeAlias = Mapping[str, frozenset[bytes]]
 """The topics that each member reads, by id. The order of the members is important for `assign_ranges`."""

@@ -47,7 +47,7 @@ from tautolog.core.topic_creation import TopicCreation
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.topic_partition import TopicPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class GroupCoordinator:

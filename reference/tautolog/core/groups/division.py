@@ -21,7 +21,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 PARTITION: Final = 2
 """The cost of giving one partition to a member."""

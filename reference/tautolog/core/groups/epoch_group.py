@@ -24,7 +24,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.record import Pair
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class Records(Protocol):

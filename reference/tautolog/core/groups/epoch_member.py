@@ -14,7 +14,7 @@ from tautolog.core.runtime.node import Address
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 def by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:

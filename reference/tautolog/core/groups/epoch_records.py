@@ -17,7 +17,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.varint import write_compact_string, write_unsigned
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")

@@ -23,7 +23,7 @@ from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class ExclusiveGroup(EpochGroup):

@@ -26,7 +26,7 @@ from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHea
 from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 G = TypeVar("G", bound=ExclusiveGroup)
 Heartbeat: TypeAlias = ConsumerGroupHeartbeatRequest | StreamsGroupHeartbeatRequest

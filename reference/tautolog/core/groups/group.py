@@ -13,7 +13,7 @@ from typing import ClassVar, Final, NamedTuple
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import ZERO_UUID
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 CONSUMER: Final = "consumer"
 """The protocol type of consumers. Their metadata contains the topics that they read. Kafka Connect has another type."""

@@ -35,7 +35,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.errors import ErrorCode
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 JOINING: Final = 0
 """The epoch of a member that joins."""

@@ -29,7 +29,7 @@ from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _GROUP_CLASSES: Final[dict[type[EpochKey], type[EpochGroup]]] = {
     EpochKey: ConsumerGroup,

@@ -53,7 +53,7 @@ from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 ASK: Final = api_keys.OFFSET_FOR_LEADER_EPOCH, (4, 4)
 CHANNEL: Final = "epoch-ends"

@@ -38,7 +38,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 OF_TRANSACTION: Final = 0
 """The version of `check_commit` for TxnOffsetCommit 0-5."""

@@ -16,7 +16,7 @@ from tautolog.core.groups.records import OffsetKey
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.slices import Work
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class OpenOffsets:

@@ -21,7 +21,7 @@ from collections.abc import Iterable
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class FormerPositions:

@@ -10,7 +10,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.varint import read_compact_bytes, read_compact_string, read_unsigned
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _LONGEST: Final = 32767
 _INT16: Final = Struct(">h")

@@ -23,7 +23,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import ZERO_UUID, Buffer
 from tautolog.protocol.records.varint import write_compact_string
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 MAX_STRING: Final = 32767
 """The longest string that most of these records can hold, in bytes of UTF-8."""

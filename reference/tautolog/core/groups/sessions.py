@@ -12,7 +12,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Timer
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 MemberKey: TypeAlias = tuple[str, str]
 """A group id and a member id."""

@@ -8,7 +8,7 @@ from tautolog.core.coordinator.partitioned import Partitioned
 from tautolog.core.groups.group import Group
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 G = TypeVar("G", bound=Group)
 

@@ -16,7 +16,7 @@ from tautolog.core.runtime.slices import Job, Slices, Work
 from tautolog.protocol.records.record import Pair
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 AT_ONCE: Final = 60_000
 """The cost that a heartbeat may spend. It is more than a slice, because a later result waits for a heartbeat."""

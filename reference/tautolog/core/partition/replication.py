@@ -26,7 +26,7 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse
 from tautolog.protocol.topic_partition import TopicPartition
 
-CHANGES = Part.REPLICATION
+RELOAD_AFTER_EXCEPTION = Part.REPLICATION
 
 
 class Replication:

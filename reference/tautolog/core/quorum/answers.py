@@ -13,7 +13,7 @@ from tautolog.protocol.messages.fetch import (
     PartitionData,
 )
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 def fetched(member: Member, data: PartitionData) -> FetchResponse:

@@ -31,7 +31,7 @@ from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 SAVE_MS: Final = 200
 """The file is written this time after a commit, so that no change of the metadata waits for one more sync."""

@@ -20,7 +20,7 @@ from tautolog.protocol.messages.describe_quorum import (
     ReplicaState,
 )
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 def describe(member: Member, leader: Leader | None) -> DescribeQuorumResponse:

@@ -37,7 +37,7 @@ from tautolog.protocol.messages.describe_cluster import (
 )
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 CONTROLLER_ENDPOINTS: Final = 2
 """The endpoint type of DescribeCluster that asks for the controllers (KIP-919)."""

@@ -36,7 +36,7 @@ from tautolog.protocol.messages.vote import (
     VoteResponseTopicData,
 )
 
-CHANGES = Part.METADATA_LOG
+RELOAD_AFTER_EXCEPTION = Part.METADATA_LOG  # no other log could restore it, so the node stops instead
 
 VOTE: Final = api_keys.VOTE, (2, 2)
 

@@ -38,7 +38,7 @@ from tautolog.protocol.messages.fetch_snapshot import (
 )
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 FETCH: Final = api_keys.FETCH, (17, 18)
 FETCH_SNAPSHOT: Final = api_keys.FETCH_SNAPSHOT, (1, 1)

@@ -18,7 +18,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.errors import ErrorCode
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 ERROR: Final = ErrorCode.INCONSISTENT_VOTER_SET
 PATH: Final = f"{METADATA_FOLDER}/given-up"

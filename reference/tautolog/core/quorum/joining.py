@@ -19,7 +19,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse, Listener
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 ADD_VOTER: Final = api_keys.ADD_RAFT_VOTER, (1, 1)
 CHANNEL: Final = "quorum-join"

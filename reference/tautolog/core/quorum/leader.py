@@ -50,7 +50,7 @@ from tautolog.protocol.messages.fetch import (
 )
 from tautolog.protocol.records.record import Pair
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 BEGIN: Final = api_keys.BEGIN_QUORUM_EPOCH, (1, 1)
 END: Final = api_keys.END_QUORUM_EPOCH, (1, 1)

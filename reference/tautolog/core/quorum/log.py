@@ -29,7 +29,7 @@ from tautolog.protocol.records.batch import Batch, batches, check, parse
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Pair, batch_records, build
 
-CHANGES = Part.METADATA_LOG
+RELOAD_AFTER_EXCEPTION = Part.METADATA_LOG  # no other log could restore it, so the node stops instead
 
 MAX_BATCH_BYTES: Final = 8 << 20
 """The largest batch that is written, as in Kafka."""

@@ -55,7 +55,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch, parse
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.METADATA_LOG
+RELOAD_AFTER_EXCEPTION = Part.METADATA_LOG  # no other log could restore it, so the node stops instead
 
 FILE: Final = "required-end"
 OUTER_FILE: Final = "metadata-end"

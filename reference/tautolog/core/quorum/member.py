@@ -22,7 +22,7 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import ZERO_UUID
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 TOPIC: Final = METADATA_FOLDER.removesuffix("-0")
 

@@ -12,7 +12,7 @@ from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import READ_ATTEMPTS, Storage
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 def load(storage: Storage, name: str, folder: str = METADATA_FOLDER) -> str:

@@ -70,7 +70,7 @@ from tautolog.protocol.messages.fetch_snapshot import (
 )
 from tautolog.protocol.messages.vote import VoteRequest, VoteResponse
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 SNAPSHOT_AGAIN_MS = 100
 SNAPSHOT_AFTER_BYTES = 256 << 10

@@ -37,7 +37,7 @@ from tautolog.protocol.records.batch import batches, check
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import batch_records
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 PAUSE_MS: Final = 100
 

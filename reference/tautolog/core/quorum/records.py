@@ -12,7 +12,7 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.fields import INT16, INT32, INT32S, INT64, STRING, UINT16, UUID, UUIDS, Layout, array
 from tautolog.protocol.records.record import Pair, Record
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 _KEY: Final = Struct(">hh")
 

@@ -21,7 +21,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.METADATA_LOG
+RELOAD_AFTER_EXCEPTION = Part.METADATA_LOG  # no other log could restore it, so the node stops instead
 
 _ANY_OFFSET: Final = 2**62
 

@@ -32,7 +32,7 @@ from tautolog.protocol.records.batch import Batch, batches, check
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Pair, batch_records, build
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 _NAME: Final = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
 

@@ -23,7 +23,7 @@ from tautolog.core.runtime.node import Address
 from tautolog.core.runtime.problems import SPLIT, OwnProblem
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 def has_other_leader(quorum: Quorum, node_id: int, committed_epoch: int) -> bool:

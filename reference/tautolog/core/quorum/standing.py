@@ -16,7 +16,7 @@ import attrs
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages import describe_quorum as messages
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 SILENT_MS: Final = 5000
 """By default, a member fetches twice in a second."""

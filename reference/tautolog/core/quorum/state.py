@@ -14,7 +14,7 @@ from tautolog.core.runtime.ports import NewerDataError, Storage, StorageError
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import ZERO_UUID, Buffer
 
-CHANGES = Part.METADATA_LOG
+RELOAD_AFTER_EXCEPTION = Part.METADATA_LOG  # no other log could restore it, so the node stops instead
 
 PATH: Final = f"{METADATA_FOLDER}/quorum-state"
 NOBODY: Final = -1

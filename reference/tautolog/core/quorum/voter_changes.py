@@ -27,7 +27,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData, VoteResponse
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 Refused: TypeAlias = tuple[ErrorCode, str | None]
 DONE: Refused = (ErrorCode.NONE, None)

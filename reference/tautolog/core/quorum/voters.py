@@ -13,7 +13,7 @@ from tautolog.core.runtime.node import Address
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import ZERO_UUID
 
-CHANGES = Part.QUORUM
+RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
 class Voters:

@@ -4,8 +4,9 @@ A handler of a group changes a member, writes a record and sets a timer. If a bu
 disagree, and the next answer may be a lie. The log is still right, so the coordinator drops its memory and reads the log again, as it
 does after a change of the leader.
 
-Only code that was on the stack can have stopped half way. So each module that changes such state says what it changes, in a constant
-`CHANGES`, and the traceback names the parts, also when one part has called another. A step without an exception pays nothing, and the
+Only code that was on the stack can have stopped half way. So each module that changes such state names its part, in a
+constant `RELOAD_AFTER_EXCEPTION`. No module imports this constant: `interrupted` reads it from the frames of the
+traceback, so it also finds the parts when one has called another. A step without an exception pays nothing, and the
 name or the place of a file means nothing. See `docs/decisions/0011-a-failure-stays-where-it-happened.md`.
 
 | an exception in | ends | and then |
@@ -55,7 +56,7 @@ class Interrupted(NamedTuple):
 def interrupted(error: Exception) -> Interrupted:
     """Read the traceback. Raises an error that stops the node if the exception has interrupted the metadata log or an election."""
     frames = [frame for frame, _ in walk_tb(error.__traceback__)]
-    parts = {part for frame in frames if isinstance(part := frame.f_globals.get("CHANGES"), Part)}
+    parts = {part for frame in frames if isinstance(part := frame.f_globals.get("RELOAD_AFTER_EXCEPTION"), Part)}
     if Part.METADATA_LOG in parts:
         if isinstance(error, (StorageError, SyncFailed, InvariantBroken)):
             raise error  # for example, the disk has refused a vote: the operator must not look for another bug

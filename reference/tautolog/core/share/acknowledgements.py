@@ -14,7 +14,7 @@ from tautolog.core.share.sessions import ShareSession
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 
 class Result(NamedTuple):

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 NO_OFFSET: Final = -1
 

@@ -27,7 +27,7 @@ from tautolog.core.share.records import Key, decode_key, decode_state, encode_ke
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 _NEW_EPOCHS_SINCE: Final = 4
 """From this data version on, each change of a start offset has a new state epoch."""

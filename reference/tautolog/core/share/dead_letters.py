@@ -35,7 +35,7 @@ from tautolog.protocol.records.batch import Batch, parse
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Record, batch_records, build
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 CHANNEL: Final = "dead-letters"
 PRODUCE: Final = api_keys.PRODUCE, (13, 13)

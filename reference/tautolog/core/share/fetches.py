@@ -39,7 +39,7 @@ from tautolog.protocol.messages.fetch import AbortedTransaction, FetchPartition,
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 READ_BYTES: Final = 1 << 20
 """The limit for one partition. The members of a group share its records, so a larger answer would make others wait."""

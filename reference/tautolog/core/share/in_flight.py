@@ -32,7 +32,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.share.batches import FINISHED, Batch, RecordState, Stored
 from tautolog.protocol.errors import ErrorCode
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 MOST_FINISHED: Final = 2**31 - 1
 """A field with the number of finished records has 32 bits. Compaction can leave larger gaps between offsets."""

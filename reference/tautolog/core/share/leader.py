@@ -38,7 +38,7 @@ from tautolog.core.share.states import States
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 Then: TypeAlias = Callable[[ErrorCode], None]
 

@@ -16,7 +16,7 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.fields import INT8, INT16, INT32, INT64, Kind, Layout, array
 from tautolog.protocol.records.varint import write_unsigned
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 _VERSION: Final = b"\0\0"
 _LENGTH: Final = Struct(">hh")

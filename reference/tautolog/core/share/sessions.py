@@ -15,7 +15,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1

@@ -25,7 +25,7 @@ from tautolog.protocol.messages import read_share_group_state as reading
 from tautolog.protocol.messages import write_share_group_state as writing
 from tautolog.protocol.messages._base import Message
 
-CHANGES = Part.SHARE
+RELOAD_AFTER_EXCEPTION = Part.SHARE
 
 CHANNEL: Final = "share"
 READ: Final = api_keys.READ_SHARE_GROUP_STATE, (0, 0)

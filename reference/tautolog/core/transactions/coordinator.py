@@ -45,7 +45,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicPartition
 
-CHANGES = Part.TRANSACTIONS
+RELOAD_AFTER_EXCEPTION = Part.TRANSACTIONS
 
 MARKERS_WAIT_MS: Final = 1000
 """The longest time for which a response waits for markers."""

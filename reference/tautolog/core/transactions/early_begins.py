@@ -19,7 +19,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Action, Timer
 
-CHANGES = Part.TRANSACTIONS
+RELOAD_AFTER_EXCEPTION = Part.TRANSACTIONS
 
 WAIT_MS: Final = 100
 """As long as Apache Kafka lets the first batch of a transaction wait for the same reason, with transaction version 2."""

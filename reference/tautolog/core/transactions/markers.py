@@ -31,7 +31,7 @@ from tautolog.protocol.messages.write_txn_markers import (
 )
 from tautolog.protocol.topic_partition import TopicPartition
 
-CHANGES = Part.TRANSACTIONS
+RELOAD_AFTER_EXCEPTION = Part.TRANSACTIONS
 
 WRITE: Final = api_keys.WRITE_TXN_MARKERS, (1, 2)
 CHANNEL: Final = "markers"

@@ -17,7 +17,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.fields import INT8, INT16, INT32, INT32S, INT64, STRING, Layout, array
 
-CHANGES = Part.TRANSACTIONS
+RELOAD_AFTER_EXCEPTION = Part.TRANSACTIONS
 
 _LENGTH: Final = Struct(">hh")
 _VERSION: Final = b"\0\1"

@@ -20,7 +20,7 @@ from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicPartition
 
-CHANGES = Part.TRANSACTIONS
+RELOAD_AFTER_EXCEPTION = Part.TRANSACTIONS
 
 
 NO_ID: Final = -1

@@ -34,7 +34,7 @@ from tautolog.protocol.messages.add_partitions_to_txn import (
 )
 from tautolog.protocol.topic_partition import TopicPartition
 
-CHANGES = Part.TRANSACTIONS
+RELOAD_AFTER_EXCEPTION = Part.TRANSACTIONS
 
 ADD_PARTITIONS: Final = api_keys.ADD_PARTITIONS_TO_TXN, (4, 5)
 CHANNEL: Final = "transactions"

@@ -9,7 +9,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.join_group import JoinGroupResponse, JoinGroupResponseMember
 from tautolog.protocol.messages.sync_group import SyncGroupResponse
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 def join_refused(error: ErrorCode, member_id: str = "") -> JoinGroupResponse:

@@ -8,7 +8,7 @@ from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages.join_group import JoinGroupRequest
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class Applicant:

@@ -28,7 +28,7 @@ from tautolog.core.runtime.timers import Timer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class GroupState(Enum):

@@ -38,7 +38,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from tautolog.protocol.records.record import Pair
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class Joining:

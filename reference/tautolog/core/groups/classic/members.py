@@ -12,7 +12,7 @@ from tautolog.core.runtime.node import Token
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.timers import Timer
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class Parked:

@@ -27,7 +27,7 @@ from tautolog.protocol.messages.heartbeat import HeartbeatRequest
 from tautolog.protocol.messages.leave_group import LeaveGroupResponse, MemberIdentity, MemberResponse
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class Membership:

@@ -33,7 +33,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.join_group import JoinGroupResponse
 from tautolog.protocol.messages.sync_group import SyncGroupResponse
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 NEW_MEMBER_WAIT_MS: Final = 300_000
 """The session timeout of a new member in its first join, as in Kafka. The member's client may have stopped, and sends

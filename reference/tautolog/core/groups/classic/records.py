@@ -16,7 +16,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _INT16: Final = Struct(">h")
 _INT32: Final = Struct(">i")

@@ -15,7 +15,7 @@ from tautolog.core.groups.records import pack_string
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 NO_USER_DATA: Final = b"\xff\xff\xff\xff"
 

@@ -27,7 +27,7 @@ from tautolog.protocol.messages.leave_group import MemberIdentity
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _ASKS_FOR_ID_SINCE = 4
 

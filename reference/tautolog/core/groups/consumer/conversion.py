@@ -31,7 +31,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _PLAIN_ASSIGNORS: Final = {"range", "roundrobin", "sticky", "cooperative-sticky"}
 """The assignors whose members need only the partitions of an assignment, although some clients add user data."""

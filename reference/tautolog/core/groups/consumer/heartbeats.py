@@ -40,7 +40,7 @@ from tautolog.protocol.messages.consumer_group_heartbeat import (
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _CLIENT_CHOOSES_ID: Final = 1
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 from tautolog.common.steps import RECORD, finish
 from tautolog.core.runtime.reloading import Part
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 try:
     import re2

@@ -40,7 +40,7 @@ from tautolog.protocol.records.record import Pair
 from tautolog.protocol.records.varint import write_compact_bytes, write_compact_string, write_unsigned
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _INT32: Final = Struct(">i")
 _INT64: Final = Struct(">q")

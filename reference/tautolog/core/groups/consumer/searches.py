@@ -9,7 +9,7 @@ from tautolog.core.groups.consumer import patterns
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.slices import Job, Slices, Work
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 NEVER_SEARCHED: Final = -1
 

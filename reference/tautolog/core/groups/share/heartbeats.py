@@ -43,7 +43,7 @@ from tautolog.protocol.messages.share_group_heartbeat import (
 )
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class ShareHeartbeats(HeartbeatSteps[ShareGroup]):

@@ -32,7 +32,7 @@ from tautolog.protocol.messages.list_offsets import (
 )
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 LIST_OFFSETS: Final = api_keys.LIST_OFFSETS, (11, 11)
 CHANNEL: Final = "end-offsets"

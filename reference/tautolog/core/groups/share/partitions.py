@@ -18,7 +18,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.share.batches import NO_OFFSET
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 MOST_AWAITED: Final = 100
 """A group forgets the oldest names above this number, so its record does not grow with each topic that it has ever read."""

@@ -25,7 +25,7 @@ from tautolog.protocol.messages import read_share_group_state_summary as reading
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 INITIALIZE: Final = api_keys.INITIALIZE_SHARE_GROUP_STATE, (0, 0)
 DELETE: Final = api_keys.DELETE_SHARE_GROUP_STATE, (0, 0)

@@ -27,7 +27,7 @@ from tautolog.protocol.messages.streams_group_heartbeat import TaskOffset, Topol
 from tautolog.protocol.messages.streams_group_topology_description_update import TopologyDescription
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 NO_TOPOLOGY: Final = Topology()
 

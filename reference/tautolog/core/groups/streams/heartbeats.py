@@ -52,7 +52,7 @@ from tautolog.protocol.messages.streams_group_topology_description_update import
 )
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _ASK_AGAIN_MS: Final = 30_000
 _SOURCE, _PROCESSOR, _SINK = 1, 2, 3

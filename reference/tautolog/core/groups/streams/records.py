@@ -38,7 +38,7 @@ from tautolog.protocol.records.fields import INT8, INT16, INT32, INT32S, INT64, 
 from tautolog.protocol.records.record import Pair
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 _VERSION: Final = b"\0\0"
 _TYPES: Final = {

@@ -31,7 +31,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 ACTIVE: Final = b"A"
 STANDBY: Final = b"S"

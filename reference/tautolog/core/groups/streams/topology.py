@@ -20,7 +20,7 @@ from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTo
 from tautolog.protocol.messages.streams_group_heartbeat import Subtopology, TopicInfo, Topology
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.GROUPS
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class StatusCode(IntEnum):

@@ -60,7 +60,7 @@ from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.REPLICATION
+RELOAD_AFTER_EXCEPTION = Part.REPLICATION
 
 FETCH: Final = api_keys.FETCH, (17, 18)
 CHANNEL: Final = "replication"

@@ -21,7 +21,7 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Action, Timer
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.REPLICATION
+RELOAD_AFTER_EXCEPTION = Part.REPLICATION
 
 POSTPONE_MS: Final = 5
 """How long a fetch that has nothing else to acknowledge waits for a sync. On a fast disk, that saves every second fetch."""

@@ -37,7 +37,7 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.records.errors import RecordsError
 
-CHANGES = Part.REPLICATION
+RELOAD_AFTER_EXCEPTION = Part.REPLICATION
 
 
 def decoding(snapshot: bytes) -> Steps[ProducerStates]:

@@ -18,7 +18,7 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Action, Timer, is_set
 from tautolog.protocol.topic_partition import TopicIdPartition
 
-CHANGES = Part.REPLICATION
+RELOAD_AFTER_EXCEPTION = Part.REPLICATION
 
 
 @attrs.define(eq=False)

@@ -47,7 +47,7 @@ from tautolog.protocol.messages.alter_partition import (
 )
 from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 
-CHANGES = Part.REPLICATION
+RELOAD_AFTER_EXCEPTION = Part.REPLICATION
 
 ALTER_PARTITION: Final = api_keys.ALTER_PARTITION, (3, 3)
 RETRY_MS: Final = 50

@@ -37,7 +37,7 @@ from tautolog.core.runtime.timers import Timer, is_set
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest, ReportLogsResponse
 
-CHANGES = Part.REPLICATION
+RELOAD_AFTER_EXCEPTION = Part.REPLICATION
 
 REPORT_LOGS: Final = api_keys.REPORT_LOGS, (0, 0)
 AT_ONCE: Final = 200
