@@ -173,6 +173,32 @@ def test_member_without_an_acl_neither_gets_a_matching_topic_nor_takes_it_from_t
     assert members.settle() == {"setup": ["x.later", "x.open", "x.secret"], "bob": []}
 
 
+def test_member_is_not_given_a_new_forbidden_topic_while_the_next_target_waits(world, talk):
+    world.restart(group_consumer_assignment_interval_ms=1000)
+    talk.change(creating("allow bob all group open"))
+    members = PatternMembers(talk)
+    members.join("setup")
+    members.join("bob")
+    for name in ("first", "second", "third"):
+        talk.topic(name)
+        for _ in range(4):
+            world.monotonic_ms += 2000
+            assert members.beat()["bob"] == []
+    assert members.topics["setup"] == ["x.first", "x.open", "x.second", "x.secret", "x.third"]
+
+
+def test_restart_of_the_coordinator_does_not_rebalance_members_with_different_permissions(world, talk):
+    talk.change(creating("allow bob all group open", "allow carl all group open"))
+    members = PatternMembers(talk)
+    for user in ("bob", "carl", "setup"):
+        members.join(user)
+    topics = dict(members.settle())
+    epoch = world.broker.groups.groups["open"].epoch
+    world.restart()
+    assert [dict(members.beat()) for _ in range(3)] == [topics] * 3
+    assert world.broker.groups.groups["open"].epoch == epoch
+
+
 def test_matching_topics_follow_the_permissions_of_each_member(world, talk):
     talk.change(creating("allow bob all group open", "allow bob read topic x.secret"))
     members = PatternMembers(talk)

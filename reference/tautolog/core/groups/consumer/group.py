@@ -59,6 +59,13 @@ class ConsumerGroup(ExclusiveGroup):
         hidden = hidden_from(self.views.get(member_id), subscription.pattern).difference(subscription.topics)
         return [name for name in self.topics_of(subscription) if name not in hidden]
 
+    def _free(self, partition: TopicIdPartition, member_id: str) -> bool:
+        """An outdated target can have a topic that the member may not describe. See `permissions`."""
+        view = self.views.get(member_id)
+        if view is not None and self.epoch > self.assignment_epoch and partition[0] in view.hidden_ids:
+            return False
+        return super()._free(partition, member_id)
+
     def subscribed(self) -> dict[str, None]:
         """See `EpochGroup.subscribed`. It includes the topics of regular expressions."""
         return super().subscribed() | {name: None for one in self.patterns for name in self.matches.get(one, ())}

@@ -237,8 +237,16 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         before = hidden_from(group.views.get(sender.member_id), sender.pattern)
         matches = group.matches.get(sender.pattern, ())
         hidden = frozenset(name for name in matches if not sender.may_use(name))
-        group.views[sender.member_id] = View(self._basis(group, sender.pattern, NEVER_SEARCHED), hidden)
-        return hidden != before.intersection(matches)
+        topics = self._metadata.image.topics
+        hidden_ids = frozenset(topics[name].topic_id for name in hidden if name in topics)
+        group.views[sender.member_id] = View(self._basis(group, sender.pattern, NEVER_SEARCHED), hidden, hidden_ids)
+        if not before.intersection(matches) <= hidden:
+            return True  # it may describe another topic now
+        if hidden <= before:
+            return False
+        if group.epoch > group.assignment_epoch:
+            return True  # the next target may be under way, with the old view
+        return any(topic_id in hidden_ids for topic_id, _ in group.targets.get(sender.member_id, ()))
 
     def _basis(self, group: ConsumerGroup, pattern: str, topics_version: int) -> Basis:
         return Basis(pattern, group.matches.get(pattern), topics_version, self._acls_version)

@@ -4,9 +4,10 @@ Members with the same expression can be different users. Apache Kafka filters th
 them, so a member without an ACL takes that topic away from the whole group. Here an expression matches a topic while
 at least one of its members may describe it, and the assignor gives the topic only to such members.
 
-Only a member's own heartbeat shows its permissions, and the log does not store them. So a member counts as permitted
-until its next heartbeat, after a topic has begun to match and after the coordinator has moved. Fetch checks the
-permissions itself.
+Only a member's own heartbeat shows its permissions, and the log does not store them. So the assignor counts a member as
+permitted until its next heartbeat, after a topic has begun to match and after the coordinator has moved. That heartbeat
+starts a new epoch if the member's target has a forbidden topic. The next target may come later, so the forbidden
+partitions are withheld until then, as if another member still had them. Fetch checks the permissions itself.
 """
 
 from __future__ import annotations
@@ -28,10 +29,11 @@ class Basis(NamedTuple):
 
 
 class View(NamedTuple):
-    """The result of a check: the matching topics that the member may not describe."""
+    """The result of a check: the matching topics that the member may not describe, by name and by id."""
 
     basis: Basis
     hidden: frozenset[str]
+    hidden_ids: frozenset[bytes]
 
 
 class Sender(NamedTuple):
