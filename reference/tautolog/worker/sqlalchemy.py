@@ -18,8 +18,8 @@ from sqlalchemy import Dialect, Engine, NullPool, event
 from sqlalchemy.orm import Session, SessionTransaction
 
 from tautolog.worker.store.base import RUNNING
-from tautolog.worker.store.postgresql_connection import AsyncConnection, Attempt, Connection, End
-from tautolog.worker.store.sqlalchemy_ends import has_changes, install, reason
+from tautolog.worker.store.postgresql.connection import AsyncConnection, Attempt, Connection, End
+from tautolog.worker.store.postgresql.sqlalchemy_ends import has_changes, install, reason
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine

@@ -13,9 +13,9 @@ from support.servers import redis_setups
 from support.sizes import size
 from tautolog.experiments.systems.kafka import ApacheKafka
 from tautolog.worker.store.memory import MemoryStore
-from tautolog.worker.store.postgresql import PostgresqlStore
-from tautolog.worker.store.redis import RedisStore
-from tautolog.worker.store.sqlite import SqliteStore
+from tautolog.worker.store.postgresql.store import PostgresqlStore
+from tautolog.worker.store.redis.store import RedisStore
+from tautolog.worker.store.sqlite.store import SqliteStore
 
 
 class Clock:

@@ -16,18 +16,18 @@ from tautolog.worker.store import StoreError
 STORE = "tautolog.worker.store."
 POINTS = {
     "redis": [
-        f"{STORE}commands:RawPipeline._execute_transaction",
-        f"{STORE}commands:RawPipeline.execute",
-        f"{STORE}redis:RedisStore._execute",
-        f"{STORE}redis:_unwatch",
-        f"{STORE}redis:_refusal",
-        f"{STORE}redis:RedisStore._end_hold",
+        f"{STORE}redis.commands:RawPipeline._execute_transaction",
+        f"{STORE}redis.commands:RawPipeline.execute",
+        f"{STORE}redis.store:RedisStore._execute",
+        f"{STORE}redis.store:_unwatch",
+        f"{STORE}redis.store:_refusal",
+        f"{STORE}redis.store:RedisStore._end_hold",
     ],
-    "sqlite": [f"{STORE}sqlite:SqliteStore._commit", f"{STORE}sqlite:SqliteStore._wait"],
+    "sqlite": [f"{STORE}sqlite.store:SqliteStore._commit", f"{STORE}sqlite.store:SqliteStore._wait"],
     "postgresql": [
-        f"{STORE}postgresql_pool:PooledConnection.exchange",
-        f"{STORE}postgresql:PostgresqlStore._commit",
-        f"{STORE}postgresql_pool:ConnectionPool.give_back",
+        f"{STORE}postgresql.pool:PooledConnection.exchange",
+        f"{STORE}postgresql.store:PostgresqlStore._commit",
+        f"{STORE}postgresql.pool:ConnectionPool.give_back",
     ],
 }
 ERRORS = [ValueError, OSError, StoreError, sqlite3.OperationalError, redis.ResponseError]

@@ -10,7 +10,7 @@ import pytest
 
 from tautolog.worker import Reject, TestClient, Worker
 from tautolog.worker.store import IdsTaken, Partition, Progress, RolledBack, StoreError, open_store
-from tautolog.worker.store.postgresql_pool import PooledConnection
+from tautolog.worker.store.postgresql.pool import PooledConnection
 
 
 @pytest.fixture

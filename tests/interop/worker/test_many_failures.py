@@ -17,9 +17,9 @@ from support.workers import Environment, running, until
 from tautolog.worker import Retry
 from tautolog.worker.store import DeadLetter, Known, LeaseLost, Note, Partition, Progress, splitting
 from tautolog.worker.store.memory import MemoryStore
-from tautolog.worker.store.postgresql_pool import PooledConnection
-from tautolog.worker.store.redis import SAVE, _arguments
-from tautolog.worker.store.sqlite import SqliteStore
+from tautolog.worker.store.postgresql.pool import PooledConnection
+from tautolog.worker.store.redis.store import SAVE, _arguments
+from tautolog.worker.store.sqlite.store import SqliteStore
 
 ORDERS = Partition("t1", 0)
 LETTER = DeadLetter("dead", 1, "why")

@@ -21,7 +21,7 @@ from tautolog.local.ports import free_port
 from tautolog.worker import TestClient, Worker
 from tautolog.worker.sending.relay import Relay
 from tautolog.worker.store import LeaseLost, Progress, RolledBack, StoreUnavailable, open_store
-from tautolog.worker.store import postgresql as module
+from tautolog.worker.store.postgresql import store as module
 
 
 @pytest.fixture

@@ -11,8 +11,9 @@ import pytest
 
 from support.postgresql_shop import INSERT, ORDERS, Shop
 from support.workers import Environment, running, until
-from tautolog.worker.store import Partition, Progress, RolledBack, StoreError, postgresql_spares
-from tautolog.worker.store import postgresql as module
+from tautolog.worker.store import Partition, Progress, RolledBack, StoreError
+from tautolog.worker.store.postgresql import spares as postgresql_spares
+from tautolog.worker.store.postgresql import store as module
 
 REPEATABLE_READ = "%20-cdefault_transaction_isolation%3Drepeatable%5C%20read"
 

@@ -28,9 +28,9 @@ from tautolog.worker.store import (
     StoreError,
     WorkerStatus,
     open_store,
-    postgresql_pool,
 )
-from tautolog.worker.store.postgresql import SCHEMA
+from tautolog.worker.store.postgresql import pool as postgresql_pool
+from tautolog.worker.store.postgresql.store import SCHEMA
 
 SERIALIZABLE = "%20-cdefault_transaction_isolation%3Dserializable"
 

@@ -12,7 +12,7 @@ from support.servers import redis_server as server
 from support.workers import until
 from tautolog.worker.errors import Reject
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress, StoreError, StoreUnavailable, open_store
-from tautolog.worker.store import redis as module
+from tautolog.worker.store.redis import store as module
 
 ORDERS = Partition("t1", 0)
 DONE = Progress({ORDERS: [range(1)]})

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from tautolog.worker.store import Partition, Progress, StoreError, StoreUnavailable, open_store
-from tautolog.worker.store import sqlite as module
+from tautolog.worker.store.sqlite import store as module
 
 ORDERS = Partition("t1", 0)
 OTHER = Partition("t1", 1)

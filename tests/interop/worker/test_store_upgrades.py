@@ -23,7 +23,7 @@ from tautolog.local.process import ChildProcess
 from tautolog.worker import TestClient, Worker
 from tautolog.worker.handling.ids import key_of
 from tautolog.worker.store import DeadLetter, IdsTaken, Known, Partition, Progress, StoreError, open_store
-from tautolog.worker.store.postgresql import SCHEMA
+from tautolog.worker.store.postgresql.store import SCHEMA
 
 ROOT = Path(__file__).parents[3]
 FIRST_TABLES = (ROOT / "tests/fixtures/postgresql-1/postgresql.sql").read_text(encoding="utf-8")

@@ -27,8 +27,8 @@ from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.sending import relay, relay_topic
 from tautolog.worker.sending.own_stores import has_stranded_records
 from tautolog.worker.store import Partition, Progress, WorkerStatus, open_store, outbox
-from tautolog.worker.store import redis as redis_store
 from tautolog.worker.store.outbox import Entry
+from tautolog.worker.store.redis import store as redis_store
 from tautolog.worker.worker import health_of, options_of
 
 

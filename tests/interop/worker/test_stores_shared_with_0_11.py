@@ -21,7 +21,7 @@ from tautolog.local.process import ChildProcess
 from tautolog.worker import Retry
 from tautolog.worker.group import opening
 from tautolog.worker.store import DeadLetter, Known, Note, Partition, Progress, open_store
-from tautolog.worker.store.postgresql import SCHEMA
+from tautolog.worker.store.postgresql.store import SCHEMA
 
 RELEASE = "48a32a90"
 KINDS = ["sqlite", "redis", "postgresql"]

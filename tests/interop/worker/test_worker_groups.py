@@ -15,7 +15,7 @@ from tautolog.worker import running as worker_running
 from tautolog.worker.group import work
 from tautolog.worker.handling.ids import key_of
 from tautolog.worker.store import Progress
-from tautolog.worker.store.sqlite import SqliteStore
+from tautolog.worker.store.sqlite.store import SqliteStore
 
 
 @pytest.fixture

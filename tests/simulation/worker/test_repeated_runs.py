@@ -12,7 +12,7 @@ from tautolog.testing import simulated
 from tautolog.worker import Worker
 from tautolog.worker.handling import hangs
 from tautolog.worker.store import StoreUnavailable
-from tautolog.worker.store.redis import RedisStore
+from tautolog.worker.store.redis.store import RedisStore
 from tautolog.worker.worker import health_of
 
 pytestmark = pytest.mark.slow

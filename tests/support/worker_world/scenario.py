@@ -32,7 +32,7 @@ from tautolog.sim.programs.program import Program
 from tautolog.sim.scheduler import EPOCH_WALL_MS
 from tautolog.worker import Worker
 from tautolog.worker.errors import first_of
-from tautolog.worker.store.sqlite import SqliteStore
+from tautolog.worker.store.sqlite.store import SqliteStore
 
 SOURCE: Final = "orders"
 DEAD, WAIT, DUE = f"{SOURCE}.dead", f"{SOURCE}.wait.{GROUP}", f"{SOURCE}.due.{GROUP}"

@@ -116,7 +116,7 @@ def test_library_has_the_names_and_an_upper_bound(library):
 
 def test_connection_of_an_attempt_uses_no_attribute_of_psycopg_with_an_underscore():
     nodes = list(
-        ast.walk(ast.parse((ROOT / "reference/tautolog/worker/store/postgresql_connection.py").read_text("utf-8")))
+        ast.walk(ast.parse((ROOT / "reference/tautolog/worker/store/postgresql/connection.py").read_text("utf-8")))
     )
     used = {node.attr for node in nodes if isinstance(node, ast.Attribute) and re.match(r"_[a-z]", node.attr)}
     theirs = "".join(inspect.getsource(import_module(f"psycopg.{name}")) for name in ("_connection_base", "connection"))

@@ -60,7 +60,7 @@ FRESH_PARTS: Final = frozenset({
     "pydantic.v1",
     "tautolog.worker.django",
     "tautolog.worker.sqlalchemy",
-    "tautolog.worker.store.sqlalchemy_ends",
+    "tautolog.worker.store.postgresql.sqlalchemy_ends",
 })  # fmt: skip
 """Parts of common libraries that have a registry, or that are built on a library which each start has for itself."""
 

@@ -14,7 +14,7 @@ import psycopg
 from psycopg.pq import TransactionStatus
 
 from tautolog.worker.django.session import discard, rows_of
-from tautolog.worker.store.postgresql_connection import Attempt
+from tautolog.worker.store.postgresql.connection import Attempt
 
 _HELD = "SELECT 1 FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'advisory'"
 

@@ -30,7 +30,7 @@ from tautolog.worker.errors import UsageError
 from tautolog.worker.message import CURRENT_ATTEMPT, Message, names
 from tautolog.worker.store import StoreError
 from tautolog.worker.store.outbox import follows
-from tautolog.worker.store.postgresql_connection import Connection
+from tautolog.worker.store.postgresql.connection import Connection
 
 log = logging.getLogger("tautolog.worker")
 

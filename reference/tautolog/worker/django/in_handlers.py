@@ -24,7 +24,7 @@ from tautolog.worker.django.statements import custom_names
 from tautolog.worker.errors import UsageError
 from tautolog.worker.handling.django_connections import is_django_test, rest_of_handler
 from tautolog.worker.message import Message
-from tautolog.worker.store.postgresql_connection import Connection
+from tautolog.worker.store.postgresql.connection import Connection
 
 SETTING = "TAUTOLOG_AFTER_ATOMIC"
 MIXED = (

@@ -25,9 +25,9 @@ from psycopg.rows import tuple_row
 from tautolog.worker.django.statements import is_reset, statements_of, tenant_settings
 from tautolog.worker.errors import UsageError
 from tautolog.worker.store import StoreError
-from tautolog.worker.store.postgresql_connection import Connection
-from tautolog.worker.store.postgresql_pool import described
-from tautolog.worker.store.postgresql_settings import CATALOG_NAMES
+from tautolog.worker.store.postgresql.connection import Connection
+from tautolog.worker.store.postgresql.pool import described
+from tautolog.worker.store.postgresql.settings import CATALOG_NAMES
 
 log = logging.getLogger("tautolog.worker")
 

@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from tautolog.worker import store
-from tautolog.worker.store import sqlite, sqlite_outbox
+from tautolog.worker.store.sqlite import outbox as sqlite_outbox
+from tautolog.worker.store.sqlite import store as sqlite
 
 
 def create(database: Any) -> None:

@@ -12,7 +12,7 @@ from tautolog.worker.handling.ids import key_of
 from tautolog.worker.message import Message, id_from_user
 from tautolog.worker.sending.own_connections import Steps
 from tautolog.worker.store.base import KEEP_IDS_SECONDS, hash_of
-from tautolog.worker.store.postgresql_text import stored
+from tautolog.worker.store.postgresql.text import stored
 
 IDLE_TIMEOUT = "60s"
 """The next owner of a partition waits for the row of a frozen worker, so the server must end that worker's transaction."""

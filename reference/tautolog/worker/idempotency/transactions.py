@@ -140,7 +140,7 @@ def _own_link(given: Any) -> Link:
     link = link_of(given)
     if link.kind != "postgresql":
         raise UsageError(f"once needs PostgreSQL, but this database is {link.kind}")
-    if is_instance(link.driver, "tautolog.worker.store.postgresql_connection", "Connection", "AsyncConnection"):
+    if is_instance(link.driver, "tautolog.worker.store.postgresql.connection", "Connection", "AsyncConnection"):
         raise UsageError(OF_WORKER)
     return link
 

@@ -22,8 +22,8 @@ from tautolog.common import values
 from tautolog.worker.errors import SendError
 from tautolog.worker.sending.own_connections import Link, Steps, link_of
 from tautolog.worker.store import StoreError, without_login
-from tautolog.worker.store.postgresql_text import stored
-from tautolog.worker.store.reports import Reports
+from tautolog.worker.store.postgresql.text import stored
+from tautolog.worker.store.sqlite.reports import Reports
 
 log = logging.getLogger("tautolog.worker")
 
@@ -129,7 +129,7 @@ def _connect(url: str) -> Any:
         raise StoreError("an application can write only to the outbox of a PostgreSQL or SQLite store")
     import psycopg  # noqa: PLC0415  # the application may have another driver
 
-    from tautolog.worker.store.postgresql_pool import conninfo_of  # noqa: PLC0415  # same
+    from tautolog.worker.store.postgresql.pool import conninfo_of  # noqa: PLC0415  # same
 
     return psycopg.connect(conninfo_of(url), autocommit=True, connect_timeout=CONNECT_SECONDS)
 

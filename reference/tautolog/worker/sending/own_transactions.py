@@ -32,8 +32,8 @@ from tautolog.worker.sending.own_connections import (
 from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.store.base import Revocable
 from tautolog.worker.store.outbox import Entry, stored_headers
-from tautolog.worker.store.postgresql_text import stored
-from tautolog.worker.store.sqlite_outbox import INSERT
+from tautolog.worker.store.postgresql.text import stored
+from tautolog.worker.store.sqlite.outbox import INSERT
 
 log = logging.getLogger("tautolog.worker")
 

@@ -26,7 +26,7 @@ from tautolog.worker.store.base import (
     without_login,
 )
 from tautolog.worker.store.memory import MemoryStore
-from tautolog.worker.store.sqlite import SqliteStore
+from tautolog.worker.store.sqlite.store import SqliteStore
 
 __all__ = [
     "DeadLetter",
@@ -69,11 +69,11 @@ def open_store(url: str, group: str) -> Store:
         # The libraries would take it for a part of the host or the database, and name that in their errors.
         raise StoreError(f"the store {without_login(url)} has a misplaced password: write USER:PASSWORD@HOST")
     if url.startswith(("postgresql://", "postgres://")):
-        from tautolog.worker.store.postgresql import PostgresqlStore  # noqa: PLC0415  # others need no psycopg
+        from tautolog.worker.store.postgresql.store import PostgresqlStore  # noqa: PLC0415  # others need no psycopg
 
         return PostgresqlStore(group, url)
     if re.match(r"rediss?(\+sentinel|\+cluster)?://", url):
-        from tautolog.worker.store.redis import RedisStore  # noqa: PLC0415  # others need no Redis client
+        from tautolog.worker.store.redis.store import RedisStore  # noqa: PLC0415  # others need no Redis client
 
         return RedisStore(group, url)
     raise StoreError(

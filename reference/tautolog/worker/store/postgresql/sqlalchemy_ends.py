@@ -22,7 +22,7 @@ from sqlalchemy import Engine, Pool, Result, RootTransaction, event
 from sqlalchemy.orm import ORMExecuteState, Query, Session, SessionTransaction, SessionTransactionOrigin
 
 from tautolog.worker.store.base import RUNNING
-from tautolog.worker.store.postgresql_connection import AsyncConnection, Attempt, Connection, End, closing
+from tautolog.worker.store.postgresql.connection import AsyncConnection, Attempt, Connection, End, closing
 
 _REASON: ContextVar[End | None] = ContextVar("tautolog.worker.end", default=None)
 _IS_LOOKUP: ContextVar[bool] = ContextVar("tautolog.worker.lookup", default=False)

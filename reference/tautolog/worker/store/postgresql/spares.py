@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import psycopg
 
-from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection
+from tautolog.worker.store.postgresql.pool import ConnectionPool, PooledConnection
 
 KEEP_SECONDS = 0.005
 """A transaction that no attempt takes within this time is rolled back."""

@@ -1,5 +1,5 @@
 -- Add progress to what is known, unless a lease was lost: then change nothing and answer its name.
--- Otherwise return the number of writes of each partition in `progress.writes` before this one (redis_writes.py),
+-- Otherwise return the number of writes of each partition in `progress.writes` before this one (writes.py),
 -- or -1 if Redis has nothing of the partition.
 -- KEYS[1]: what the group's keys begin with. ARGV: the progress as JSON, and how many seconds ids are kept.
 local group, progress, keep = KEYS[1], cjson.decode(ARGV[1]), tonumber(ARGV[2])

@@ -24,8 +24,8 @@ import psycopg
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from tautolog.worker.store.postgresql_pool import PooledConnection
-from tautolog.worker.store.postgresql_text import literal
+from tautolog.worker.store.postgresql.pool import PooledConnection
+from tautolog.worker.store.postgresql.text import literal
 
 NOTE_ROLE = "set_config('tautolog.role',current_setting('role'),true)"
 RESTORE_ROLE = "SELECT set_config('role',nullif(current_setting('tautolog.role'),''),false)"

@@ -55,18 +55,18 @@ from tautolog.worker.store.base import (
     without_login,
 )
 from tautolog.worker.store.layout import AttemptRow, inline_attempts, rows_of, with_rows
-from tautolog.worker.store.postgresql_connection import ENDED, SESSION_TIMED_OUT, UNMARKED, WAS_RESET, Attempt
-from tautolog.worker.store.postgresql_expected import ExpectedOffsets
-from tautolog.worker.store.postgresql_outbox import PostgresqlOutbox
-from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection, checked, conninfo_of, described
-from tautolog.worker.store.postgresql_settings import NOTE_ROLE, RESTORE_ROLE, is_direct
-from tautolog.worker.store.postgresql_spares import Spare, Spares
-from tautolog.worker.store.postgresql_text import literal, numbers, stored, texts
+from tautolog.worker.store.postgresql.connection import ENDED, SESSION_TIMED_OUT, UNMARKED, WAS_RESET, Attempt
+from tautolog.worker.store.postgresql.expected import ExpectedOffsets
+from tautolog.worker.store.postgresql.outbox import PostgresqlOutbox
+from tautolog.worker.store.postgresql.pool import ConnectionPool, PooledConnection, checked, conninfo_of, described
+from tautolog.worker.store.postgresql.settings import NOTE_ROLE, RESTORE_ROLE, is_direct
+from tautolog.worker.store.postgresql.spares import Spare, Spares
+from tautolog.worker.store.postgresql.text import literal, numbers, stored, texts
 from tautolog.worker.store.ranges import singles
 
 log = logging.getLogger("tautolog.worker")
 
-SCHEMA = Path(__file__).with_name("postgresql.sql")
+SCHEMA = Path(__file__).parent.with_name("postgresql.sql")
 VERSION, REVISION = 1, 6
 """The results of `tautolog_version()` and `tautolog_revision()` in `SCHEMA`. A worker refuses another version.
 
@@ -714,7 +714,7 @@ class PostgresqlStore(Store):
 def _watch_sqlalchemy() -> None:
     """An application may build its own engine on `borrow`, and import nothing of ours. Before 2.0, SQLAlchemy cannot use psycopg."""
     if not getattr(sys.modules.get("sqlalchemy"), "__version__", "0.").startswith(("0.", "1.")):
-        importlib.import_module("tautolog.worker.store.sqlalchemy_ends")
+        importlib.import_module("tautolog.worker.store.postgresql.sqlalchemy_ends")
 
 
 def _check_end(attempt: Attempt) -> None:

@@ -28,8 +28,8 @@ from psycopg.rows import tuple_row
 
 from tautolog.worker.store.base import OF_ANOTHER_ATTEMPT, REVOKED, RUNNING, Revocable, StoreError
 from tautolog.worker.store.outbox import Journal, follows
-from tautolog.worker.store.postgresql_pool import PooledConnection, checked
-from tautolog.worker.store.postgresql_settings import EarlierSettings
+from tautolog.worker.store.postgresql.pool import PooledConnection, checked
+from tautolog.worker.store.postgresql.settings import EarlierSettings
 
 ENDED = "the handler has ended the worker's transaction with SQL: call rollback(), or raise an exception"
 BORROWED = (

@@ -24,7 +24,7 @@ from redis.crc import key_slot
 
 from tautolog.worker.connections.connection import Address
 from tautolog.worker.store.base import StoreError, StoreUnavailable, without_login
-from tautolog.worker.store.redis_errors import BROKEN, PASSING, code_of, described
+from tautolog.worker.store.redis.errors import BROKEN, PASSING, code_of, described
 
 CONNECTIONS = 10_000
 """The maximum number of connections to a server. Each open transaction needs its own connection."""

@@ -3,7 +3,7 @@
 Each call is one Lua script, which Redis executes atomically. With the guarantee `inbox`, handlers add their commands to a `MULTI`
 pipeline that also saves the progress. Redis executes the whole pipeline, or nothing if another worker has taken over the partition.
 After a crash of Redis, its persistence settings decide which data survives: set `appendonly yes` for `inbox`.
-`redis_writes.py` says how the worker notices a loss.
+`writes.py` says how the worker notices a loss.
 """
 
 from __future__ import annotations
@@ -41,13 +41,13 @@ from tautolog.worker.store.base import (
     hash_of,
     refuse_later_version,
 )
-from tautolog.worker.store.commands import Commands, Queue, RawPipeline
 from tautolog.worker.store.layout import AttemptRow, inline_attempts, rows_of, with_rows
 from tautolog.worker.store.ranges import text_contains
-from tautolog.worker.store.redis_errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
-from tautolog.worker.store.redis_outbox import RedisOutbox, member
-from tautolog.worker.store.redis_primary import primary_of
-from tautolog.worker.store.redis_writes import EMPTIED, Writes
+from tautolog.worker.store.redis.commands import Commands, Queue, RawPipeline
+from tautolog.worker.store.redis.errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
+from tautolog.worker.store.redis.outbox import RedisOutbox, member
+from tautolog.worker.store.redis.primary import primary_of
+from tautolog.worker.store.redis.writes import EMPTIED, Writes
 
 log = logging.getLogger("tautolog.worker")
 

@@ -4,7 +4,7 @@ While any transaction of the server has an old snapshot, deleted rows stay in th
 through all of them. So each topic has a floor, up to which it has no row and can get none. That is known when the transactions have
 ended that were writing to the table at the time when the counter of the places was read.
 """
-# ruff: noqa: S608  # each value is a number, or comes from `postgresql_text`
+# ruff: noqa: S608  # each value is a number, or comes from `text.py`
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import json
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from tautolog.worker.store.outbox import PAGE_BYTES, PAGE_RECORDS, Entry, OutboxQueue, Row, StoredOutbox
-from tautolog.worker.store.postgresql_text import binary, literal, numbers, stored, texts
+from tautolog.worker.store.postgresql.text import binary, literal, numbers, stored, texts
 
 BY_INDEX = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;"
 """The statistics of a table with short-lived rows are never right."""

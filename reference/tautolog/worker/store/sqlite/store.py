@@ -37,12 +37,12 @@ from tautolog.worker.store.base import (
     hash_of,
     refuse_later_version,
 )
-from tautolog.worker.store.connection import MARKS, ROLLED_BACK, Access, Direct, Transaction
 from tautolog.worker.store.layout import AttemptRow, inline_attempts, rows_of, with_rows
 from tautolog.worker.store.ranges import contains, edited_text, singles, text_contains, union, without
-from tautolog.worker.store.reports import Reports
-from tautolog.worker.store.sqlite_outbox import SCHEMA as OUTBOX
-from tautolog.worker.store.sqlite_outbox import SqliteOutbox
+from tautolog.worker.store.sqlite.connection import MARKS, ROLLED_BACK, Access, Direct, Transaction
+from tautolog.worker.store.sqlite.outbox import SCHEMA as OUTBOX
+from tautolog.worker.store.sqlite.outbox import SqliteOutbox
+from tautolog.worker.store.sqlite.reports import Reports
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS tautolog_partitions (

@@ -1,0 +1,1 @@
+"""The store in Redis or Valkey. Begin with `store.py`, which runs the Lua scripts beside it."""

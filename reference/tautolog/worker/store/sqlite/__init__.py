@@ -1,0 +1,1 @@
+"""The store in SQLite. Begin with `store.py`."""
