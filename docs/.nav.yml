@@ -82,6 +82,7 @@ nav:
           - reference/limits.md
           - explanation/scaling.md
           - reference/older-releases.md
+          - upgrading
       - The worker:
           - explanation/workers.md
           - reference/handlers.md

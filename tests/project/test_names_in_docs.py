@@ -17,6 +17,11 @@ ROOT = Path(__file__).parents[2]
 FILES = subprocess.check_output(["git", "ls-files"], cwd=ROOT, text=True).splitlines()
 PAGES = {name: (ROOT / name).read_text("utf-8") for name in FILES if name.endswith(".md") and (ROOT / name).exists()}
 PATHS = "".join(f"/{name}\n" for name in FILES)
+LISTED = sorted(
+    str(page.relative_to(ROOT / "docs"))
+    for page in ROOT.glob("docs/*/*.md")
+    if page.parent.name not in ("decisions", "upgrading")  # the menu has these as whole folders
+)
 EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["optional-dependencies"]
 TARGETS = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE)
 HEADERS = {
@@ -116,10 +121,12 @@ def test_linked_sections_exist():
 
 
 def test_index_links_each_page():
-    pages = {
-        str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/*/*.md") if page.parent.name != "decisions"
-    }
-    assert pages - set(re.findall(r"\]\(([^)#]+)", PAGES["docs/index.md"])) == set()
+    assert set(LISTED) - set(re.findall(r"\]\(([^)#]+)", PAGES["docs/index.md"])) == set()
+
+
+def test_upgrade_notes_link_each_older_step():
+    linked = re.findall(r"\]\(\.\./upgrading/([^)#]+)", PAGES["docs/reference/older-releases.md"])
+    assert set(linked) == {page.name for page in ROOT.glob("docs/upgrading/*.md")}
 
 
 def test_no_text_installs_tautolog_from_pypi():
@@ -133,8 +140,7 @@ def test_no_text_installs_tautolog_from_pypi():
 
 def test_menu_of_the_site_has_each_page_once():
     listed = re.findall(r"- (\S+/\S+\.md)$", (ROOT / "docs/.nav.yml").read_text("utf-8"), re.MULTILINE)
-    pages = [page for page in ROOT.glob("docs/*/*.md") if page.parent.name != "decisions"]
-    assert sorted(listed) == sorted(str(page.relative_to(ROOT / "docs")) for page in pages)
+    assert sorted(listed) == LISTED
 
 
 @pytest.mark.parametrize("way", ["Test and prove", "Run a broker", "Write a worker"])

@@ -211,7 +211,7 @@ def test_tables_migrate_under_a_running_release_and_no_id_has_two_effects(broker
 @pytest.mark.slow
 def test_ids_of_the_first_workers_count_after_the_upgrade_of_the_guide(broker, tmp_path):
     """Those workers cannot read the ids of later ones. So the guide says to stop them first."""
-    guide = (ROOT / "upgrading/0.2-to-0.3.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/upgrading/0.2-to-0.3.md").read_text(encoding="utf-8")
     assert "does not know the message ids" in guide
     env, url = Environment(broker.bootstrap), f"sqlite:///{tmp_path}/shop.db"
     worker = env.worker(store=url, guarantee="inbox")
