@@ -180,7 +180,7 @@ class Client:
         """The response in symbols. Call `learn` first, for all responses that have come together."""
         if request.api == "api_versions" and raw.get("error_code") == ErrorCode.NONE:
             raw = raw | versions.oldest_versions(raw)
-        return regrouped(self._normalizer.entry(raw, request.values.get("group_id", "")), request.values)
+        return regrouped(self._normalizer.entry(raw), request.values)
 
     def close(self) -> None:
         """End all connections, and with them the waiting requests. A later request opens a new one."""

@@ -79,11 +79,9 @@ class Normalizer:
         self._addresses = addresses
         self._batches: dict[bytes, list[Values]] = {}
 
-    def entry(self, values: Values, group: str = "") -> Values:
-        """A response, or a structure in one. `group` is the symbol of the group that the request has named."""
-        if "group_id" in values:
-            group = self._symbols.name_of(values["group_id"])
-        normal = {name: self._field(name, value, group) for name, value in values.items() if name not in _LEFT_OUT}
+    def entry(self, values: Values) -> Values:
+        """A response, or a structure in one."""
+        normal = {name: self._field(name, value) for name, value in values.items() if name not in _LEFT_OUT}
         if values.get("port", 0) > 0:
             node_id = values["node_id"] if "node_id" in values else values["broker_id"]
             if self._addresses.get(node_id) != (values["host"], values["port"]):
@@ -96,12 +94,12 @@ class Normalizer:
             return {"topic": OFFSETS_TOPIC}
         return normal
 
-    def _field(self, name: str, value: Any, group: str) -> Any:
+    def _field(self, name: str, value: Any) -> Any:
         kind = type(value)
         if kind is list:
-            return [] if name == "configs" else self._list(name, value, group)
+            return [] if name == "configs" else self._list(name, value)
         if kind is dict:
-            return self.entry(value, group)
+            return self.entry(value)
         if name.endswith("error_code"):
             return _ERRORS.get(value) or f"error {value}"
         if name in ID_FIELDS:
@@ -120,7 +118,7 @@ class Normalizer:
             return self._symbols.time_symbol(value)
         return value
 
-    def _list(self, name: str, items: list[Any], group: str) -> list[Any]:
+    def _list(self, name: str, items: list[Any]) -> list[Any]:
         if name in _NODE_LISTS:
             brokers = set(items) & self._addresses.keys()
             return [BROKER] * len(brokers) + ["<unknown or repeated>"] * (len(items) - len(brokers))
@@ -128,7 +126,7 @@ class Normalizer:
             return sorted(items, key=identity)
         if name in _LISTINGS:
             items = [item for item in items if not self._is_foreign(item)]
-        normal = [self._field(name, item, group) for item in items]
+        normal = [self._field(name, item) for item in items]
         if len(normal) > 1 and name not in _ORDERED:
             normal.sort(key=identity)
         return normal
