@@ -7,6 +7,7 @@ from threading import Lock
 
 import pytest
 
+from support import compared as requests
 from support.changed_reference import FOUNDER, Changed, failing, plain_steps
 from support.wire import defects
 from tautolog.cli.testing.broker.compared import Compared
@@ -20,7 +21,7 @@ from tautolog.testing.compare.drawing.draw import DrawnStep
 from tautolog.testing.compare.findings import RepeatedDifference
 from tautolog.testing.compare.replaying import DifferenceReplay
 from tautolog.testing.compare.search import Search
-from tautolog.testing.compare.sides import wire
+from tautolog.testing.compare.sides import batches, wire
 from tautolog.testing.stateful.entries import entries
 from tautolog.testing.stateful.report import known
 
@@ -102,6 +103,50 @@ def test_one_sighting_fails_a_run_only_if_no_race_explains_it(hooks, name):
     for cause in compared.causes:
         assert "response of the broker" in cause.report.read_text(encoding="utf-8")
         assert report.read(cause.steps.read_text(encoding="utf-8"))[0] == name
+
+
+def with_batches(*positions):
+    """A broker that returns these of the batches which it has read."""
+    return fetches(lambda records: b"".join(list(batches.split(records))[position] for position in positions))
+
+
+@pytest.mark.parametrize(
+    ("positions", "how"),
+    [
+        ((0, 1, 1, 2), "repeats items"),
+        ((0, 2, 1), "has another order"),
+        ((0, 2), "lacks items"),
+        ((1, 2), "lacks items"),
+        ((0, 1), None),
+    ],
+    ids=["doubled", "reordered", "lost in the middle", "lost at the position", "not yet visible"],
+)
+def test_one_sighting_of_a_doubled_or_skipped_record_fails_a_run(positions, how):
+    steps = [requests.create(), *[requests.write()] * 3, requests.fetch()]
+    compared = searched(only_at(1, with_batches(*positions)), steps)
+    assert [cause.finding.name for cause in compared.causes if cause.fails] == ([f"{RECORDS}: {how}"] if how else [])
+
+
+@pytest.mark.parametrize(("policy", "offset"), [("compact", 0), ("delete", 1)])
+def test_compacted_record_or_one_before_the_position_is_not_lost(policy, offset):
+    def from_offset_1(records):
+        return build([Record(0, batch.parse(records).max_timestamp, b"k", b"v", [])], base_offset=1)
+
+    steps = [requests.create(cleanup_policy=policy), requests.write("t+0", "t+0"), requests.fetch(offset)]
+    comparison = BrokerComparison(Changed(**fetches(from_offset_1)))
+    played = comparison.play(comparison.rehearse(steps))
+    assert played.observations
+    assert not comparison.corruptions
+
+
+@pytest.mark.parametrize("is_open", [True, False])
+def test_fetch_that_need_not_have_ended_must_not_return_an_open_transaction(is_open):
+    writes = [requests.init(), requests.add(), requests.in_transaction()] if is_open else [requests.write()]
+    waiting = requests.fetch(client="waiter", isolation_level=1, max_wait_ms=60_000, min_bytes=300)
+    comparison = BrokerComparison(Changed(**defects.request(keys.FETCH, max_wait_ms=0, isolation_level=0)))
+    played = comparison.play(comparison.rehearse([requests.create(), *writes, waiting]))
+    names = [difference.name for difference in failing(played)]
+    assert names == (["Fetch: responds while the reference waits, with uncommitted records"] if is_open else [])
 
 
 def test_corruption_counts_if_only_the_repeat_of_another_difference_meets_it():

@@ -1,11 +1,13 @@
 """Finds the fetched records that no race explains: nobody has written them, or their batch is damaged.
 
+A race can also end a Fetch early, but it cannot make that Fetch skip, repeat or reorder an offset.
 Such a difference fails at first sight, and no entry of `allowed/` excuses it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 import attrs
@@ -21,7 +23,7 @@ _FIELDS: Final = {_INVENTED: batches.CONTENT, _WRONG_CHECKSUM: ("has_valid_check
 """The fields of a record in which each fault shows."""
 
 
-def marked(differences: Sequence[FieldDifference], response: Values, sent: Iterable[Request]) -> list[FieldDifference]:
+def marked(differences: Sequence[FieldDifference], response: Values, sent: Sequence[Request]) -> list[FieldDifference]:
     """The differences of a response, with `is_corruption` where it applies. `sent` has all requests so far.
 
     A corrupt record gets a difference of its own only if no other one shows it, so that a defect keeps its name.
@@ -29,7 +31,9 @@ def marked(differences: Sequence[FieldDifference], response: Values, sent: Itera
     if not differences or not any(find(response, "records")):
         return list(differences)
     result = [
-        attrs.evolve(difference, is_corruption=True) if _is_unreadable(difference) else difference
+        attrs.evolve(difference, is_corruption=True)
+        if _is_unreadable(difference) or _has_wrong_offsets(difference, response, sent)
+        else difference
         for difference in differences
     ]
     for record, fault in _corrupt_records(response, sent):
@@ -47,7 +51,29 @@ def _is_unreadable(difference: FieldDifference) -> bool:
     return difference.path == _RECORDS and difference.kind != Kind.MINOR and type(difference.actual) is str
 
 
-def _corrupt_records(response: Values, sent: Iterable[Request]) -> Iterator[tuple[Values, str]]:
+def _has_wrong_offsets(difference: FieldDifference, response: Values, sent: Sequence[Request]) -> bool:
+    """Whether a Fetch repeats or reorders offsets, or passes one for which the reference has a record."""
+    request = difference.request
+    if request.api != "fetch" or difference.path != _RECORDS or difference.kind == Kind.MINOR:
+        return False
+    if type(difference.expected) is not list or type(difference.actual) is not list or not difference.actual:
+        return False
+    offsets = [record["offset"] for record in difference.actual]
+    if any(later <= earlier for earlier, later in pairwise(offsets)):
+        return True
+    places = {place[:2] for place in partitions_of(response) if place[2] is difference.actual_entry}
+    asked = [place[2]["fetch_offset"] for place in partitions_of(request.values) if place[:2] in places]
+    position = max(asked, default=offsets[0])  # a request in a session need not name the partition
+    missing = {record["offset"] for record in difference.expected} - set(offsets)
+    return any(position <= offset < offsets[-1] for offset in missing) and not _may_compact(sent)
+
+
+def _may_compact(sent: Sequence[Request]) -> bool:
+    configs = list(find([request.values for request in sent], "configs"))
+    return any("compact" in (value or "") for value in find(configs, "value"))
+
+
+def _corrupt_records(response: Values, sent: Sequence[Request]) -> Iterator[tuple[Values, str]]:
     writes = [request.values for request in sent if request.api == "produce"]
     written = {content for batch in find(writes, "records") if batch for content in batches.contents(batch)}
     for _, _, partition in partitions_of(response):

@@ -10,7 +10,16 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.testing.compare.requests import ERROR_FIELDS, FAILURE, IDLE_CONSUMER, Request, Values, errors_of, find
+from tautolog.testing.compare.requests import (
+    ERROR_FIELDS,
+    FAILURE,
+    IDLE_CONSUMER,
+    Request,
+    Values,
+    errors_of,
+    find,
+    partitions_of,
+)
 from tautolog.testing.compare.sides.normal import identity
 from tautolog.testing.compare.sides.symbols import UNSEEN
 
@@ -87,7 +96,7 @@ class FieldDifference:
     """The structure that has the field."""
     actual_entry: Values = attrs.field(factory=dict)
     is_corruption: bool = False
-    """Whether it shows a record that nobody has written, or a damaged batch."""
+    """Whether it shows a record that nobody has written, a damaged batch, or a skipped or repeated offset."""
 
     @property
     def name(self) -> str:
@@ -134,6 +143,8 @@ def differences(request: Request, expected: Values | None, actual: Values) -> li
         errors = ", ".join(sorted(errors_of(actual)))
         if errors:
             return [FieldDifference(Kind.REFUSED, request, "", f"{errors} while the reference waits", None, actual)]
+        if request.api == "fetch" and _has_uncommitted_records(request, actual):
+            return [FieldDifference(Kind.WRONG_DATA, request, "", f"{EARLY}, with uncommitted records", None, actual)]
         return [
             FieldDifference(Kind.MINOR if request.api == "fetch" else Kind.WRONG_DATA, request, "", EARLY, None, actual)
         ]
@@ -151,6 +162,14 @@ def _has_skipped_its_wait(request: Request, expected: Values | None, actual: Val
         return False
     must_wait = expected is None or any(find(expected, "records"))
     return must_wait and not errors_of(actual) and not any(find(actual, "records"))
+
+
+def _has_uncommitted_records(request: Request, response: Values) -> bool:
+    """A fetch may end before it has `min_bytes`, but a `read_committed` one must stay below the last stable offset."""
+    partitions = [entry for _, _, entry in partitions_of(response) if type(entry["records"]) is list]
+    return bool(request.values["isolation_level"]) and any(
+        record["offset"] >= entry["last_stable_offset"] >= 0 for entry in partitions for record in entry["records"]
+    )
 
 
 def _of_entries(

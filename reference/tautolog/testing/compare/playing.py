@@ -187,7 +187,7 @@ class Player:
         self.played.responses[index] = actual
         history = self._exchanges[: last + 1]
         context = (history, self._client.layout.may_deny, self.played.script.offer)
-        sent = (other.request for other in history)
+        sent = [other.request for other in history]
         observations = []
         for difference in corruption.marked(differences(exchange.request, expected, actual), actual, sent):
             case = Case(difference, expected or {}, actual, *context)
