@@ -110,6 +110,8 @@ def main():
     problems = [f"UNKNOWN {name}: is listed" for name in expected.unknown_names(list(map(name_of, methods)), stored)]
     reported = {result.name.partition("[")[0] for result in stored}
     problems += [f"MISSING {name}: has no result" for name in map(name_of, chosen) if name not in reported]
+    if not any(verdict.has_run for verdict in final):
+        problems.append("NOTHING has run: each chosen test is left out, is disabled, or starts no node")
     say("", report.table(final), "", *report.remarks(final), *problems, f"results and logs: {folder}")
     return 1 if problems or any(verdict.outcome == UNEXPECTED for verdict in final) else 0
 

@@ -4,14 +4,16 @@ Each change here is one that an operator who moves to Tautolog would make too, o
 requests. A config that Tautolog refuses is passed on, so that its test fails.
 """
 
-import socket
 from dataclasses import dataclass, replace
+from itertools import cycle
 from pathlib import Path
 
 from tautolog.core.configs import definitions
 
 PASSWORD = "secret"
 """The password of each listener's `user`."""
+_PORTS = cycle(range(20_000, 30_000))
+"""They are free in the namespace: `java/Node.java` takes lower ones, and the kernel higher ones."""
 _REPLACED = (
     *("log.dir", "metadata.log.dir", "broker.id", "controller.quorum.voters"),
     *("security.inter.broker.protocol", "inter.broker.listener.name", "sasl.mechanism.controller.protocol"),
@@ -76,7 +78,7 @@ class NodeConfigs:
             super_users = [self.values.get("super.users"), "User:ANONYMOUS"]
             self.values["super.users"] = ";".join(filter(None, super_users))
         if self._is_broker and has_users:
-            clients.append(Listener("HARNESS", "PLAINTEXT", _free_port()))
+            clients.append(Listener("HARNESS", "PLAINTEXT", next(_PORTS)))
         own = [
             replace(listener, protocol="PLAINTEXT", user="") for listener in listeners if listener.name == controller
         ]
@@ -101,7 +103,7 @@ class NodeConfigs:
         }
 
     def _behind_proxy(self, listener):
-        inner = self.proxies[listener.port] = replace(listener, protocol="SASL_PLAINTEXT", port=_free_port())
+        inner = self.proxies[listener.port] = replace(listener, protocol="SASL_PLAINTEXT", port=next(_PORTS))
         prefix = f"listener.name.{listener.name.lower()}"
         self.values[f"{prefix}.sasl.enabled.mechanisms"] = "PLAIN"
         self.values[f"{prefix}.plain.sasl.jaas.config"] = f'PlainLoginModule required user_{inner.user}="{PASSWORD}";'
@@ -117,8 +119,3 @@ class NodeConfigs:
             voters = {self.values["node.id"]: port}
         self.values.pop("controller.quorum.bootstrap.servers", None)
         self.values["controller.quorum.voters"] = ",".join(f"{node}@localhost:{port}" for node, port in voters.items())
-
-
-def _free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]

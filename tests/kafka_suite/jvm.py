@@ -83,7 +83,7 @@ class Jvm:
             yield replace(result, status="left out", faults=[]) if is_left_out else result
         if line != "\n":
             self.close()
-            yield Result(unique_id, "failed", [f"The JVM has ended or hung; see {self._folder / 'jvm.log'}. {line}"])
+            yield Result(unique_id, "failed", [f"The JVM has ended or hung. {line}"], [str(self._folder / "jvm.log")])
 
     def _read_line(self):
         timer = Timer(TIMEOUT_S, self._process.kill)

@@ -33,15 +33,18 @@ class Lifetime(socketserver.StreamRequestHandler):
         request = json.loads(self.rfile.readline())
         self.node = None
         log = Path("nodes", name_of(request["test"]), f"{request['configs'].get('node.id')}.log").absolute()
+        was_ready = False
         with ExitStack() as proxies:
             try:
                 self.reply(port=self.start(NodeConfigs(request, Path.cwd()), log, proxies))
+                was_ready = True
             except (StartError, OSError, ValueError) as error:
                 self.reply(error=str(error))
             kill = json.loads(self.rfile.readline())["kill"]
+            has_died = was_ready and self.node.ended()  # a signal leaves no traceback, and other brokers may hide it
             if self.node is not None:
                 self.node.end(signal.SIGKILL if kill else signal.SIGTERM)
-        has_crashed = log.exists() and b"Traceback" in log.read_bytes()
+        has_crashed = has_died or (log.exists() and b"Traceback" in log.read_bytes())
         self.reply(crashes=[str(log)] if has_crashed else [])
 
     def start(self, configs, log, proxies):

@@ -20,7 +20,7 @@ class Result:
     """`status` is "finished", "failed", "skipped" (by the test itself), "left out", or "no node" for a unit test.
 
     `faults` has the soft assertions and the looks at internals, and then the error that has ended the test.
-    `crashes` names the logs in which a node has written a traceback.
+    `crashes` names the logs of the nodes that have written a traceback or died, or the log of a JVM that has died.
     """
 
     id: str

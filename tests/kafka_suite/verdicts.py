@@ -1,7 +1,7 @@
 """Compares the results of a run with the list of the tests that do not pass (`expected.toml`).
 
-A run fails if a test that is not listed fails twice, if a listed test passes, if a node crashes, or if the list names a
-test that does not exist. An unstable test may pass or fail, and never counts as passed.
+A run fails if a test that is not listed fails twice, if a listed test passes, if a node or a JVM crashes, if the list
+names a test that does not exist, or if no test runs. An unstable test may pass or fail, and never counts as passed.
 """
 
 import tomllib
@@ -110,7 +110,7 @@ def verdicts(results, expected):
 def _verdict(attempts, entry):
     last = attempts[-1]
     if crashes := [log for attempt in attempts for log in attempt.crashes]:
-        return Verdict(attempts, UNEXPECTED, f"a node has crashed: {crashes[0]}")
+        return Verdict(attempts, UNEXPECTED, f"a process has crashed: {crashes[0]}")
     if attempts[0].status == "skipped":
         return Verdict(attempts, SKIPPED, "Kafka's test skips itself")
     if entry is None:

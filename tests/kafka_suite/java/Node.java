@@ -16,6 +16,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicInteger;
 import kafka.server.ControllerServer;
 import kafka.server.KafkaConfig;
 import kafka.server.SharedServer;
@@ -33,6 +34,7 @@ import scala.jdk.javaapi.CollectionConverters;
 public class Node {
   static final Map<SharedServer, Node> ALL = new ConcurrentHashMap<>();
   static final List<String> CRASHES = new CopyOnWriteArrayList<>();
+  static final AtomicInteger PORTS = new AtomicInteger();
   public final KafkaConfig config;
   public final int id;
   final SharedServer shared;
@@ -91,8 +93,10 @@ public class Node {
     Hooks.hasStartedNode = true;
     List<Object> listeners = new ArrayList<>();
     for (Endpoint endpoint : CollectionConverters.asJava(config.listeners())) {
-      // The fixture may have bound the port in advance, and told it to other nodes.
-      var address = new InetSocketAddress("localhost", endpoint.port());
+      // The kernel could choose the same port twice, or give it to a client before the node starts.
+      int port = endpoint.port() == 0 ? 10_000 + PORTS.getAndIncrement() % 10_000 : endpoint.port();
+      // The fixture may have bound another port in advance, and told it to other nodes.
+      var address = new InetSocketAddress("localhost", port);
       try (var bound =
           shared.socketFactory().openServerSocket(endpoint.listener(), address, -1, -1)) {
         ports.put(endpoint.listener(), bound.socket().getLocalPort());
