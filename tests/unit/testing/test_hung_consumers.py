@@ -138,6 +138,22 @@ def test_error_of_one_seed_causes_no_kill_in_the_next():
     assert run(after_reset(ById()).add(SeedEnded, 0), 200) is None
 
 
+@pytest.mark.parametrize(
+    ("facts", "sign"),
+    [
+        ({}, "has committed nothing"),
+        ({"is_silent": False, "has_left": True}, "has left its group"),
+        ({"is_silent": False}, None),
+        ({"errors": 0}, None),
+    ],
+)
+def test_consumer_that_has_not_resumed_by_the_end_of_its_seed_is_listed_as_not_tried(facts, sign):
+    """Another instance has taken over its partitions, so the seed ends before its timeout."""
+    script = after_reset(ById(require=["recovery"]), **facts).add(SeedEnded, 0)
+    expected = [f"whether {FIRST} recovers: it {sign} after an error"] if sign else []
+    assert [sentence.partition(", ")[0] for sentence in script.check.idle_kills] == expected
+
+
 def test_each_kill_is_named():
     script = ById()
     for _ in range(3):

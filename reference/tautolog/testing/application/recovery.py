@@ -145,7 +145,7 @@ class Hangs:
     def __init__(self, progress: Progress, finished: Callable[[], Collection[Place]] = tuple) -> None:
         self.setbacks: list[Setback] = []
         self.idle_kills: list[str] = []
-        """A sentence for each kill that is no setback."""
+        """A sentence for each kill that is no setback, and for each consumer that is idle at the end of a seed."""
         self._progress, self._finished = progress, finished
         self._known_errors = 0
         self._errors: dict[str, int] = {}
@@ -176,12 +176,23 @@ class Hangs:
             case Event(kind="hung"):
                 self._note_kill(entry)
             case SeedEnded():
-                self._watched = {}
+                self._end_watch(entry.seed)
 
     def _watch(self, error: Struck) -> None:
         errors = {consumer.name: consumer.errors for consumer in self._progress.supervised.consumers}
         self._watched |= {name: error for name, count in errors.items() if count > self._errors.get(name, 0)}
         self._errors = errors
+
+    def _end_watch(self, seed: int) -> None:
+        """If other instances do the work of a consumer that hangs, the seed ends before that consumer is due."""
+        for consumer in self._progress.supervised.consumers:
+            if consumer.name in self._watched and (consumer.is_silent or consumer.has_left):
+                sign = "has left its group" if consumer.has_left else "has committed nothing"
+                self.idle_kills.append(
+                    f"whether {consumer.name} recovers: it {sign} after an error, but seed {seed} has ended before its "
+                    "timeout. Other instances can hide a hang, so run the test with one instance too."
+                )
+        self._watched = {}
 
     def _due(self, now: float) -> Iterator[tuple[Consumer, float]]:
         """Yield each watched consumer whose time is over, with the length of that time."""
