@@ -12,10 +12,13 @@ small records. So a batch takes a fast path if its header is *plausible*:
 
 The records of all other batches are read, and so are those that the topic's configs have a rule for. This can be long work (`reading`).
 A batch with a plausible header but invalid records may be appended, and consumers then report an error.
+
+To add a rule about single records, list it in `_record_rules`. Every path asks that function, so none skips the rule.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.common.steps import ENTRY, Steps, bytes_cost
@@ -39,7 +42,7 @@ from tautolog.protocol.records.batch import (
 from tautolog.protocol.records.codecs import Codec, packing, unpacked
 from tautolog.protocol.records.crc32c import crc32c
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.record import all_fields
+from tautolog.protocol.records.record import Fields, Span, all_fields
 from tautolog.protocol.records.timestamps import ABSURD, DAY_MS, ends_as_stated, filled, walk
 from tautolog.protocol.records.varint import read_varint
 
@@ -55,6 +58,9 @@ _LARGE_RECORD: Final = 512
 _SMALL_COMPRESSED: Final = 8 << 10
 """The full batches of a busy producer are larger."""
 _PIECE: Final = 2000
+_START: Final = Span._fields.index("start")
+_TIMESTAMP_DELTA: Final = Span._fields.index("timestamp_delta")
+_KEY_END: Final = Span._fields.index("key_end")
 _MOST_RATIO: Final = 1 << 15
 """No compression expands more than zstd, with 128 KiB from four bytes."""
 MOST_EXPANDED: Final = 32 << 20
@@ -84,6 +90,14 @@ Checked: TypeAlias = InvalidBatch | Batch | tuple[Batch, bytearray]
 _INVALID: Final = InvalidBatch(ErrorCode.INVALID_RECORD)
 _NO_BATCH: Final = InvalidBatch(ErrorCode.INVALID_RECORD, before_log=True)
 _CORRUPT: Final = InvalidBatch(ErrorCode.CORRUPT_MESSAGE, before_log=True)
+_REFUSED: Final = "One or more records have been refused"
+_MISSING_KEYS: Final = InvalidBatch(ErrorCode.INVALID_RECORD, f"{_REFUSED} because they have no key")
+_WRONG_TIMESTAMPS: Final = InvalidBatch(ErrorCode.INVALID_TIMESTAMP, f"{_REFUSED} because of their timestamps")
+
+_Violation: TypeAlias = tuple[InvalidBatch, str | None]
+"""The refusal of a batch, and the text that names its invalid record. Without a text, the batch is refused at once."""
+_RecordRule: TypeAlias = Callable[[Buffer, Fields, int, LogConfig, int], _Violation | None]
+"""Checks one record. It gets the buffer, the fields, the timestamp, the topic's configs and the time of day."""
 
 
 def marked_zstd(records: Buffer | None) -> bool:
@@ -154,29 +168,68 @@ def check_quickly(records: Buffer | None, config: LogConfig, now_ms: int) -> Inv
         return _INVALID
     if not compression and size - HEADER_SIZE < _SMALLEST_RECORD * count:
         return _INVALID
-    if _must_be_read(records, batch, config, now_ms):
+    is_rewritten = attributes & LOG_APPEND_TIME or (
+        config.compression_type != "producer" and Codec[config.compression_type] != compression
+    )
+    if is_rewritten or _record_rules(batch, config, now_ms):
+        return None
+    is_plausible = _trusted(batch) if compression else _plausible(records, batch)
+    if not is_plausible:
         return None
     return batch if size <= config.segment_bytes else InvalidBatch(ErrorCode.RECORD_LIST_TOO_LARGE)
 
 
-def _must_be_read(records: Buffer, batch: Batch, config: LogConfig, now_ms: int) -> bool:
-    """Whether a valid header is not enough, because each record must be checked, or the batch must be written again."""
-    if config.compacts or batch.attributes & LOG_APPEND_TIME or not _within_bounds(batch, config, now_ms):
-        return True
-    compression = batch.attributes & COMPRESSION_MASK
-    if config.compression_type != "producer" and Codec[config.compression_type] != compression:
-        return True
-    return not (_trusted(batch, config) if compression else _plausible(records, batch))
+def _record_rules(
+    batch: Batch,
+    config: LogConfig,
+    now_ms: int,
+    trusts_header: bool = True,  # noqa: FBT001, FBT002  # a keyword-only parameter would slow the fast path
+) -> tuple[_RecordRule, ...]:
+    """The rules that each record of a client's batch must pass. The first one that a record breaks decides its error.
+
+    If there is any, all records are parsed. A rule that the header vouches for is needed only without `trusts_header`.
+    """
+    rules: tuple[_RecordRule, ...] = ()
+    if batch.attributes & COMPRESSION_MASK and config.max_decompressed_message_bytes != ANY_RECORD_BYTES:
+        rules += (_check_size,)
+    if config.compacts:
+        rules += (_check_key,)
+    header_allows_timestamps = batch.base_timestamp >= NO_TIMESTAMP and (
+        (
+            batch.max_timestamp <= now_ms + config.message_timestamp_after_max_ms
+            and config.message_timestamp_before_max_ms == _NEVER_TOO_OLD
+        )
+        or config.message_timestamp_type == "LogAppendTime"
+    )
+    if not (trusts_header and header_allows_timestamps):
+        rules += (_check_timestamp,)
+    return rules
 
 
-def _within_bounds(batch: Batch, config: LogConfig, now_ms: int) -> bool:
-    """Whether all timestamps are allowed if the header is right."""
-    if batch.base_timestamp < NO_TIMESTAMP:
-        return False
-    return (
-        batch.max_timestamp <= now_ms + config.message_timestamp_after_max_ms
-        and config.message_timestamp_before_max_ms == _NEVER_TOO_OLD
-    ) or config.message_timestamp_type == "LogAppendTime"
+def _check_size(body: Buffer, fields: Fields, _timestamp: int, config: LogConfig, _now_ms: int) -> _Violation | None:
+    """A compressed record fits `max.decompressed.message.bytes`."""
+    size, _ = read_varint(body, fields[_START])
+    if size > config.max_decompressed_message_bytes:
+        return _INVALID, None
+    return None
+
+
+def _check_key(_body: Buffer, fields: Fields, _timestamp: int, _config: LogConfig, _now_ms: int) -> _Violation | None:
+    """A record of a compacted topic has a key."""
+    if fields[_KEY_END] < 0:
+        return _MISSING_KEYS, "A record of a compacted topic needs a key"
+    return None
+
+
+def _check_timestamp(
+    _body: Buffer, _fields: Fields, timestamp: int, config: LogConfig, now_ms: int
+) -> _Violation | None:
+    """A timestamp is near the time of the broker, unless the record has none or the broker replaces it."""
+    earliest = now_ms - config.message_timestamp_before_max_ms
+    latest = now_ms + config.message_timestamp_after_max_ms
+    if earliest <= timestamp <= latest or timestamp == NO_TIMESTAMP or config.message_timestamp_type == "LogAppendTime":
+        return None
+    return _WRONG_TIMESTAMPS, f"Timestamp {timestamp} is not within [{earliest}, {latest}]"
 
 
 def _plausible(records: Buffer, batch: Batch) -> bool:
@@ -188,12 +241,11 @@ def _plausible(records: Buffer, batch: Batch) -> bool:
     return ends_as_stated(records, batch) and (not large or filled(records, batch.size, count))
 
 
-def _trusted(batch: Batch, config: LogConfig) -> bool:
+def _trusted(batch: Batch) -> bool:
     """Whether a compressed batch is appended without a look at its records."""
     return (
         batch.size > _SMALL_COMPRESSED
         and batch.record_count <= 16 * batch.size  # each record has another offset, and that takes some bits
-        and config.max_decompressed_message_bytes == ANY_RECORD_BYTES
         and 0 <= batch.max_timestamp - batch.base_timestamp <= (DAY_MS if batch.record_count > 1 else 0)
     )
 
@@ -213,13 +265,14 @@ def reading(records: Buffer | None, config: LogConfig, now_ms: int) -> Steps[Che
         yield bytes_cost(min(_MOST_RATIO * batch.size, MOST_EXPANDED))
         return InvalidBatch(error.code, str(error)) if error.code is ErrorCode.MESSAGE_TOO_LARGE else _INVALID
     yield bytes_cost(plain.size)
-    newest = yield from _newest_of_valid(body, plain, batch, config, now_ms)
+    read = _parsing if _record_rules(batch, config, now_ms) else _newest_of_valid
+    newest = yield from read(body, plain, batch, config, now_ms)
     if isinstance(newest, InvalidBatch):
         return newest
     claims_append_time = batch.attributes & LOG_APPEND_TIME
     has_create_time = config.message_timestamp_type != "LogAppendTime"
     if claims_append_time and (not has_create_time or batch.max_timestamp == NO_TIMESTAMP):
-        return _named(ErrorCode.INVALID_TIMESTAMP, [(0, "Only brokers set the timestamp type LogAppendTime")])
+        return _WRONG_TIMESTAMPS._replace(record_errors=[(0, "Only brokers set the timestamp type LogAppendTime")])
     if has_create_time and (claims_append_time or newest != batch.max_timestamp):
         stamp(data, batch, newest, log_append_time=False)
     codec = config.codec
@@ -233,15 +286,12 @@ def reading(records: Buffer | None, config: LogConfig, now_ms: int) -> Steps[Che
 def _newest_of_valid(
     body: Buffer, plain: Batch, sent: Batch, config: LogConfig, now_ms: int
 ) -> Steps[int | InvalidBatch]:
-    """Return the largest timestamp of the records, or their refusal. Read as little of them as is needed."""
+    """As `_parsing`, for a batch without rules for its records. Read as little of them as is needed."""
     count = plain.record_count
-    limited = sent.compression and config.max_decompressed_message_bytes != ANY_RECORD_BYTES
-    if config.compacts or limited or not _within_bounds(plain, config, now_ms):
-        return (yield from _parsing(body, plain, config, now_ms, limited=bool(limited)))
     if sent.compression:  # Kafka checks their offsets, too
         if count > _FEW_RECORDS and ends_as_stated(body, plain):
             return plain.max_timestamp
-        return (yield from _parsing(body, plain, config, now_ms, limited=False))
+        return (yield from _parsing(body, plain, sent, config, now_ms))
     position, delta = HEADER_SIZE, -ABSURD
     for done in range(0, count, _PIECE):
         position, largest = walk(body, position, min(_PIECE, count - done))
@@ -252,39 +302,37 @@ def _newest_of_valid(
     if position != plain.size:
         return _INVALID
     if delta == ABSURD or plain.base_timestamp + delta > now_ms + config.message_timestamp_after_max_ms:
-        return (yield from _parsing(body, plain, config, now_ms, limited=False))
+        return (yield from _parsing(body, plain, sent, config, now_ms))
     return max(NO_TIMESTAMP, wrapped(plain.base_timestamp + delta))
 
 
-def _parsing(body: Buffer, batch: Batch, config: LogConfig, now_ms: int, *, limited: bool) -> Steps[int | InvalidBatch]:
-    """Parse each record, and check its key, its timestamp and, if it is `limited`, its size."""
-    earliest = now_ms - config.message_timestamp_before_max_ms
-    latest = now_ms + config.message_timestamp_after_max_ms
-    keyed, bounded = config.compacts, config.message_timestamp_type != "LogAppendTime"
+def _parsing(body: Buffer, plain: Batch, sent: Batch, config: LogConfig, now_ms: int) -> Steps[int | InvalidBatch]:
+    """Parse each record, and apply the rules to it. Return the largest timestamp, or the refusal."""
+    rules = _record_rules(sent, config, now_ms, trusts_header=False)
+    refusal: InvalidBatch | None = None
     errors: list[tuple[int, str]] = []
-    code = ErrorCode.INVALID_RECORD  # as in Kafka, one wrong timestamp decides the error of the batch
     newest = NO_TIMESTAMP
     try:
-        for index, (start, _, delta, _, _, _, key_end, *_) in enumerate(all_fields(body, batch)):
-            if limited and read_varint(body, start)[0] > config.max_decompressed_message_bytes:
-                return _INVALID
-            timestamp = wrapped(batch.base_timestamp + delta)
-            newest = max(newest, timestamp)
-            if keyed and key_end < 0:
+        for index, fields in enumerate(all_fields(body, plain)):
+            timestamp = wrapped(plain.base_timestamp + fields[_TIMESTAMP_DELTA])
+            if timestamp > newest:  # noqa: PLR1730  # `max` would cost a call for each record
+                newest = timestamp
+            for rule in rules:
+                violation = rule(body, fields, timestamp, config, now_ms)
+                if violation is None:
+                    continue
+                of_record, text = violation
+                if text is None:
+                    return of_record
+                # As in Kafka, one wrong timestamp decides the error of the batch.
+                if refusal is None or of_record is _WRONG_TIMESTAMPS:
+                    refusal = of_record
                 if len(errors) < _MOST_ERRORS:
-                    errors.append((index, "A record of a compacted topic needs a key"))
-            elif not earliest <= timestamp <= latest and bounded and timestamp != NO_TIMESTAMP:
-                code = ErrorCode.INVALID_TIMESTAMP
-                if len(errors) < _MOST_ERRORS:
-                    errors.append((index, f"Timestamp {timestamp} is not within [{earliest}, {latest}]"))
+                    errors.append((index, text))
+                break
             if index & 0xFF == 0xFF:
                 yield 0x100 * 2 * ENTRY
     except RecordsError:
         return _INVALID
-    yield (batch.record_count & 0xFF) * 2 * ENTRY
-    return _named(code, errors) if errors else newest
-
-
-def _named(code: ErrorCode, record_errors: list[tuple[int, str]]) -> InvalidBatch:
-    reason = "because of their timestamps" if code == ErrorCode.INVALID_TIMESTAMP else "because they have no key"
-    return InvalidBatch(code, f"One or more records have been refused {reason}", record_errors)
+    yield (plain.record_count & 0xFF) * 2 * ENTRY
+    return newest if refusal is None else refusal._replace(record_errors=errors)
