@@ -18,6 +18,7 @@ from tautolog.core.repair import copies
 from tautolog.core.runtime.node import Call, Contained, Effect, Peer, Reply, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants import Check, Heard, Running
+from tautolog.invariants.hook_names import refuse_misspelt_hooks
 from tautolog.invariants.logs import Committed, Entry, LogCopy, Transaction
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.messages._base import Buffer, Message
@@ -353,6 +354,11 @@ class Rule:
 
     requests: tuple[type[Message], ...] = ()
     """The requests for `received`, `handled` and `answered`."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        """Refuse a misspelt hook, because it would never be called, and each run would hold."""
+        super().__init_subclass__(**options)
+        refuse_misspelt_hooks(cls, Rule, _HOOKS)
 
     def __init__(self, observer: Observer) -> None:
         self.observer = observer
