@@ -5,7 +5,7 @@
 * A fetch gets no deleted record, and not more records than a strict limit allows.
 * A session takes each epoch once. It ends with its connection, and its locks end with it.
 
-The model `share` checks the single states of a record (`refinement/share.py`).
+The model `share` checks the single states of a record (`refinement/share/`).
 """
 
 from __future__ import annotations
