@@ -1,7 +1,7 @@
 """The few bugs of `benchmarks/bug_sets/` that tests inject. `benchmarks.bugs.sets` has their format.
 
 The sets are a benchmark (`make nightly-bugs`). Tests only show that each kind of check can still fail, because a search for a bug takes
-seconds, and each bug must be written again when its line of the source changes.
+seconds.
 """
 
 import re

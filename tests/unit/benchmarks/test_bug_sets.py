@@ -1,4 +1,4 @@
-"""The sets of `benchmarks/bug_sets/`, and their edits. The benchmark itself reports a bug that no longer fits the source."""
+"""The sets of `benchmarks/bug_sets/`, and their edits."""
 
 import pytest
 from benchmarks.bugs import edits
@@ -11,13 +11,20 @@ EDIT = "name = 'a'\nfile = 'f'\nold = 'x'\nnew = 'y'\n"
 
 
 @pytest.mark.parametrize("name", sorted(path.stem for path in SETS.glob("*.toml")))
-def test_set_can_be_read(name):
+def test_each_bug_of_a_set_fits_the_source(name):
+    """If this fails, write the same bug for today's source."""
     assert bugs_of(name)
+    outdated = {}
+    for bug in bugs_of(name).values():
+        try:
+            edits.edited(bug)
+        except edits.DoesNotApply as error:
+            outdated[bug.name] = str(error)
+    assert outdated == {}
 
 
 @pytest.mark.parametrize("name", TESTED)
-def test_bug_that_a_test_injects_fits_the_source(name):
-    """If this raises `DoesNotApply`, write the same bug for today's source."""
+def test_bug_that_a_test_injects_fits_the_loaded_functions(name):
     for bug in chosen_bugs(name):
         edits.inject(bug, lambda *_: None)
 
