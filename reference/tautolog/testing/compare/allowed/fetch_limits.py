@@ -54,7 +54,7 @@ def _may_end_elsewhere(case: Case, place: _Place) -> bool:
         return False  # the first batch of a response must come, whatever its size is
     needed = {other: _needed_bytes(case, other) for other in {place, *by_partition(case.actual)}}
     is_full = sum(needed.values()) > min(case.request.values["max_bytes"], _OWN_LIMIT_BYTES)
-    return is_full or needed[place] > _asked(case)[place]["partition_max_bytes"]
+    return bool(is_full or needed[place] > _asked(case)[place]["partition_max_bytes"])
 
 
 def _keeps_the_limits(case: Case) -> bool:
