@@ -112,7 +112,7 @@ nightly-kafka: $(READY)
 SUITE := build/kafka-tests
 SUITE_JAVA := java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '$(SUITE)/classes:$(SUITE)/jars/*'
 kafka-tests: $(READY) $(SUITE)/methods.txt
-	@PYTHONPATH=tests $(BIN)/python -m kafka_suite $(ARGS)
+	@PYTHONPATH=tests exec $(BIN)/python -m kafka_suite $(ARGS)
 
 $(SUITE)/jars: tests/kafka_suite/java/pom.xml
 	@rm -rf $@
