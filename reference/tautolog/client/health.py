@@ -271,7 +271,10 @@ def of_brokers(
     known = set(view.brokers).union(*(partition.replicas for partition in view.partitions))
     for node_id in sorted(known):
         if view.brokers.get(node_id) is None:
-            advice = f"start it, if necessary with a new disk; if it will not return, {_retirement(view, node_id)}"
+            # An expired certificate or a blocked port makes an intact broker look the same.
+            advice = "if it runs, check its log, address and certificate; "
+            advice += "otherwise start it, if necessary with a new disk; "
+            advice += f"if it will not return, {_retirement(view, node_id)}"
             waiting = sum(node_id in move.added for move in moves.values())
             text = f"broker {node_id} is down or not responding"
             if has_conflict:

@@ -428,9 +428,11 @@ def test_peer_that_closes_each_connection_gets_a_pause(run, monkeypatch):
     async def scenario():
         async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
             caller = Caller(server.sockets[0].getsockname(), Secured(lambda: None, Mock()))
-            return [(await caller.outcome(caller.heartbeat(1))).kind for _ in range(13)]
+            return [await caller.outcome(caller.heartbeat(1)) for _ in range(13)]
 
-    assert run(scenario()) == [FailureKind.RESET] * 11 + [FailureKind.UNREACHABLE] * 2
+    failures = run(scenario())
+    assert [failure.kind for failure in failures] == [FailureKind.RESET] * 11 + [FailureKind.UNREACHABLE] * 2
+    assert "keep failing" in str(failures[-1])
 
 
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])

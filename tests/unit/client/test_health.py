@@ -107,6 +107,11 @@ def test_broker_is_down_also_if_only_a_replica_names_it():
     assert empty.advice.endswith("run: tautolog cluster remove 4")
 
 
+def test_advice_for_a_silent_broker_names_its_certificate_before_a_new_disk():
+    (problem,) = health.of_brokers(View("id", 1, {1: object(), 2: None}, []), {})
+    assert "certificate" in problem.advice.partition("new disk")[0]
+
+
 def test_fenced_broker_that_reports_an_error_gets_no_advice_that_gives_up_its_disk():
     (problem,) = health.of_brokers(View("id", 1, {1: object(), 2: None}, []), {}, explained={2})
     assert (problem.kind, problem.nodes, "fenced" in problem.text) == ("broker-down", (2,), True)

@@ -107,7 +107,8 @@ class Calls:
         if channel is None:
             count, last_s = self.refusals.get(call.to, (0, 0.0))
             if count > MOST_REFUSALS and self.loop.time() < last_s + REFUSED_PAUSE_S:
-                failure = Failure(FailureKind.UNREACHABLE, f"{call.to[0]}:{call.to[1]} does not accept this node")
+                # Either side may have refused: this node does so if the other's certificate has expired.
+                failure = Failure(FailureKind.UNREACHABLE, f"connections to {call.to[0]}:{call.to[1]} keep failing")
                 self.loop.call_soon(lambda: self.answered(call.number, failure))  # `close` may replace `answered`
                 return
             channel = self._channels[destination] = _Channel(self, destination)
