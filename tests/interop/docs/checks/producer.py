@@ -38,7 +38,8 @@ def stored_numbers():
 def main():
     interrupted = threading.Event()
     signal.signal(signal.SIGINT, lambda *_: interrupted.set())
-    producer = Producer(CONFIG | {"enable.idempotence": True})
+    assert CONFIG["enable.idempotence"] == "true"  # a retry would otherwise duplicate a record, but only sometimes
+    producer = Producer(CONFIG)
     produce(producer, 0)
     print("producing", flush=True)  # noqa: T201  # the reader waits for this line
     count = 1
