@@ -17,6 +17,9 @@ from typing import NamedTuple
 
 from tautolog.core.groups.epoch_member import Subscription
 from tautolog.core.runtime.node import MayUse
+from tautolog.core.runtime.reloading import Part
+
+RELOAD_AFTER_EXCEPTION = Part.GROUPS
 
 
 class Basis(NamedTuple):
