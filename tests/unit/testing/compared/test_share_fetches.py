@@ -4,19 +4,23 @@ import pytest
 
 from support.compared import (
     ACCEPT,
+    MEGABYTE,
     RELEASE,
     acknowledge,
     acquires,
     add,
+    as_after,
     create,
     delete_records,
     describe_share_offsets,
     end,
     excuses,
+    fetch,
     fields,
     in_partition,
     in_transaction,
     init,
+    set_config,
     share_configs,
     share_fetch,
     share_heartbeat,
@@ -68,6 +72,16 @@ def test_fetch_may_acquire_more_records_only_if_they_are_available(acknowledgeme
     history = [*TWO, share_fetch(), acknowledge(1, (0, RELEASE), *acknowledgement)]
     last = share_fetch(member=2, max_records=1, share_acquire_mode=mode)
     assert (excuses([*history, last], acquires({0: 2, 1: count})) == CHOICE) == is_allowed
+
+
+@pytest.mark.parametrize(("counts", "is_allowed"), [({0: 1, 1: 1, 2: 1}, True), ({0: 1, 2: 1}, False)])
+def test_fetch_may_acquire_more_than_two_responses_of_the_reference_hold(counts, is_allowed):
+    """Apache Kafka does so, because it has no limit of its own below `max_bytes`."""
+    large = set_config("max.message.bytes", str(2 * MEGABYTE))
+    history = [*shared(), large, write(), write(value=MEGABYTE), write()]
+    whole_log = as_after(*history, fetch(max_bytes=8 * MEGABYTE, partition_max_bytes=8 * MEGABYTE))(None)
+    change = acquires(counts, records=next(find(whole_log, "records")))
+    assert (excuses([*history, share_fetch(max_bytes=8 * MEGABYTE)], change) == CHOICE) == is_allowed
 
 
 def test_first_delivery_keeps_the_limit_and_the_start():

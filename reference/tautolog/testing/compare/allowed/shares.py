@@ -24,7 +24,7 @@ from tautolog.testing.compare.allowed.share_partition import (
     offsets_of,
 )
 from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.requests import Values, errors_of, find
+from tautolog.testing.compare.requests import Request, Values, errors_of, find
 
 _Acquired: TypeAlias = dict[int, int]
 """The delivery count of each offset."""
@@ -244,12 +244,21 @@ def _due(case: Case, place: Place, available: _Acquired, is_withheld: _Withheld)
 
 
 def _left_available(case: Case, place: Place) -> _Acquired:
-    """What another member would get from the reference after the request."""
+    """What another member would get from the reference after the request, in as many fetches as it needs."""
     topics = [{"topic_id": place[0], "partitions": [{"partition_index": place[1], "acknowledgement_batches": []}]}]
     limits = {"max_wait_ms": 100, "min_bytes": 1, "max_records": _ALL_RECORDS, "batch_size": _ALL_RECORDS}
-    member = {"group_id": case.request.values["group_id"], "member_id": "other#0", "share_session_epoch": INITIAL_EPOCH}
-    fetch = probe("share_fetch", 1, topics=topics, **limits, **member)
-    return _acquired(case.response_to(case.request, fetch)).get(place, {})
+    member = {"group_id": case.request.values["group_id"], "member_id": "other#0"}
+    last_offset = max(_acquired(case.actual)[place])
+    available: _Acquired = {}
+    fetches: list[Request] = []
+    while max(available, default=-1) < last_offset:  # a response can end at a large batch, or with a segment
+        epoch = INITIAL_EPOCH + len(fetches)
+        fetches.append(probe("share_fetch", 1, topics=topics, share_session_epoch=epoch, **limits, **member))
+        acquired = _acquired(case.response_to(case.request, *fetches)).get(place, {})
+        if acquired.keys() <= available.keys():
+            break
+        available |= acquired
+    return available
 
 
 def _has_right_records(case: Case, place: Place) -> bool:
