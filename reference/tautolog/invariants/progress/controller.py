@@ -37,7 +37,7 @@ def _metadata_gets_a_snapshot(facts: Facts) -> Iterator[Due]:
     usual_bytes = max(quorum_module.SNAPSHOT_AFTER_BYTES, 2 * log.snapshot_bytes)
     snapshot_after_bytes = min(broker.quorum.timing.snapshot_max_bytes, usual_bytes)
     if log.unsnapshotted_bytes > 2 * snapshot_after_bytes:
-        limit_ms = facts.max_config("broker.session.timeout.ms")
+        limit_ms = facts.max_config("broker.session.timeout.ms")  # no config limits the time to write a snapshot
         yield f"the metadata after offset {log.snapshot.offset} gets no snapshot", limit_ms
 
 
@@ -78,6 +78,7 @@ def _eligible_replica_is_elected(topic: Topic, index: int, facts: Facts) -> Iter
 
 
 def _has_losses(controller: Node, node_id: int, topic: Topic, index: int) -> bool:
+    """Whether a fault has changed the synced files of a replica, so that it may lack committed records."""
     node = controller.observer.nodes.get(node_id)
     return node is not None and node.has_losses(topic, index)
 

@@ -72,8 +72,10 @@ def _rebalance_waits_only_for_its_timeout(group: Group) -> Iterator[Due]:
 def _empty_group_expires(name: str, group: Group, facts: Facts) -> Iterator[Due]:
     """The next cleanup removes the expired offsets of an empty group, and a group that has no offsets left."""
     broker = facts.node.broker
-    if not group.is_empty() or isinstance(group, ShareGroup):
+    if not group.is_empty():
         return
+    if isinstance(group, ShareGroup):
+        return  # it has no committed offsets that could expire
     if broker.groups.offsets.open:
         return  # an open transaction may still commit offsets
     if isinstance(group, ClassicGroup) and group.pending_joins:
@@ -86,6 +88,6 @@ def _empty_group_expires(name: str, group: Group, facts: Facts) -> Iterator[Due]
     expiries_ms = [offset.expires_ms or max(empty_since_ms, offset.timestamp_ms) + retention_ms for offset in offsets]
     if expiries_ms and min(expiries_ms) > broker.clock.expiry_ms:
         return
-    since = empty_since_ms or getattr(group, "epoch", 0)
+    since = empty_since_ms or getattr(group, "epoch", 0)  # it only tells one empty period from the next
     limit_ms = facts.max_config("offsets.retention.check.interval.ms")
     yield f"group {name}, empty since {since}, keeps {len(offsets)} offsets and does not expire", limit_ms

@@ -62,7 +62,7 @@ class Progress(Rule):
         self._processes[replica.node].facts.opened(replica)
 
     def removing(self, replica: Replica) -> None:
-        """A truncation or a deletion cancels the checkpoint in flight, so the next one has a whole interval."""
+        """A truncation or a new log start cancels the checkpoint in flight, so the next one has a whole interval."""
         sentence = _prefix(replica) + logs.no_checkpoint(replica.log.end_offset)
         self._processes[replica.node].due.pop(sentence, None)
 

@@ -52,7 +52,7 @@ class Disturbances:
         self._notice_injected_faults()
         was_disturbed = self._is_disturbed
         self._is_disturbed = False
-        has_limited_disk = self._node.disk.capacity is not None
+        has_limited_disk = self._node.disk.capacity is not None  # any write may find it full
         return was_disturbed or has_limited_disk or self._awaits_slow_sync() or self._may_await_repair()
 
     def stepping(self, now_ms: int, arguments: tuple[Any, ...]) -> None:
@@ -65,6 +65,7 @@ class Disturbances:
 
     def produced(self, effect: Effect) -> None:
         """Remember each sync that the process asks for, and notice its reports about errors of the disk."""
+        # A patient effect causes no sync, so its long wait says nothing about the disk.
         if type(effect) is Synced and effect.after and not effect.patient:
             self._syncs.append(_Sync(effect.mark, self._node.now_ms))
         elif type(effect) is Report and effect.level != "info" and _is_disk_error(effect.text):

@@ -15,7 +15,7 @@ from tautolog.protocol.messages.sync_group import SyncGroupRequest
 from tautolog.sim.guarantees import Guarantee
 
 _MAX_REQUEST_MS: Final = 70_000
-"""A forwarded request waits twice for the controller."""
+"""A forwarded request may wait twice for the controller, each time for `TIMEOUT_MS` of `core/channel.py`."""
 _OF_REBALANCES: Final = (JoinGroupRequest, SyncGroupRequest)
 """These requests wait for other members. `coordinators` limits that time."""
 
@@ -49,7 +49,10 @@ def due(facts: Facts) -> Iterator[Due]:
 
 
 def _produce_keeps_its_timeout(asked: Asked) -> Iterator[Due]:
-    """A produce request gets its response within its `timeout_ms`. One of a transaction may first be verified."""
+    """A produce request gets its response within its `timeout_ms`.
+
+    One of a transaction is exempt, because it may first wait for the coordinator to verify its partitions.
+    """
     if asked.body.transactional_id is None:
         yield _no_response(asked), max(asked.body.timeout_ms, 0)
 

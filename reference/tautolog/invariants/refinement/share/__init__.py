@@ -4,6 +4,8 @@ A *term* begins when a leader has read the state of a share-partition. It is an 
 events of a term before the next term, although a former leader may still run: its writes are fenced, so it changes
 nothing that the next leader can see.
 
+`tautolog_spec.models.share.actions` defines the actions, such as `store_write`.
+
 Read in this order:
 
 1. `terms`: notes what a leader does with each record. It interprets nothing.

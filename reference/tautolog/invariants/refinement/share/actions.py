@@ -38,7 +38,7 @@ def actions_of(term: Term, next_term: Term | None, offset: int) -> Iterator[tupl
 
 
 def _is_read_by(next_term: Term | None, offset: int, written: Batch) -> bool:
-    """Whether the next leader has read the written state. Without one, the record counts as never delivered."""
+    """Whether the next leader has read the written state. After the last term, a record counts as never delivered."""
     deliveries = 0 if next_term is None else next_term.deliveries_at_start(offset)
     if written.state == RecordState.AVAILABLE:
         return deliveries == written.deliveries

@@ -167,7 +167,7 @@ def _lines_of_term(
     for event, action, record in steps:
         arguments = {"record": record, "epoch": epoch, "count": 0}
         if event.batch is not None:
-            arguments["count"] = event.batch.deliveries - 1
+            arguments["count"] = event.batch.deliveries - 1  # the model numbers the deliveries from 0, too
         if event.member is not None:
             arguments["member"] = members.setdefault(event.member, len(members))
         yield _line(action, {name: arguments[name] for name in _parameters(action)}, term, event.time_ns)

@@ -10,6 +10,9 @@ Read in this order:
 2. `moves`: the operator. Each of its steps draws one move, such as a restart or a commit.
 3. `classic` and `heartbeats`: the next request of a member in its protocol.
 
+The base class `Zombies` sends the requests. `send` waits for the response, and `post` gives it to a callback. Both
+remember the request, so that `repeat` can send a late copy. `ask` does not remember it.
+
 A seed and a stored plan depend on the order of all random draws. `Group.partitions` and the choice of a broker or of a
 version draw, too.
 """

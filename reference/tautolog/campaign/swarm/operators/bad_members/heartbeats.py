@@ -20,7 +20,7 @@ from tautolog.sim.clients.scripts import Script
 
 _FATAL: Final = (*GONE, ErrorCode.UNRELEASED_INSTANCE_ID, ErrorCode.INVALID_REQUEST)
 _OWN_TOPIC: Final = "cr.*d"
-"""A regular expression for the name of the group's own topic."""
+"""A regular expression for the name of the group's own topic, which is `BadMembers.name`."""
 
 
 class HeartbeatMembers(ABC):
