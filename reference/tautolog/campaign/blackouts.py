@@ -32,6 +32,7 @@ from tautolog.campaign.participants import Participants
 from tautolog.campaign.unchecked_offsets import GroupOffset, LostBatch, UncheckedOffsets
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.share.records import Key, decode_key
+from tautolog.invariants.hook_names import no_hook
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Observer, Replica, Rule
 from tautolog.invariants.refinement.share import ShareTrace
@@ -94,6 +95,7 @@ class Blackouts(Rule):
             if record.key:
                 self.share_loss_ns.setdefault(decode_key(record.key), self._world.now_ns)
 
+    @no_hook
     def broken(self, share: ShareTrace) -> Iterator[CheckFailed]:
         """Compare the last read with what the clients have sent and got."""
         events = [json.loads(line) for line in self._shared.recorder.history().splitlines()]

@@ -20,6 +20,7 @@ from tautolog.core.groups.offset_limits import LEADER_WAIT
 from tautolog.core.groups.records import OffsetKey, read_offset
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.invariants.coordinators.offsets import fetched_offsets
+from tautolog.invariants.hook_names import no_hook
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest
@@ -84,6 +85,7 @@ class UncheckedOffsets(Rule):
                         GroupOffset(key.group_id, partition, offset, state.leader_epoch, self._world.now_ns)
                     )
 
+    @no_hook
     def beyond(self, losses: list[LostBatch], events: list[Any]) -> Iterator[tuple[GroupOffset, range]]:
         """Yield each unchecked offset with the lost offsets below it. `events` is the history."""
         sent_ns = _sending_times(events, self._stored)

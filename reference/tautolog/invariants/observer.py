@@ -358,7 +358,7 @@ class Rule:
     def __init_subclass__(cls, **options: Any) -> None:
         """Refuse a misspelt hook, because it would never be called, and each run would hold."""
         super().__init_subclass__(**options)
-        refuse_misspelt_hooks(cls, Rule, _HOOKS)
+        refuse_misspelt_hooks(cls, _HOOKS)
 
     def __init__(self, observer: Observer) -> None:
         self.observer = observer

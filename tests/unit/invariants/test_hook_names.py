@@ -2,6 +2,7 @@
 
 import pytest
 
+from tautolog.invariants.hook_names import no_hook
 from tautolog.invariants.observer import Rule
 
 
@@ -10,7 +11,8 @@ from tautolog.invariants.observer import Rule
     [
         ("apending", "appending"),
         ("appended", "appending"),
-        ("committed", "committing"),
+        ("append", "appending"),
+        ("commited", "committing"),
         ("on_advanced", "advanced"),
         ("recieved", "received"),
     ],
@@ -22,25 +24,22 @@ def test_misspelt_hook_is_refused(name, hook, is_inherited):
     if is_inherited:
         bases = (type("Mixin", (), methods), Rule)
         methods = {}
-    with pytest.raises(TypeError, match=rf"Own\.{name} is no hook.* Did you mean {hook}\?"):
+    with pytest.raises(TypeError, match=rf"Own\.{name} is no hook.* Did you mean .*\b{hook}\b"):
         type("Own", bases, methods)
+
+
+def test_method_that_is_similar_to_no_hook_is_refused_too():
+    with pytest.raises(TypeError, match=r"Own\.xyz is no hook, so it would check nothing\. If it is a helper"):
+        type("Own", (Rule,), {"xyz": lambda _self: None})
 
 
 def test_rule_may_have_methods_of_its_own():
     class Own(Rule):
-        def look(self, node):
-            return [self.lead(replica) for replica in node.replicas.values()]
+        @no_hook
+        def lead(self):
+            return self._append()
 
-        def lead(self, replica):
-            """It is similar to `leading`, but the rule uses it."""
+        def _append(self):
+            return 1
 
-        def looks(self, node):
-            """It is similar to a hook that the rule has."""
-
-        def close(self):
-            """It is similar to `closed`, but takes other arguments."""
-
-        def summary(self, node):
-            """It is similar to no hook."""
-
-    assert issubclass(Own, Rule)
+    assert Own(None).lead() == 1

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from tautolog.core.metadata.records import PartitionChangeRecord
+from tautolog.invariants.hook_names import no_hook
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim import probes
@@ -65,6 +66,7 @@ class Leaders(Rule):
         if key not in self._last or replica.leader_epoch >= self._last[key][0]:
             self._last[key] = replica.leader_epoch, replica
 
+    @no_hook
     def without_leader(self) -> Iterator[CheckFailed]:
         """The partitions that must have a leader now, and have none."""
         for key, (epoch, last) in self._last.items():

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.partition.storage.folders import DELETED
+from tautolog.invariants.hook_names import no_hook
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
@@ -98,19 +99,23 @@ class Ledger(Rule):
         self._agreed_ms = 0
         """The latest time of day that most clocks have reached together."""
 
+    @no_hook
     def owed(self) -> list[Kept]:
         """The batches for which the cluster must account."""
         self._read_clocks()
         return [one for one in self._committed if one not in self._taken and one.expires_ms > self._agreed_ms]
 
+    @no_hook
     def is_committed(self, data: bytes) -> bool:
         """Whether a leader has committed this batch."""
         return data in self._data
 
+    @no_hook
     def has_records(self, key: TopicIdPartition) -> bool:
         """Whether a partition has ever had committed records."""
         return (*key, 0) in self._first_at
 
+    @no_hook
     def on(
         self, disk: SimDisk, batches: Iterable[Kept], *, durable: bool = False, deleted: bool = True, aside: bool = True
     ) -> set[Kept]:
@@ -126,11 +131,13 @@ class Ledger(Rule):
                     contents[match[0]] += content
         return {one for one in batches if one.data in contents[one.folder]}
 
+    @no_hook
     def on_any_disk(self, batches: Iterable[Kept]) -> set[Kept]:
         """Return the given batches of which some disk has a copy."""
         batches = list(batches)
         return set().union(*(self.on(disk, batches) for disk in self._torn))
 
+    @no_hook
     def was_taken_everywhere(self, batch: Kept, causes: Cause) -> bool:
         """Whether faults have taken each copy of a batch, and one of these `causes` was among them.
 
@@ -139,10 +146,12 @@ class Ledger(Rule):
         moments = self._faults_at_reuse.get(batch, []), list(self._copies_of(batch).values())
         return any(all(faults) and any(fault & causes for fault in faults) for faults in moments)
 
+    @no_hook
     def was_reported(self, batch: Kept) -> bool:
         """Whether a broker has warned about the partition of a batch. A warning from before the batch cannot mean its loss."""
         return (batch.folder, batch.data) in self._reported
 
+    @no_hook
     def had_last_copy(self, disk: SimDisk, batch: Kept) -> bool:
         """Whether faults have taken a batch from each other machine, and none of them has fetched or repaired it since."""
         return all(faults for other, faults in self._copies_of(batch).items() if other is not disk)
@@ -150,6 +159,7 @@ class Ledger(Rule):
     def _copies_of(self, batch: Kept) -> dict[SimDisk, Cause]:
         return self._copies[batch.folder, batch.data]
 
+    @no_hook
     def looks_torn(self, disk: SimDisk, batch: Kept) -> bool:
         """Whether damage has taken a batch from a log, and no start could tell that from a write that a power cut has torn."""
         return batch in self._unnoted[disk] and bool(self._copies_of(batch).get(disk))
@@ -166,6 +176,7 @@ class Ledger(Rule):
             for probe in probes.DISK_REMOVALS:
                 probe.before(disk, lambda path, *_: self._rewritten.add(top_folder(path)))
 
+    @no_hook
     def warned(self, text: str) -> None:
         """A broker has logged a warning or an error."""
         names = re.findall(r"[\w.-]+-\d+", text)

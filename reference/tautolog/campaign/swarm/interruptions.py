@@ -24,6 +24,7 @@ from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.aside import SetAsideRecords
 from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
 from tautolog.core.partition.storage.folders import folder_of
+from tautolog.invariants.hook_names import no_hook
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
@@ -65,6 +66,7 @@ class Interruptions(Rule):
             key = replica.partition.topic_id, replica.partition.index, entry.epoch
             self._committed[key] = max(entry.end, self._committed.get(key, 0))
 
+    @no_hook
     def excuses(self, disk: SimDisk, entry: SetAsideRecords) -> bool:
         """Whether an entry on this disk may stay as an error."""
         key = entry.topic_id, entry.partition

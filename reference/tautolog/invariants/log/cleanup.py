@@ -22,6 +22,7 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.segments.segment import CLEANED, SWAP, Segment
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.slices import Work
+from tautolog.invariants.hook_names import no_hook
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.errors import ErrorCode
@@ -73,6 +74,7 @@ class FormerConfigs(Rule):
                 size += len(entry.data)
         return ends
 
+    @no_hook
     def allow(self, replica: Replica, config: LogConfig, entry: Entry, *, in_store: bool = False) -> bool:
         """Whether these configs are in force, or let the batch go while they were."""
         ends = self._due.get((replica.partition.topic_id, _limits(config)))
