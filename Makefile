@@ -49,7 +49,7 @@ test-newest:
 	@$(subst $(VENV),$(NEWEST),$(INSTALL)) pip
 	@$(subst $(VENV),$(NEWEST),$(INSTALL)) --editable '.[worker,testing,codecs,schemas]' --group test
 	@$(NEWEST)/bin/python -m pytest -k "not cannot_have_a_second_copy" \
-		$(patsubst %,tests/simulation/testing/test_%.py,kills machine patches separate_copies starts threads)
+		$(patsubst %,tests/simulation/testing/simulation/test_%.py,kills machine patches separate_copies starts threads)
 
 # It needs Docker, so `.ci/run` leaves it out.
 test-image: $(READY)

@@ -24,8 +24,8 @@ OTHERS = [
     "tests/interop/console",
     "tests/interop/net/security",
     "tests/interop/worker",
-    "tests/simulation/testing/test_applications.py",
-    "--deselect=tests/simulation/testing/test_applications.py::test_redis_client_runs",  # it relies on the retries of newer clients
+    "tests/simulation/testing/simulation/test_applications.py",
+    "--deselect=tests/simulation/testing/simulation/test_applications.py::test_redis_client_runs",  # it relies on the retries of newer clients
 ]
 
 

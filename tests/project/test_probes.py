@@ -13,10 +13,7 @@ from tautolog.sim.probe import Field, Names, Probe
 
 PACKAGE = Path(__file__).parents[2] / "reference" / "tautolog"
 OBSERVERS = [
-    path
-    for folder in ("sim", "invariants", "campaign", "drawing")
-    for path in sorted((PACKAGE / folder).rglob("*.py"))
-    if "programs" not in path.relative_to(PACKAGE).parts  # these adapt users' libraries
+    path for folder in ("sim", "invariants", "campaign", "drawing") for path in sorted((PACKAGE / folder).rglob("*.py"))
 ]
 EXCEPTIONS = {
     "sim/probe.py": "it does the patching",

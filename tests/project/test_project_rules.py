@@ -107,7 +107,7 @@ def test_unclear_names_are_found():
 
 
 def test_no_package_has_two_classes_of_one_name():
-    imitated = ROOT / "reference" / "tautolog" / "sim" / "programs" / "confluent"  # it needs the names of the library
+    imitated = ROOT / "reference/tautolog/testing/simulation/runtime/confluent"  # it needs the library's names
     classes = Counter(
         (package.name, name)
         for package in [*ROOT.glob("reference/tautolog/*/"), *ROOT.glob("*/tautolog_*/")]

@@ -15,7 +15,8 @@ from tautolog.core.errors import FailedInvariant
 from tautolog.core.runtime.ports import StorageError
 from tautolog.sim.guarantees import CheckFailed
 
-_WORLD: Final = ("tautolog.sim.",)
+_WORLD: Final = ("tautolog.sim.", "tautolog.testing.simulation.runtime.")
+"""The simulated disks and sockets: those of the brokers, and those of users' programs."""
 _SIMULATOR: Final = (
     *_WORLD,
     "tautolog.invariants.",

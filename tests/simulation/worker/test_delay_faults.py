@@ -10,8 +10,8 @@ from aiokafka import TopicPartition
 
 from support.delays import DUE, YEAR, Shop
 from support.sizes import seeds, size
-from tautolog.sim.programs.injector import DEFAULT
 from tautolog.testing import simulated
+from tautolog.testing.simulation.runtime.injector import DEFAULT
 from tautolog.worker.delay import topics
 from tautolog.worker.delay.delays import Delays
 

@@ -27,9 +27,9 @@ from support.worker_world.kafka import GROUP, PARTITIONS
 from support.worker_world.model_kafka import ModelKafka
 from support.worker_world.served import ServedKafka
 from tautolog.protocol.records.record import Record
-from tautolog.sim.programs.pinning import pinned
-from tautolog.sim.programs.program import Program
 from tautolog.sim.scheduler import EPOCH_WALL_MS
+from tautolog.testing.simulation.runtime.pinning import pinned
+from tautolog.testing.simulation.runtime.program import ProgramProcess
 from tautolog.worker import Worker
 from tautolog.worker.errors import first_of
 from tautolog.worker.store.sqlite.store import SqliteStore
@@ -64,7 +64,7 @@ class Scenario(ABC):
         self.variant = variant
         self.kafka = kafka(draws.noise.below(1 << 30))
         self.world = self.kafka.world
-        self.hosts: list[Program] = []
+        self.hosts: list[ProgramProcess] = []
         self.sent: dict[int, tuple[int, Record]] = {}
         self.ahead_ms = 0
         """How far the clocks of the workers are ahead."""
@@ -125,8 +125,10 @@ class Scenario(ABC):
             resources.callback(self._close_files)
             return f"sqlite:///{resources.enter_context(tempfile.TemporaryDirectory())}/store.db"
         if self.store == "redis":
-            redis = import_module("tautolog.sim.programs.redis")  # before the clocks are pinned
-            self.world.add(Program(self.world.machine("redis"), "redis", redis.RedisServer(keeps_data=True).serve))
+            redis = import_module("tautolog.testing.simulation.runtime.redis")  # before the clocks are pinned
+            self.world.add(
+                ProgramProcess(self.world.machine("redis"), "redis", redis.RedisServer(keeps_data=True).serve)
+            )
             return f"redis://redis:{redis.PORT}/0"
         return model_store.URL if self.store == "model" else "memory:"
 
@@ -229,11 +231,11 @@ class Scenario(ABC):
 
     # the workers
 
-    def start(self, host: Program | None = None) -> None:
+    def start(self, host: ProgramProcess | None = None) -> None:
         """Start one more host, or this one again, and wait until it has joined the group."""
         name, joined = f"worker-{len(self.hosts) + 1}", self._joined
         if host is None:
-            self.hosts.append(host := Program(self.world.machine(name), name, self._work))
+            self.hosts.append(host := ProgramProcess(self.world.machine(name), name, self._work))
             self.world.add(host)
         options = {
             key: value for key, value in self.settings.items() if type(value) in {int, float} or key == "guarantee"
@@ -242,7 +244,7 @@ class Scenario(ABC):
         host.start()
         self.wait(lambda: ["a worker has not joined its group"] * (self._joined == joined), 10_000)
 
-    def stop(self, host: Program) -> None:
+    def stop(self, host: ProgramProcess) -> None:
         """Stop a host cleanly, and wait until it has ended."""
         self.draws.step(f"{host.name} stops")
         host.signal(signal.SIGTERM)
@@ -250,7 +252,9 @@ class Scenario(ABC):
 
     def run_program(self, main: Callable[[], Awaitable[None]], within_ms: int) -> None:
         """Run a program that is no worker to its end, or to the first broken guarantee."""
-        self.hosts.append(host := Program(self.world.machine("program"), "program", partial(self._guarded, main)))
+        self.hosts.append(
+            host := ProgramProcess(self.world.machine("program"), "program", partial(self._guarded, main))
+        )
         self.world.add(host)
         host.start()
         if not self.world.run_for(within_ms, lambda: bool(self._errors) or not host.is_alive):

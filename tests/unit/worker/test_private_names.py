@@ -91,7 +91,7 @@ NAMES = {
         "aiokafka.coordinator.protocol": ["user_data", "class ConsumerProtocolMemberMetadata", "def partitions"],
         "aiokafka.partitioner": ["class DefaultPartitioner"],
     },
-    # Its own server needs threads and real sockets: tests/simulation/testing/test_applications.py
+    # Its own server needs threads and real sockets: tests/simulation/testing/simulation/test_applications.py
     "fakeredis": {
         "fakeredis._clients._tcp_server": ["def encode_reply", "_client_info.protocol_version"],
         "fakeredis._commands": ["def command"],

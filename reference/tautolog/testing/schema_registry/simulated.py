@@ -9,11 +9,11 @@ from io import BytesIO
 from typing import Final
 
 from tautolog.registry.api import body_size
-from tautolog.sim.programs.program import Program
-from tautolog.sim.programs.threads import interruptions, running
 from tautolog.sim.world import World
 from tautolog.testing.schema_registry.registry import SchemaRegistry
 from tautolog.testing.simulation.hosts import Host
+from tautolog.testing.simulation.runtime.program import ProgramProcess
+from tautolog.testing.simulation.runtime.threads import interruptions, running
 
 NAME: Final = "schema-registry"
 PORT: Final = 8081
@@ -26,7 +26,7 @@ class SimulatedRegistry(Host, SchemaRegistry):
         Host.__init__(self, world, NAME)
         SchemaRegistry.__init__(self, compatibility)
         self.url = f"http://{NAME}:{PORT}"
-        world.add(Program(world.machine(NAME), NAME, self._serve))
+        world.add(ProgramProcess(world.machine(NAME), NAME, self._serve))
 
     def _atomic(self) -> contextlib.AbstractContextManager[None]:
         """A thread that cannot be interrupted needs no lock, and may wait for protoc while the simulated time stands still."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Final, ParamSpec
 
-from tautolog.sim.programs import threads
+from tautolog.testing.simulation.runtime import threads
 
 Parameters = ParamSpec("Parameters")
 

@@ -21,9 +21,9 @@ from itertools import islice
 from types import CellType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-from tautolog.sim.programs.libraries import library_of
-from tautolog.sim.programs.modules import ModuleKind, Modules, names_of, spec_of
-from tautolog.sim.programs.private import MISSING
+from tautolog.testing.simulation.runtime.libraries import library_of
+from tautolog.testing.simulation.runtime.modules import ModuleKind, Modules, names_of, spec_of
+from tautolog.testing.simulation.runtime.private import MISSING
 from tautolog.testing.simulation.sharing import Sharing, names_in
 
 DEEPEST: Final = 5

@@ -21,8 +21,6 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
-from tautolog.sim.programs.loading import preload
-from tautolog.sim.programs.unsupported import CannotSimulate, MissingExtra, load_compiled
 from tautolog.sim.shrinking import shrink
 from tautolog.sim.world import World
 from tautolog.testing.fixtures import recording
@@ -31,6 +29,8 @@ from tautolog.testing.simulation.forks import RunDied, run_all
 from tautolog.testing.simulation.imports import ImportLog
 from tautolog.testing.simulation.programs import notes_of_crash, prepare
 from tautolog.testing.simulation.run import Result, Settings, Test, processors_of, run
+from tautolog.testing.simulation.runtime.loading import preload
+from tautolog.testing.simulation.runtime.unsupported import CannotSimulate, MissingExtra, load_compiled
 
 FOLDER: Final = ".tautolog"
 

@@ -11,13 +11,13 @@ from typing import Any, Final, Self
 
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.process import Process, State
-from tautolog.sim.programs.application import Application, Launch
-from tautolog.sim.programs.program import Program
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog.testing.simulation.blocking import blocks_plain_callers, pause
 from tautolog.testing.simulation.programs import Launcher
+from tautolog.testing.simulation.runtime.application import Application, Launch
+from tautolog.testing.simulation.runtime.program import ProgramProcess
 
 POLL_SECONDS: Final = 0.02
 
@@ -73,7 +73,7 @@ class Host:
     async def result(self) -> Any:
         """Wait until the program has returned, and return its result."""
         process = self.process
-        if not isinstance(process, Program):
+        if not isinstance(process, ProgramProcess):
             raise RuntimeError(f"host {self.name} runs a server, which has no result")  # noqa: TRY004  # the type is not the user's
         while not process.has_finished:
             loop = asyncio._get_running_loop()  # noqa: SLF001  # unlike the public function it does not raise
@@ -109,7 +109,7 @@ class Host:
         """Start the program, even if it has finished. If it is still running, it is killed first."""
         process = self.process
         process.kill()
-        if isinstance(process, Program):
+        if isinstance(process, ProgramProcess):
             process.has_finished = False
         process.start_soon()
 

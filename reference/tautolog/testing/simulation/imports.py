@@ -17,8 +17,8 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Final
 
-from tautolog.sim.programs.libraries import library_of
-from tautolog.sim.programs.modules import ModuleKind, Modules, names_of
+from tautolog.testing.simulation.runtime.libraries import library_of
+from tautolog.testing.simulation.runtime.modules import ModuleKind, Modules, names_of
 
 _OF_THE_PROJECT: Final = (ModuleKind.APPLICATION, ModuleKind.TEST)
 _IMPORTING_FOR_CALLERS: Final = (

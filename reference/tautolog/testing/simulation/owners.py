@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from types import FrameType, FunctionType, ModuleType
 from typing import Any
 
-from tautolog.sim.programs.libraries import library_of
-from tautolog.sim.programs.modules import ModuleKind, Modules, names_of
 from tautolog.testing.simulation.crossing import ATOMS, DEEPEST, MOST_ITEMS, named_path
+from tautolog.testing.simulation.runtime.libraries import library_of
+from tautolog.testing.simulation.runtime.modules import ModuleKind, Modules, names_of
 
 Step = tuple[Any, bool]
 """The name of an attribute and False, or the key of an item and True."""

@@ -23,10 +23,10 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.sim.programs.modules import Modules, Start, names_of
-from tautolog.sim.programs.private import MISSING
 from tautolog.testing.simulation.crossing import Crossing, NotYet, named_path
 from tautolog.testing.simulation.owners import Place, Step, holder_of, is_same_everywhere, place_of
+from tautolog.testing.simulation.runtime.modules import Modules, Start, names_of
+from tautolog.testing.simulation.runtime.private import MISSING
 from tautolog.testing.simulation.sharing import Sharing, look_up
 from tautolog.testing.simulation.source import Assignment, Usage
 

@@ -15,15 +15,15 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.sim.programs import loading
-from tautolog.sim.programs.application import Launch
-from tautolog.sim.programs.folder import Folder
-from tautolog.sim.programs.libraries import library_of
-from tautolog.sim.programs.modules import ModuleKind, Modules, Start, names_of
-from tautolog.sim.programs.threads import running
 from tautolog.testing.simulation.crossing import Crossing, received
 from tautolog.testing.simulation.imports import ImportLog, ModuleCopies
 from tautolog.testing.simulation.patches import Applied, Patches, find_patchers, mocks, unreadable_tools
+from tautolog.testing.simulation.runtime import loading
+from tautolog.testing.simulation.runtime.application import Launch
+from tautolog.testing.simulation.runtime.folder import Folder
+from tautolog.testing.simulation.runtime.libraries import library_of
+from tautolog.testing.simulation.runtime.modules import ModuleKind, Modules, Start, names_of
+from tautolog.testing.simulation.runtime.threads import running
 from tautolog.testing.simulation.sharing import Sharing
 from tautolog.testing.simulation.source import Usage, source_of
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tautolog.sim.programs.program import Program
-from tautolog.sim.programs.redis import PORT, RedisServer
 from tautolog.sim.world import World
 from tautolog.testing.simulation.hosts import Host
+from tautolog.testing.simulation.runtime.program import ProgramProcess
+from tautolog.testing.simulation.runtime.redis import PORT, RedisServer
 
 
 class Redis(Host):
@@ -14,4 +14,4 @@ class Redis(Host):
     def __init__(self, world: World, name: str, *, keeps_data: bool) -> None:
         super().__init__(world, name)
         self.url = f"redis://{name}:{PORT}/0"
-        world.add(Program(world.machine(name), name, RedisServer(keeps_data=keeps_data).serve))
+        world.add(ProgramProcess(world.machine(name), name, RedisServer(keeps_data=keeps_data).serve))

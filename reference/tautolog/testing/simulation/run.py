@@ -26,12 +26,16 @@ from tautolog.sim.blame import SimulatorError
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import NAMES, Fault
 from tautolog.sim.process import NodeFailed
-from tautolog.sim.programs import loading
-from tautolog.sim.programs.application import Application, Launch
-from tautolog.sim.programs.folder import Folder
-from tautolog.sim.programs.injector import DEFAULT, KILLED, Injector
-from tautolog.sim.programs.pinning import pinned, replace_everywhere, running_loop
-from tautolog.sim.programs.stdlib import (
+from tautolog.sim.scheduler import SECOND
+from tautolog.sim.server_process import ServerProcess
+from tautolog.sim.world import World
+from tautolog.testing.simulation.programs import Launcher, Prepared
+from tautolog.testing.simulation.runtime import loading
+from tautolog.testing.simulation.runtime.application import Application, Launch
+from tautolog.testing.simulation.runtime.folder import Folder
+from tautolog.testing.simulation.runtime.injector import DEFAULT, KILLED, Injector
+from tautolog.testing.simulation.runtime.pinning import pinned, replace_everywhere, running_loop
+from tautolog.testing.simulation.runtime.stdlib import (
     files,
     locks,
     logs,
@@ -43,12 +47,14 @@ from tautolog.sim.programs.stdlib import (
     state,
     threads,
 )
-from tautolog.sim.programs.threads import leave_process
-from tautolog.sim.programs.unsupported import CannotSimulate, missing_extra, place_of, refuse, refuse_library
-from tautolog.sim.scheduler import SECOND
-from tautolog.sim.server_process import ServerProcess
-from tautolog.sim.world import World
-from tautolog.testing.simulation.programs import Launcher, Prepared
+from tautolog.testing.simulation.runtime.threads import leave_process
+from tautolog.testing.simulation.runtime.unsupported import (
+    CannotSimulate,
+    missing_extra,
+    place_of,
+    refuse,
+    refuse_library,
+)
 from tautolog.testing.simulation.world import TEST, SimulatedWorld
 
 _pins: list[AbstractContextManager[None]] = []

@@ -21,10 +21,10 @@ from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
-from tautolog.sim.programs.libraries import library_of
-from tautolog.sim.programs.modules import ModuleKind, Modules, names_of
-from tautolog.sim.programs.private import MISSING
 from tautolog.testing.simulation.imports import is_among
+from tautolog.testing.simulation.runtime.libraries import library_of
+from tautolog.testing.simulation.runtime.modules import ModuleKind, Modules, names_of
+from tautolog.testing.simulation.runtime.private import MISSING
 from tautolog.testing.simulation.source import Usage
 
 NEVER_GUESSED: Final = frozenset({"django", "asgiref", "prometheus_client"})

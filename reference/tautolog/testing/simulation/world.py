@@ -20,18 +20,18 @@ from tautolog.sim.cluster import PORT, Cluster
 from tautolog.sim.faults import Fault
 from tautolog.sim.machine import LOCAL, LOCAL_NAMES
 from tautolog.sim.process import State
-from tautolog.sim.programs.injector import Injector
-from tautolog.sim.programs.program import Program
-from tautolog.sim.programs.unsupported import MissingExtra
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.world import World
 from tautolog.testing.application.comparison import Id
-from tautolog.testing.application.simulated import Observer
 from tautolog.testing.fixtures import recording
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.simulation.blocking import blocks_plain_callers, pause
 from tautolog.testing.simulation.hosts import POLL_SECONDS, Host
+from tautolog.testing.simulation.observer import Observer
 from tautolog.testing.simulation.programs import Launcher
+from tautolog.testing.simulation.runtime.injector import Injector
+from tautolog.testing.simulation.runtime.program import ProgramProcess
+from tautolog.testing.simulation.runtime.unsupported import MissingExtra
 
 if TYPE_CHECKING:
     from tautolog.testing.schema_registry.simulated import SimulatedRegistry
@@ -197,8 +197,8 @@ class SimulatedWorld:
     async def redis(self, *, keeps_data: bool = True, aliases: str | Iterable[str] = ()) -> Redis:
         """Start a Redis server. With `keeps_data=False` it starts empty after each crash. `aliases` are as for `kafka`."""
         try:
-            from tautolog.sim.programs.redis import PORT  # noqa: PLC0415  # it needs fakeredis
             from tautolog.testing.simulation.redis import Redis  # noqa: PLC0415  # same
+            from tautolog.testing.simulation.runtime.redis import PORT  # noqa: PLC0415  # it needs fakeredis
         except ImportError as error:  # also if its version is too old
             advice = "run pip install lupa" if error.name == "lupa" else how_to_install("testing")
             raise MissingExtra(f"world.redis() needs fakeredis with Lua ({error}): {advice}.") from None
@@ -259,6 +259,6 @@ class SimulatedWorld:
 
 
 def _runs(process: Any) -> bool:
-    if isinstance(process, Program) and process.awaits_start:
+    if isinstance(process, ProgramProcess) and process.awaits_start:
         return False
-    return process.state is State.RUNNING or (isinstance(process, Program) and process.has_finished)
+    return process.state is State.RUNNING or (isinstance(process, ProgramProcess) and process.has_finished)
