@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from tests.conformance.differences import DIFFERENCES, Why
 
-from tautolog.testing.compare.allowed import ALLOWED, Status
+from tautolog.testing.conformance.compare.allowed import ALLOWED, Status
 from tools.markdown import table
 
 
@@ -548,7 +548,7 @@ details are under [Not built](#not-built), and missing features in [Compatibilit
 
 The page leaves out requests that no client library sends, and details of stored logs. It also leaves out that a request
 can succeed or get another retriable error where Kafka returns one. `python -m tools` generates it from
-`tools/differences.py`, `tests/conformance/differences.py` and `tautolog.testing.compare.allowed`, which have those
+`tools/differences.py`, `tests/conformance/differences.py` and `tautolog.testing.conformance.compare.allowed`, which have those
 cases too.
 """
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import tautolog
 from tautolog.sim.guarantees import Guarantee
+from tautolog.testing.conformance.report.rows import ROWS
 from tautolog.testing.stateful.failures import RULES
 from tautolog.testing.stateful.guarantee_names import (
     FURTHER_GUARANTEES,
@@ -17,7 +18,6 @@ from tautolog.testing.stateful.guarantee_names import (
     guarantee_name,
 )
 from tautolog.testing.stateful.model.violations import GUARANTEES
-from tautolog.testing.stateful.report.rows import ROWS
 from tautolog_checkers.kafka.rules import named_rules
 from tautolog_spec.language.models import Invariant
 from tautolog_spec.models import load

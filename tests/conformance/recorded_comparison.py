@@ -24,19 +24,19 @@ import attrs
 
 from support.servers import apache_kafka
 from tautolog.testing import ExternalKafka
-from tautolog.testing.compare import report
-from tautolog.testing.compare import script as scripts
-from tautolog.testing.compare.allowed import Status
-from tautolog.testing.compare.cleaning import Cleaning
-from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.drawing.choices import Chooser
-from tautolog.testing.compare.drawing.themes import APIS
-from tautolog.testing.compare.playing import Pace, Played, Player
-from tautolog.testing.compare.requests import Request, Values
-from tautolog.testing.compare.script import Script
-from tautolog.testing.compare.sides.client import Client, Layout, Pending
-from tautolog.testing.compare.sides.offer import Offer, discover
-from tautolog.testing.compare.sides.sockets import SocketBrokers
+from tautolog.testing.conformance.compare import report
+from tautolog.testing.conformance.compare import script as scripts
+from tautolog.testing.conformance.compare.allowed import Status
+from tautolog.testing.conformance.compare.cleaning import Cleaning
+from tautolog.testing.conformance.compare.differences import Kind
+from tautolog.testing.conformance.compare.drawing.choices import Chooser
+from tautolog.testing.conformance.compare.drawing.themes import APIS
+from tautolog.testing.conformance.compare.playing import Pace, Played, Player
+from tautolog.testing.conformance.compare.requests import Request, Values
+from tautolog.testing.conformance.compare.script import Script
+from tautolog.testing.conformance.compare.sides.client import Client, Layout, Pending
+from tautolog.testing.conformance.compare.sides.offer import Offer, discover
+from tautolog.testing.conformance.compare.sides.sockets import SocketBrokers
 
 FOLDER = Path(__file__).parent / "compared"
 PACES = (Pace(pause=0.04, retries=4, response=8), Pace(pause=0.2, retries=8, response=8))

@@ -1,4 +1,4 @@
-"""On generated requests, Tautolog differs from Apache Kafka only where `testing/compare/allowed/` says so.
+"""On generated requests, Tautolog differs from Apache Kafka only where `testing/conformance/compare/allowed/` says so.
 
 `make test-slow` replays Kafka's recorded responses, and `make nightly-kafka` draws fresh requests for a live one.
 """
@@ -10,7 +10,7 @@ import pytest
 from conformance import recorded_comparison as recordings
 from support.command import command
 from support.servers import apache_kafka
-from tautolog.testing.compare.allowed import ALLOWED, Status
+from tautolog.testing.conformance.compare.allowed import ALLOWED, Status
 
 
 @pytest.mark.slow

@@ -11,6 +11,9 @@ from tools.guarantee_sections import HEADLINES, PARTS
 from tautolog.sim.guarantees import Guarantee
 from tautolog.testing import application, stateful
 from tautolog.testing.application.check import NotProcessed, Unfinished
+from tautolog.testing.conformance.report import known
+from tautolog.testing.conformance.report.expected import ExpectedVerdicts
+from tautolog.testing.conformance.report.rows import Totals
 from tautolog.testing.stateful.guarantee_names import (
     FURTHER_GUARANTEES,
     OF_APPLICATION_TEST,
@@ -19,9 +22,6 @@ from tautolog.testing.stateful.guarantee_names import (
     guarantee_name,
 )
 from tautolog.testing.stateful.model.violations import GUARANTEES
-from tautolog.testing.stateful.report import known
-from tautolog.testing.stateful.report.expected import ExpectedVerdicts
-from tautolog.testing.stateful.report.rows import Totals
 from tautolog_checkers.guarantees import GUARANTEES as ANOMALIES
 from tautolog_checkers.kafka.rules import CLASSES
 from tautolog_spec.language import LanguageError

@@ -1,9 +1,9 @@
 """A simulated target with defects for `test-broker --compare`, and short examples for it."""
 
 from tautolog.protocol import codec
-from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.drawing.draw import DrawnStep
-from tautolog.testing.compare.sides.reference import Reference
+from tautolog.testing.conformance.compare.differences import Kind
+from tautolog.testing.conformance.compare.drawing.draw import DrawnStep
+from tautolog.testing.conformance.compare.sides.reference import Reference
 
 FOUNDER = DrawnStep("create_topics", "founder", {})
 

@@ -4,13 +4,13 @@ from copy import deepcopy
 from functools import cache
 
 from tautolog.core.share.in_flight import AcknowledgeType
-from tautolog.testing.compare.allowed import Case, entry_for
-from tautolog.testing.compare.comparison import BrokerComparison
-from tautolog.testing.compare.differences import Kind, differences
-from tautolog.testing.compare.requests import FAILURE, Request, find, partitions_of
-from tautolog.testing.compare.script import rehearse
-from tautolog.testing.compare.sides.client import SILENT
-from tautolog.testing.compare.sides.reference import Reference
+from tautolog.testing.conformance.compare.allowed import Case, entry_for
+from tautolog.testing.conformance.compare.comparison import BrokerComparison
+from tautolog.testing.conformance.compare.differences import Kind, differences
+from tautolog.testing.conformance.compare.requests import FAILURE, Request, find, partitions_of
+from tautolog.testing.conformance.compare.script import rehearse
+from tautolog.testing.conformance.compare.sides.client import SILENT
+from tautolog.testing.conformance.compare.sides.reference import Reference
 
 MEGABYTE = 2**20
 ACCEPT, RELEASE = AcknowledgeType.ACCEPT, AcknowledgeType.RELEASE

@@ -14,7 +14,7 @@ from support.served import wait_for
 from support.sizes import size
 from tautolog.sim.plan import Plan
 from tautolog.testing import Cluster, ExternalKafka, Kafka, KafkaMachine
-from tautolog.testing.stateful.report.trial import TrialCluster
+from tautolog.testing.conformance.report.trial import TrialCluster
 
 pytestmark = pytest.mark.slow
 

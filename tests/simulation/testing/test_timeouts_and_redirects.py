@@ -8,7 +8,7 @@ from tautolog.core.partition.fetch.fetches import BY_RACK
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.replication import membership
 from tautolog.testing import SimulatedKafka
-from tautolog.testing.stateful.report.trial import TrialCluster
+from tautolog.testing.conformance.report.trial import TrialCluster
 
 pytestmark = pytest.mark.slow
 CONFIG = {

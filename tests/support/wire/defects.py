@@ -5,9 +5,9 @@ from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.record import batch_records, build
 from tautolog.sim.clients.link import SPOKEN
+from tautolog.testing.conformance.fixed import serving
 from tautolog.testing.stateful.entries import entries
 from tautolog.testing.stateful.features import api_name
-from tautolog.testing.stateful.fixed import serving
 
 PRODUCED, FETCHED, PARTITIONS = "responses.partition_responses", "responses.partitions", "topics.partitions"
 

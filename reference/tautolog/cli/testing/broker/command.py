@@ -21,8 +21,8 @@ from tautolog.cli.evidence.runs import FALLBACK
 from tautolog.cli.evidence.simulate import dask_address
 
 if TYPE_CHECKING:
-    from tautolog.testing.stateful.fixed.definition import FixedTest
-    from tautolog.testing.stateful.report.trial import Target
+    from tautolog.testing.conformance.fixed.definition import FixedTest
+    from tautolog.testing.conformance.report.trial import Target
 
 _SHELL_LINES: Final = ("stop", "start", "pause", "resume")
 _OF_CONNECTION: Final = ("command_config", "prefix", "time_scale", "max_versions")
@@ -179,7 +179,7 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
 
 
 def _list_tests(*, as_json: bool) -> int:
-    from tautolog.testing.stateful.fixed import TESTS
+    from tautolog.testing.conformance.fixed import TESTS
 
     others = click.get_current_context().params.keys() - {"list_tests", "as_json", "address"}
     _refuse(dict.fromkeys(others, "has no effect with --list-tests"))
@@ -191,7 +191,7 @@ def _list_tests(*, as_json: bool) -> int:
 
 
 def _chosen_tests(options: dict[str, Any]) -> list[FixedTest]:
-    from tautolog.testing.stateful.fixed import EXTENDED, TESTS
+    from tautolog.testing.conformance.fixed import EXTENDED, TESTS
 
     if sum(map(_is_given, _OF_TESTS)) > 1:
         raise Usage("give only one of --test, --skip-test and --no-tests")
@@ -239,8 +239,8 @@ def _require_own_files(options: dict[str, Any]) -> None:
 
 
 def _target(address: str | None, options: dict[str, Any]) -> Target:
+    from tautolog.testing.conformance.report.options import in_options
     from tautolog.testing.stateful.real.shell import ShellLine
-    from tautolog.testing.stateful.report.options import in_options
     from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 
     versions = {}

@@ -12,10 +12,10 @@ from tautolog.cli.evidence import runs
 from tautolog.cli.printing import count
 from tautolog.common.text import escaped
 from tautolog.protocol import schema
-from tautolog.testing.compare import report
-from tautolog.testing.compare.differences import Kind
-from tautolog.testing.compare.findings import RepeatedDifference, causes
-from tautolog.testing.compare.search import Search
+from tautolog.testing.conformance.compare import report
+from tautolog.testing.conformance.compare.differences import Kind
+from tautolog.testing.conformance.compare.findings import RepeatedDifference, causes
+from tautolog.testing.conformance.compare.search import Search
 from tautolog.testing.stateful.features import api_name
 
 _SHOWN_FAILURES: Final = 5

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from tautolog.cli.errors import Usage
-from tautolog.testing.stateful.report import known
-from tautolog.testing.stateful.report.expected import ExpectedVerdicts
-from tautolog.testing.stateful.report.rows import FixedResult
+from tautolog.testing.conformance.report import known
+from tautolog.testing.conformance.report.expected import ExpectedVerdicts
+from tautolog.testing.conformance.report.rows import FixedResult
 from tautolog_files import read_text
 
 _ENCODINGS: Final = {

@@ -18,10 +18,10 @@ from tautolog.cli.errors import UNKNOWN, Usage
 from tautolog.cli.testing.broker.compared import Compared
 from tautolog.cli.testing.broker.results import Results
 from tautolog.common.text import escaped
-from tautolog.testing.compare.report import values_of
-from tautolog.testing.stateful.fixed import TESTS
-from tautolog.testing.stateful.report.options import in_options
-from tautolog.testing.stateful.report.rows import FixedResult
+from tautolog.testing.conformance.compare.report import values_of
+from tautolog.testing.conformance.fixed import TESTS
+from tautolog.testing.conformance.report.options import in_options
+from tautolog.testing.conformance.report.rows import FixedResult
 
 _TITLE: Final = "tautolog test-broker"
 _UNFINISHED: Final = "the run has not ended with a verdict"

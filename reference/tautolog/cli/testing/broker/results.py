@@ -14,11 +14,11 @@ from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED
 from tautolog.cli.evidence.campaigns import INTERRUPTED
 from tautolog.cli.testing.broker.compared import Compared
 from tautolog.protocol.messages import api_keys
+from tautolog.testing.conformance.report.options import in_options
+from tautolog.testing.conformance.report.rows import Finding, FixedResult, Totals
 from tautolog.testing.stateful.features import api_name
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES
-from tautolog.testing.stateful.report.options import in_options
-from tautolog.testing.stateful.report.rows import Finding, FixedResult, Totals
 
 FILES: Final = {"txt": "report", "json": "steps", "jsonl": "history", "html": "picture"}
 _OTHER_APIS: Final = {

@@ -28,24 +28,24 @@ from tautolog.cli.testing.broker.known_file import KnownFile
 from tautolog.cli.testing.broker.pages import Pages
 from tautolog.cli.testing.broker.results import FILES, Ending, Results
 from tautolog.sim import plan as plans
-from tautolog.testing.compare import report as reports
-from tautolog.testing.compare.comparison import BrokerComparison
-from tautolog.testing.compare.findings import Harm, harm_of
-from tautolog.testing.compare.replaying import DifferenceReplay
-from tautolog.testing.compare.search import Search
-from tautolog.testing.compare.sides.sockets import SocketBrokers
+from tautolog.testing.conformance.compare import report as reports
+from tautolog.testing.conformance.compare.comparison import BrokerComparison
+from tautolog.testing.conformance.compare.findings import Harm, harm_of
+from tautolog.testing.conformance.compare.replaying import DifferenceReplay
+from tautolog.testing.conformance.compare.search import Search
+from tautolog.testing.conformance.compare.sides.sockets import SocketBrokers
+from tautolog.testing.conformance.fixed.definition import FixedTest
+from tautolog.testing.conformance.report.examples import Example, Failure, PlannedExample, failure_of, run_example
+from tautolog.testing.conformance.report.fixed_tests import failed_handshake, run_tests
+from tautolog.testing.conformance.report.options import in_options
+from tautolog.testing.conformance.report.repeating import Repeating
+from tautolog.testing.conformance.report.rows import Totals
+from tautolog.testing.conformance.report.suspects import Suspects
+from tautolog.testing.conformance.report.trial import Stopped, Target, TrialCluster
 from tautolog.testing.stateful import replay
 from tautolog.testing.stateful.failures import Findings
-from tautolog.testing.stateful.fixed.definition import FixedTest
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.real.shell import NODE_ID, ShellLine
-from tautolog.testing.stateful.report.examples import Example, Failure, PlannedExample, failure_of, run_example
-from tautolog.testing.stateful.report.fixed_tests import failed_handshake, run_tests
-from tautolog.testing.stateful.report.options import in_options
-from tautolog.testing.stateful.report.repeating import Repeating
-from tautolog.testing.stateful.report.rows import Totals
-from tautolog.testing.stateful.report.suspects import Suspects
-from tautolog.testing.stateful.report.trial import Stopped, Target, TrialCluster
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.unusable import DeadBrokerError, HandshakeError, UnusableKafkaError
 from tautolog_files import UnreadableError, read_text
