@@ -9,8 +9,8 @@ from pathlib import Path
 import tautolog
 from tautolog.sim.guarantees import Guarantee
 from tautolog.testing.conformance.report.rows import ROWS
-from tautolog.testing.stateful.failures import RULES
-from tautolog.testing.stateful.guarantee_names import (
+from tautolog.testing.stateful.findings.failures import RULES
+from tautolog.testing.stateful.findings.guarantee_names import (
     FURTHER_GUARANTEES,
     OF_APPLICATION_TEST,
     OF_CHECKERS,

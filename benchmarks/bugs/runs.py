@@ -95,7 +95,7 @@ def _workers(seed: int) -> Finding:
 def _machine(runs: Runs, seed: int, without: Sequence[str]) -> Finding:
     """The time counts only until the finding. So a failure gets no files, whose picture would repeat the run."""
     from tautolog.testing import KafkaMachine, SimulatedKafka  # only this kind needs Hypothesis
-    from tautolog.testing.stateful import failures
+    from tautolog.testing.stateful.findings import failures
 
     target = SimulatedKafka(without=without, check_invariants=runs.check_invariants, check_models=runs.check_invariants)
     try:

@@ -14,7 +14,7 @@ from tautolog.testing.application.check import NotProcessed, Unfinished
 from tautolog.testing.conformance.report import known
 from tautolog.testing.conformance.report.expected import ExpectedVerdicts
 from tautolog.testing.conformance.report.rows import Totals
-from tautolog.testing.stateful.guarantee_names import (
+from tautolog.testing.stateful.findings.guarantee_names import (
     FURTHER_GUARANTEES,
     OF_APPLICATION_TEST,
     OF_CHECKERS,

@@ -18,10 +18,10 @@ if TYPE_CHECKING:
     from tautolog.testing.scenarios.drawn_plans import assert_plan_holds, plans
     from tautolog.testing.scenarios.scenario import Scenario
     from tautolog.testing.simulation.decorator import simulated
+    from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
     from tautolog.testing.stateful.cluster import Cluster
+    from tautolog.testing.stateful.examples.strategies import Workload
     from tautolog.testing.stateful.machine import KafkaMachine
-    from tautolog.testing.stateful.strategies import Workload
-    from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 
 __all__ = [
     "Cluster",
@@ -39,10 +39,10 @@ __all__ = [
 
 _MODULES = {
     "Cluster": "tautolog.testing.stateful.cluster",
-    "ExternalKafka": "tautolog.testing.stateful.targets",
+    "ExternalKafka": "tautolog.testing.stateful.brokers.targets",
     "KafkaMachine": "tautolog.testing.stateful.machine",
-    "SimulatedKafka": "tautolog.testing.stateful.targets",
-    "Workload": "tautolog.testing.stateful.strategies",
+    "SimulatedKafka": "tautolog.testing.stateful.brokers.targets",
+    "Workload": "tautolog.testing.stateful.examples.strategies",
     "Kafka": "tautolog.testing.fixtures.brokers",
     "Scenario": "tautolog.testing.scenarios.scenario",
     "assert_holds": "tautolog.testing.holds",

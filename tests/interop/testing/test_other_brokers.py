@@ -15,8 +15,8 @@ from support.wire.secured import Secured
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import Cluster, ExternalKafka, Kafka, KafkaMachine
-from tautolog.testing.stateful import features, unusable
-from tautolog.testing.stateful.real import health, responses, transport
+from tautolog.testing.stateful.brokers import features, unusable
+from tautolog.testing.stateful.brokers.real import health, responses, transport
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*were not deleted", "ignore:this Kafka lacks")
 LONG = {"timeout_ms": 60_000}
@@ -172,7 +172,7 @@ def test_changes_of_topics_go_to_the_controller(broker, other):
     assert set(changes) <= set(received)
 
 
-# refusals; `tests/simulation/testing/test_refusing_brokers.py` has those that need no socket
+# refusals; `tests/simulation/testing/stateful/test_refusing_brokers.py` has those that need no socket
 
 
 def test_names_have_the_chosen_prefix_and_a_random_part(other):

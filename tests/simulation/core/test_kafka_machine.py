@@ -13,9 +13,9 @@ from hypothesis.stateful import initialize, rule, run_state_machine_as_test
 from support.sizes import FIRST_SEED, seeds, size
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka, Workload
+from tautolog.testing.stateful.examples.scenarios import IDLE_MS
+from tautolog.testing.stateful.examples.subsystems import RECREATE, SUBSYSTEMS
 from tautolog.testing.stateful.model.violations import Violation
-from tautolog.testing.stateful.scenarios import IDLE_MS
-from tautolog.testing.stateful.subsystems import RECREATE, SUBSYSTEMS
 
 
 def checked_machine(brokers, protocol):

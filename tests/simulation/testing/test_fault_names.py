@@ -16,7 +16,7 @@ from tautolog.testing import Cluster, Scenario, SimulatedKafka
 from tautolog.testing.scenarios.drawn_plans import empty_plan
 from tautolog.testing.simulation.exploring import Explorer
 from tautolog.testing.simulation.run import Settings
-from tautolog.testing.stateful.simulator import EFFECTS
+from tautolog.testing.stateful.brokers.simulator import EFFECTS
 
 SPELLINGS = ["cut-off", "cut_off"]
 

@@ -6,8 +6,8 @@ from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.record import batch_records, build
 from tautolog.sim.clients.link import SPOKEN
 from tautolog.testing.conformance.fixed import serving
-from tautolog.testing.stateful.entries import entries
-from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.brokers.features import api_name
+from tautolog.testing.stateful.clients.entries import entries
 
 PRODUCED, FETCHED, PARTITIONS = "responses.partition_responses", "responses.partitions", "topics.partitions"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tautolog.testing.stateful.guarantee_names import OF_CHECKERS
+from tautolog.testing.stateful.findings.guarantee_names import OF_CHECKERS
 from tautolog_checkers import check_history
 from tautolog_checkers.guarantees import GUARANTEES
 from tautolog_checkers.kafka.rules import (

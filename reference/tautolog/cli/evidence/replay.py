@@ -160,7 +160,7 @@ def _run(
     from tautolog.campaign.plans import run_plan
 
     if "steps" in plan.workload:
-        from tautolog.testing.stateful.replay import run_steps
+        from tautolog.testing.stateful.findings.replay import run_steps
 
         return run_steps(plan, watch, traced=traced)
     return run_plan(plan, watch, all_clients=all_clients, traced=traced), []
@@ -183,7 +183,7 @@ def _tries(plan: Plan, replayed: Plan) -> Iterator[Plan]:
     from tautolog.sim.tying import variations
 
     if "steps" in plan.workload:
-        from tautolog.testing.stateful.replay import tries_of
+        from tautolog.testing.stateful.findings.replay import tries_of
 
         return tries_of(plan, replayed)
     return variations(plan)

@@ -22,18 +22,6 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.sim.process import NodeFailed
 from tautolog.testing.fixtures.brokers import Kafka
-from tautolog.testing.stateful import (
-    admin,
-    aiming,
-    background,
-    failures,
-    inspection,
-    progress,
-    shrinking,
-    swarm,
-    under_hypothesis,
-    workload,
-)
 from tautolog.testing.stateful.arguments import (
     ArgumentError,
     header_pairs,
@@ -43,22 +31,29 @@ from tautolog.testing.stateful.arguments import (
     require_name,
     topic_config,
 )
-from tautolog.testing.stateful.clients import REQUEST_MS
-from tautolog.testing.stateful.consumers import RecordedConsumer
+from tautolog.testing.stateful.background import base as background
+from tautolog.testing.stateful.background import swarm, workload
+from tautolog.testing.stateful.brokers.features import NEEDS, with_dependents
+from tautolog.testing.stateful.brokers.placement import Placement
+from tautolog.testing.stateful.brokers.real.transport import SocketTransport
+from tautolog.testing.stateful.brokers.simulator import SLOW_DISK, SimulatorTransport
+from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.brokers.transport import BROKERS, Part, Transport, WrongStepError
+from tautolog.testing.stateful.brokers.unusable import UnusableKafkaError
+from tautolog.testing.stateful.checks import inspection, progress
+from tautolog.testing.stateful.clients import admin
+from tautolog.testing.stateful.clients.base import REQUEST_MS
+from tautolog.testing.stateful.clients.consumers import RecordedConsumer
+from tautolog.testing.stateful.clients.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.contents import NUMBER_HEADER, content_of
-from tautolog.testing.stateful.features import NEEDS, with_dependents
+from tautolog.testing.stateful.examples import under_hypothesis
+from tautolog.testing.stateful.faults import aiming
+from tautolog.testing.stateful.faults.nemesis import AcceptedLoss
+from tautolog.testing.stateful.findings import failures, shrinking
 from tautolog.testing.stateful.misbehaving import ALLOWED_CONFIGS
 from tautolog.testing.stateful.misbehaving import CLIENTS as MISBEHAVING_CLIENTS
-from tautolog.testing.stateful.nemesis import AcceptedLoss
-from tautolog.testing.stateful.placement import Placement
-from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
-from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
 from tautolog.testing.stateful.session import LAST_PRODUCER, READER, Session
-from tautolog.testing.stateful.simulator import SLOW_DISK, SimulatorTransport
-from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
-from tautolog.testing.stateful.transport import BROKERS, Part, Transport, WrongStepError
-from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 P = ParamSpec("P")
 STEPS: Final[set[str]] = set()

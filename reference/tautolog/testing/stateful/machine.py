@@ -16,13 +16,14 @@ from hypothesis.errors import InvalidArgument
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition
 
 from tautolog.testing.fixtures.brokers import Kafka
-from tautolog.testing.stateful import strategies
-from tautolog.testing.stateful.background import OUTPUT
-from tautolog.testing.stateful.clients import REQUEST_MS, SESSION_MS
+from tautolog.testing.stateful.background.base import OUTPUT
+from tautolog.testing.stateful.background.workload import CLIENT_FAULTS, FAULT_DURATIONS_MS
+from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.clients.base import REQUEST_MS, SESSION_MS
 from tautolog.testing.stateful.cluster import Cluster
-from tautolog.testing.stateful.options import RuleOptions
-from tautolog.testing.stateful.results import CallResult
-from tautolog.testing.stateful.rules import (
+from tautolog.testing.stateful.examples import strategies
+from tautolog.testing.stateful.examples.options import RuleOptions
+from tautolog.testing.stateful.examples.rules import (
     AIMS,
     BROKERS,
     CONSUMERS,
@@ -40,13 +41,20 @@ from tautolog.testing.stateful.rules import (
     rule_of,
     when,
 )
-from tautolog.testing.stateful.scenarios import BUSY, IDLE_MS, KINDS, LENGTHS_MS, NARROW, QUIET, SubsystemScenario
-from tautolog.testing.stateful.search import search
-from tautolog.testing.stateful.strategies import Workload
-from tautolog.testing.stateful.subclassing import Overrides, choose_kinds, overrides_of
-from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
-from tautolog.testing.stateful.under_hypothesis import deadline_problem, warn_without_failing
-from tautolog.testing.stateful.workload import CLIENT_FAULTS, FAULT_DURATIONS_MS
+from tautolog.testing.stateful.examples.scenarios import (
+    BUSY,
+    IDLE_MS,
+    KINDS,
+    LENGTHS_MS,
+    NARROW,
+    QUIET,
+    SubsystemScenario,
+)
+from tautolog.testing.stateful.examples.search import search
+from tautolog.testing.stateful.examples.strategies import Workload
+from tautolog.testing.stateful.examples.subclassing import Overrides, choose_kinds, overrides_of
+from tautolog.testing.stateful.examples.under_hypothesis import deadline_problem, warn_without_failing
+from tautolog.testing.stateful.results import CallResult
 
 MOMENT_MS: Final = 1000
 """How long a rule waits for the moment of its fault."""

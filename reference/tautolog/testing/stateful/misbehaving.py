@@ -45,11 +45,11 @@ from tautolog.campaign.swarm.operators.transactions import Transactions
 from tautolog.campaign.swarm.operators.transactors import Transactors
 from tautolog.sim.clients.scripts import Script, ScriptClient
 from tautolog.sim.guarantees import CheckFailed
-from tautolog.testing.stateful import background
+from tautolog.testing.stateful.background import base as background
+from tautolog.testing.stateful.brokers.simulator import SimulatorTransport
+from tautolog.testing.stateful.brokers.transport import ClientHost
 from tautolog.testing.stateful.model.violations import Sighting, Violation
 from tautolog.testing.stateful.session import Session
-from tautolog.testing.stateful.simulator import SimulatorTransport
-from tautolog.testing.stateful.transport import ClientHost
 
 CLIENTS: Final[dict[str, tuple[Sequence[type[Operator]], int]]] = {
     "competing members": ([BadMembers], 15),

@@ -15,28 +15,12 @@ from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.link import Failure, Outcome
-from tautolog.testing.stateful.admin import NAME as ADMIN
-from tautolog.testing.stateful.admin import NO_RESPONSE, ClusterAdmin
-from tautolog.testing.stateful.clients import POLL_MS, Surroundings
-from tautolog.testing.stateful.clock import BackgroundClock
-from tautolog.testing.stateful.consumers import RecordedConsumer
-from tautolog.testing.stateful.deadlines import BrokerDeadline
-from tautolog.testing.stateful.entries import without_result
-from tautolog.testing.stateful.features import DEPENDENTS, api_name
-from tautolog.testing.stateful.history import ClusterHistory, key_of
-from tautolog.testing.stateful.model import Model
-from tautolog.testing.stateful.model.faults import DOWN, KnownSettings
-from tautolog.testing.stateful.model.records import SentRecord
-from tautolog.testing.stateful.model.violations import Violation
-from tautolog.testing.stateful.nemesis import Nemesis
-from tautolog.testing.stateful.placement import Placement
-from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
-from tautolog.testing.stateful.refusals import Refusals
-from tautolog.testing.stateful.results import CallResult, NumberedRecord
-from tautolog.testing.stateful.simulator import SimulatorTransport
-from tautolog.testing.stateful.topic_policy import REPLICAS, TopicPolicy
-from tautolog.testing.stateful.transport import Transport, UnreadableResponseError
-from tautolog.testing.stateful.unusable import (
+from tautolog.testing.stateful.background.clock import BackgroundClock
+from tautolog.testing.stateful.brokers.features import DEPENDENTS, api_name
+from tautolog.testing.stateful.brokers.placement import Placement
+from tautolog.testing.stateful.brokers.simulator import SimulatorTransport
+from tautolog.testing.stateful.brokers.transport import Transport, UnreadableResponseError
+from tautolog.testing.stateful.brokers.unusable import (
     DeadBrokerError,
     MalformedResponseError,
     MissingApiError,
@@ -44,6 +28,22 @@ from tautolog.testing.stateful.unusable import (
     SlowBrokerError,
     UnusableKafkaError,
 )
+from tautolog.testing.stateful.checks.deadlines import BrokerDeadline
+from tautolog.testing.stateful.checks.history import ClusterHistory, key_of
+from tautolog.testing.stateful.clients.admin import NAME as ADMIN
+from tautolog.testing.stateful.clients.admin import NO_RESPONSE, ClusterAdmin
+from tautolog.testing.stateful.clients.base import POLL_MS, Surroundings
+from tautolog.testing.stateful.clients.consumers import RecordedConsumer
+from tautolog.testing.stateful.clients.entries import without_result
+from tautolog.testing.stateful.clients.producers import RecordedProducer, RecordedTransactions
+from tautolog.testing.stateful.clients.refusals import Refusals
+from tautolog.testing.stateful.clients.topic_policy import REPLICAS, TopicPolicy
+from tautolog.testing.stateful.faults.nemesis import Nemesis
+from tautolog.testing.stateful.model import Model
+from tautolog.testing.stateful.model.faults import DOWN, KnownSettings
+from tautolog.testing.stateful.model.records import SentRecord
+from tautolog.testing.stateful.model.violations import Violation
+from tautolog.testing.stateful.results import CallResult, NumberedRecord
 
 RECOVERY_MS: Final = 90_000
 """How long each wait may last when there are no faults."""

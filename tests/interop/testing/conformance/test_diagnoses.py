@@ -17,9 +17,9 @@ from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import Cluster, ExternalKafka, Kafka
 from tautolog.testing.conformance.fixed import changing, group, probe, topic
 from tautolog.testing.conformance.report.trial import TrialCluster
-from tautolog.testing.stateful import unusable
-from tautolog.testing.stateful.entries import entries
-from tautolog.testing.stateful.real import health, pacing
+from tautolog.testing.stateful.brokers import unusable
+from tautolog.testing.stateful.brokers.real import health, pacing
+from tautolog.testing.stateful.clients.entries import entries
 
 
 @pytest.fixture(scope="module")

@@ -26,10 +26,11 @@ from tautolog.testing import ExternalKafka, Kafka
 from tautolog.testing.conformance.fixed import TESTS, probe, topic
 from tautolog.testing.conformance.report import examples
 from tautolog.testing.conformance.report.fixed_tests import run_test
-from tautolog.testing.stateful import inspection, session
-from tautolog.testing.stateful.clients import TRANSACTION_MS
-from tautolog.testing.stateful.entries import entries
-from tautolog.testing.stateful.real import health
+from tautolog.testing.stateful import session
+from tautolog.testing.stateful.brokers.real import health
+from tautolog.testing.stateful.checks import inspection
+from tautolog.testing.stateful.clients.base import TRANSACTION_MS
+from tautolog.testing.stateful.clients.entries import entries
 
 ON_ONE_BROKER = [name for name in DEFECTS if name != "move-partition"]
 IN_EACH_RUN = ["idempotent-retry", "join-group", "compaction", "serves-list-offsets"]

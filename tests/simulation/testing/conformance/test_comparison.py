@@ -31,7 +31,7 @@ from tautolog.testing.conformance.compare.shrinking import Shrinker
 from tautolog.testing.conformance.compare.sides import reference, wire
 from tautolog.testing.conformance.compare.sides.reference import Reference
 from tautolog.testing.conformance.compare.sides.wire import name_of
-from tautolog.testing.stateful.entries import entries
+from tautolog.testing.stateful.clients.entries import entries
 
 pytestmark = pytest.mark.slow
 

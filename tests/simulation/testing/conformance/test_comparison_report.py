@@ -23,7 +23,7 @@ from tautolog.testing.conformance.compare.replaying import DifferenceReplay
 from tautolog.testing.conformance.compare.search import Search
 from tautolog.testing.conformance.compare.sides import batches, wire
 from tautolog.testing.conformance.report import known
-from tautolog.testing.stateful.entries import entries
+from tautolog.testing.stateful.clients.entries import entries
 
 pytestmark = pytest.mark.slow
 WRITE_AND_READ = plain_steps("produce plain, produce plain, fetch reader")

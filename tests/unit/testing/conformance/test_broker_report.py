@@ -17,8 +17,8 @@ from tautolog.testing.conformance.report.examples import Example, Failure
 from tautolog.testing.conformance.report.expected import ExpectedVerdicts
 from tautolog.testing.conformance.report.rows import Totals
 from tautolog.testing.conformance.report.suspects import Suspects
-from tautolog.testing.stateful.real import shell
-from tautolog.testing.stateful.shrinking import remove_steps
+from tautolog.testing.stateful.brokers.real import shell
+from tautolog.testing.stateful.findings.shrinking import remove_steps
 
 FEATURES = frozenset("abcdefgh")
 

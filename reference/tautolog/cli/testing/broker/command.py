@@ -240,8 +240,8 @@ def _require_own_files(options: dict[str, Any]) -> None:
 
 def _target(address: str | None, options: dict[str, Any]) -> Target:
     from tautolog.testing.conformance.report.options import in_options
-    from tautolog.testing.stateful.real.shell import ShellLine
-    from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
+    from tautolog.testing.stateful.brokers.real.shell import ShellLine
+    from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
 
     versions = {}
     for text in options["max_versions"]:

@@ -16,7 +16,7 @@ from tautolog.testing.conformance.compare import report
 from tautolog.testing.conformance.compare.differences import Kind
 from tautolog.testing.conformance.compare.findings import RepeatedDifference, causes
 from tautolog.testing.conformance.compare.search import Search
-from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.brokers.features import api_name
 
 _SHOWN_FAILURES: Final = 5
 _SHOWN_REQUESTS: Final = 8

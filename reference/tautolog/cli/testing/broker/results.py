@@ -16,7 +16,7 @@ from tautolog.cli.testing.broker.compared import Compared
 from tautolog.protocol.messages import api_keys
 from tautolog.testing.conformance.report.options import in_options
 from tautolog.testing.conformance.report.rows import Finding, FixedResult, Totals
-from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.brokers.features import api_name
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES
 

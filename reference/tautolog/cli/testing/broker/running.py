@@ -42,12 +42,12 @@ from tautolog.testing.conformance.report.repeating import Repeating
 from tautolog.testing.conformance.report.rows import Totals
 from tautolog.testing.conformance.report.suspects import Suspects
 from tautolog.testing.conformance.report.trial import Stopped, Target, TrialCluster
-from tautolog.testing.stateful import replay
-from tautolog.testing.stateful.failures import Findings
+from tautolog.testing.stateful.brokers.real.shell import NODE_ID, ShellLine
+from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.brokers.unusable import DeadBrokerError, HandshakeError, UnusableKafkaError
+from tautolog.testing.stateful.findings import replay
+from tautolog.testing.stateful.findings.failures import Findings
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
-from tautolog.testing.stateful.real.shell import NODE_ID, ShellLine
-from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
-from tautolog.testing.stateful.unusable import DeadBrokerError, HandshakeError, UnusableKafkaError
 from tautolog_files import UnreadableError, read_text
 
 _REFRESH_SECONDS: Final = 0.5

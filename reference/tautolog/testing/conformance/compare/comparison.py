@@ -19,7 +19,7 @@ from tautolog.testing.conformance.compare.script import Script
 from tautolog.testing.conformance.compare.sides.brokers import Side
 from tautolog.testing.conformance.compare.sides.client import Client
 from tautolog.testing.conformance.compare.sides.offer import discover, require_life
-from tautolog.testing.stateful.unusable import UnusableKafkaError
+from tautolog.testing.stateful.brokers.unusable import UnusableKafkaError
 
 QUICK: Final = Pace(pause=0, retries=1.5, response=5)
 REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=15, response=10))

@@ -13,7 +13,7 @@ from tautolog.testing.conformance.compare.differences import Kind
 from tautolog.testing.conformance.compare.findings import RepeatedDifference
 from tautolog.testing.conformance.compare.requests import Request
 from tautolog.testing.conformance.compare.shrinking import Shrinker
-from tautolog.testing.stateful.unusable import MissingApiError
+from tautolog.testing.stateful.brokers.unusable import MissingApiError
 
 _TURN_SECONDS: Final = 0.1
 

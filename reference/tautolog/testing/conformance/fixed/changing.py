@@ -23,7 +23,7 @@ from tautolog.testing.conformance.fixed.probe import ANY_ERROR, BrokerProbe, Lat
 from tautolog.testing.conformance.fixed.producing import new_producer
 from tautolog.testing.conformance.fixed.rebalancing import await_rebalance, rebalance
 from tautolog.testing.conformance.fixed.topic import READ_COMMITTED, OwnTopic, ProducedBatch, describe
-from tautolog.testing.stateful.clients import SESSION_MS as SHORT_SESSION_MS
+from tautolog.testing.stateful.clients.base import SESSION_MS as SHORT_SESSION_MS
 from tautolog.testing.stateful.contents import Content
 
 COMPACTION_MS: Final = 45_000

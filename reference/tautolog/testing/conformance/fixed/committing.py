@@ -9,7 +9,7 @@ from tautolog.testing.conformance.fixed.definition import fixed_test
 from tautolog.testing.conformance.fixed.group import Group
 from tautolog.testing.conformance.fixed.probe import NAME, BrokerProbe
 from tautolog.testing.conformance.fixed.topic import OwnTopic
-from tautolog.testing.stateful.swarm.members import changed_commit
+from tautolog.testing.stateful.background.swarm.members import changed_commit
 
 
 @fixed_test(FindCoordinator=0, OffsetCommit=2, OffsetFetch=1)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from tautolog.testing.conformance.fixed.probe import BrokerProbe
-from tautolog.testing.stateful.features import API_KEYS
+from tautolog.testing.stateful.brokers.features import API_KEYS
 
 
 class FixedTest(NamedTuple):

@@ -12,9 +12,9 @@ from tautolog.sim.clients.consumer import EARLIEST, LATEST
 from tautolog.testing.conformance.fixed.definition import fixed_test
 from tautolog.testing.conformance.fixed.probe import ANY_ERROR, NAME, BrokerProbe
 from tautolog.testing.conformance.fixed.topic import READ_COMMITTED, OwnTopic, wall_ms
-from tautolog.testing.stateful.entries import entries
-from tautolog.testing.stateful.features import ESSENTIAL
-from tautolog.testing.stateful.swarm.lookups import MAX_TIMESTAMP, wrong_lookup
+from tautolog.testing.stateful.background.swarm.lookups import MAX_TIMESTAMP, wrong_lookup
+from tautolog.testing.stateful.brokers.features import ESSENTIAL
+from tautolog.testing.stateful.clients.entries import entries
 
 
 @fixed_test()

@@ -19,17 +19,17 @@ from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.sim.clients.link import ClientNode, Destination, Failure, Outcome
 from tautolog.sim.clients.scripts import key_of
+from tautolog.testing.stateful.brokers.features import API_KEYS, api_name
+from tautolog.testing.stateful.brokers.real.connection import wants_response
+from tautolog.testing.stateful.brokers.real.transport import SocketTransport
+from tautolog.testing.stateful.brokers.unusable import RefusedError, SlowBrokerError, UnusableKafkaError
+from tautolog.testing.stateful.checks.deadlines import BrokerDeadline
+from tautolog.testing.stateful.clients.entries import entries
+from tautolog.testing.stateful.clients.error_log import BrokerError, errors_in
 from tautolog.testing.stateful.cluster import Cluster
-from tautolog.testing.stateful.deadlines import BrokerDeadline
-from tautolog.testing.stateful.entries import entries
-from tautolog.testing.stateful.error_log import BrokerError, errors_in
-from tautolog.testing.stateful.features import API_KEYS, api_name
 from tautolog.testing.stateful.model.violations import Sighting, Violation
-from tautolog.testing.stateful.real.connection import wants_response
-from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult, error_name
 from tautolog.testing.stateful.session import RECOVERY_MS, Session
-from tautolog.testing.stateful.unusable import RefusedError, SlowBrokerError, UnusableKafkaError
 
 NAME: Final = "probe"
 LIMIT_MS: Final = 30_000

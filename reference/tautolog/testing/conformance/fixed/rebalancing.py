@@ -10,8 +10,8 @@ from tautolog.testing.conformance.fixed.definition import fixed_test
 from tautolog.testing.conformance.fixed.group import OF_MEMBERSHIP, Group, Member
 from tautolog.testing.conformance.fixed.probe import NAME, BrokerProbe
 from tautolog.testing.conformance.fixed.topic import OwnTopic
-from tautolog.testing.stateful.clients import SESSION_MS as SHORT_SESSION_MS
-from tautolog.testing.stateful.features import NEEDS
+from tautolog.testing.stateful.brokers.features import NEEDS
+from tautolog.testing.stateful.clients.base import SESSION_MS as SHORT_SESSION_MS
 
 
 def await_rebalance(

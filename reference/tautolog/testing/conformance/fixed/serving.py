@@ -51,10 +51,10 @@ from tautolog.testing.conformance.fixed.group import Group, Member
 from tautolog.testing.conformance.fixed.probe import LIMIT_MS, NAME, Address, BrokerProbe
 from tautolog.testing.conformance.fixed.producing import new_producer
 from tautolog.testing.conformance.fixed.topic import OwnTopic
-from tautolog.testing.stateful.entries import without_result
-from tautolog.testing.stateful.error_log import errors_in
-from tautolog.testing.stateful.features import API_KEYS, api_name
-from tautolog.testing.stateful.refusals import REFUSALS
+from tautolog.testing.stateful.brokers.features import API_KEYS, api_name
+from tautolog.testing.stateful.clients.entries import without_result
+from tautolog.testing.stateful.clients.error_log import errors_in
+from tautolog.testing.stateful.clients.refusals import REFUSALS
 from tautolog.testing.stateful.results import error_name
 
 TESTS: Final[dict[int, FixedTest]] = {}

@@ -21,11 +21,11 @@ from tautolog.sim.clients.consumer import LATEST
 from tautolog.sim.clients.fetching import unpack
 from tautolog.sim.clients.link import Destination, Outcome
 from tautolog.testing.conformance.fixed.probe import ANY_ERROR, LIMIT_MS, NAME, OF_LIMITS, BrokerProbe
-from tautolog.testing.stateful.admin import NAME as ADMIN
-from tautolog.testing.stateful.admin import NO_RESPONSE
-from tautolog.testing.stateful.consumers import content_read
+from tautolog.testing.stateful.clients.admin import NAME as ADMIN
+from tautolog.testing.stateful.clients.admin import NO_RESPONSE
+from tautolog.testing.stateful.clients.consumers import content_read
+from tautolog.testing.stateful.clients.refusals import REFUSALS
 from tautolog.testing.stateful.contents import Content, content_of
-from tautolog.testing.stateful.refusals import REFUSALS
 from tautolog.testing.stateful.results import CallResult
 
 READ_COMMITTED: Final = 1

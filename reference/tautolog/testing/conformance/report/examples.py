@@ -18,18 +18,19 @@ from tautolog.sim.plan import Plan
 from tautolog.testing.conformance.fixed.definition import FixedTest
 from tautolog.testing.conformance.fixed.probe import NAME as PROBE
 from tautolog.testing.conformance.report.trial import Target, TrialCluster
-from tautolog.testing.stateful import failures, search
+from tautolog.testing.stateful.brokers.features import with_dependents
+from tautolog.testing.stateful.brokers.real.transcript import Transcript
+from tautolog.testing.stateful.brokers.real.transport import SocketTransport
+from tautolog.testing.stateful.brokers.targets import SimulatedKafka
+from tautolog.testing.stateful.brokers.unusable import SECURITY_HINT, DeadBrokerError, UnusableKafkaError
+from tautolog.testing.stateful.clients.producers import RecordedTransactions
 from tautolog.testing.stateful.cluster import LEFT_OUT, Cluster, Replay
-from tautolog.testing.stateful.features import with_dependents
+from tautolog.testing.stateful.examples import search
+from tautolog.testing.stateful.examples.scenarios import BUSY, KINDS
+from tautolog.testing.stateful.examples.strategies import Workload
+from tautolog.testing.stateful.findings import failures
 from tautolog.testing.stateful.machine import KafkaMachine
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
-from tautolog.testing.stateful.producers import RecordedTransactions
-from tautolog.testing.stateful.real.transcript import Transcript
-from tautolog.testing.stateful.real.transport import SocketTransport
-from tautolog.testing.stateful.scenarios import BUSY, KINDS
-from tautolog.testing.stateful.strategies import Workload
-from tautolog.testing.stateful.targets import SimulatedKafka
-from tautolog.testing.stateful.unusable import SECURITY_HINT, DeadBrokerError, UnusableKafkaError
 from tautolog_checkers.guarantees import guarantee_of
 from tautolog_checkers.verdict import Anomaly
 

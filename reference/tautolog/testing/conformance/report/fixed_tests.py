@@ -27,10 +27,10 @@ from tautolog.testing.conformance.report.examples import (
 )
 from tautolog.testing.conformance.report.options import in_options
 from tautolog.testing.conformance.report.trial import Stopped, TrialCluster
-from tautolog.testing.stateful.real.transport import SocketTransport
-from tautolog.testing.stateful.targets import ExternalKafka
-from tautolog.testing.stateful.under_hypothesis import warn_without_failing
-from tautolog.testing.stateful.unusable import HandshakeError, RefusedError, UnusableKafkaError
+from tautolog.testing.stateful.brokers.real.transport import SocketTransport
+from tautolog.testing.stateful.brokers.targets import ExternalKafka
+from tautolog.testing.stateful.brokers.unusable import HandshakeError, RefusedError, UnusableKafkaError
+from tautolog.testing.stateful.examples.under_hypothesis import warn_without_failing
 
 AT_ONCE: Final = 10
 _OPTIONAL: Final = ("idempotence", "transactions", "groups")

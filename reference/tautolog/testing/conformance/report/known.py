@@ -15,8 +15,8 @@ from tautolog.testing.conformance.compare.differences import Kind
 from tautolog.testing.conformance.report.examples import wording
 from tautolog.testing.conformance.report.expected import KEYWORD, without_comment
 from tautolog.testing.conformance.report.options import in_options
-from tautolog.testing.stateful.features import API_KEYS
-from tautolog.testing.stateful.guarantee_names import OF_CHECKERS, guarantee_name
+from tautolog.testing.stateful.brokers.features import API_KEYS
+from tautolog.testing.stateful.findings.guarantee_names import OF_CHECKERS, guarantee_name
 from tautolog.testing.stateful.model.late_requests import FLAW_NAME
 from tautolog.testing.stateful.model.violations import GUARANTEES
 

@@ -18,14 +18,14 @@ import attrs
 
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.testing.conformance.report.trial import Stopped, Target, TrialCluster
-from tautolog.testing.stateful import shrinking
 from tautolog.testing.stateful.arguments import ArgumentError
-from tautolog.testing.stateful.failures import Findings
-from tautolog.testing.stateful.real.transport import OF_CONNECTIONS
-from tautolog.testing.stateful.replay import tries_of
-from tautolog.testing.stateful.shrinking import Steps
-from tautolog.testing.stateful.targets import ExternalKafka
-from tautolog.testing.stateful.unusable import UnusableKafkaError
+from tautolog.testing.stateful.brokers.real.transport import OF_CONNECTIONS
+from tautolog.testing.stateful.brokers.targets import ExternalKafka
+from tautolog.testing.stateful.brokers.unusable import UnusableKafkaError
+from tautolog.testing.stateful.findings import shrinking
+from tautolog.testing.stateful.findings.failures import Findings
+from tautolog.testing.stateful.findings.replay import tries_of
+from tautolog.testing.stateful.findings.shrinking import Steps
 
 AT_ONCE: Final = 5
 

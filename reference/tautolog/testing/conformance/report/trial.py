@@ -6,14 +6,14 @@ from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
 from tautolog.sim.plan import Plan
+from tautolog.testing.stateful.brokers.real.transcript import Transcript
+from tautolog.testing.stateful.brokers.real.transport import SocketTransport
+from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.brokers.unusable import MalformedResponseError, MissingApiError
 from tautolog.testing.stateful.cluster import Cluster
-from tautolog.testing.stateful.failures import Findings
+from tautolog.testing.stateful.findings.failures import Findings
 from tautolog.testing.stateful.model.violations import Violation
-from tautolog.testing.stateful.real.transcript import Transcript
-from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult
-from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
-from tautolog.testing.stateful.unusable import MalformedResponseError, MissingApiError
 
 Target: TypeAlias = SimulatedKafka | ExternalKafka
 

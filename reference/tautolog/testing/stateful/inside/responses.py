@@ -14,7 +14,7 @@ from tautolog.core.runtime.node import Reply
 from tautolog.invariants.observer import Asked, Due, Node, Observer, Rule
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.sim.guarantees import Guarantee
-from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.brokers.features import api_name
 
 _WRITES_OF_GROUPS: Final = frozenset(
     {

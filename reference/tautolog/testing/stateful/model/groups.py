@@ -14,7 +14,7 @@ from typing import NamedTuple
 import attrs
 
 from tautolog.protocol.topic_partition import TopicPartition
-from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.checks.history import key_of
 from tautolog.testing.stateful.model.faults import FaultsModel
 from tautolog.testing.stateful.model.generations import Generations
 from tautolog.testing.stateful.model.records import RecordsModel

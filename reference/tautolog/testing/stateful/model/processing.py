@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from tautolog.protocol.topic_partition import TopicPartition
-from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.checks.history import key_of
 from tautolog.testing.stateful.model.groups import GroupsModel
 from tautolog.testing.stateful.model.records import RecordsModel, SentRecord
 from tautolog.testing.stateful.model.transactions import Transaction

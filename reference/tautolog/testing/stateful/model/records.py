@@ -10,8 +10,8 @@ from math import inf
 import attrs
 
 from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.testing.stateful.checks.history import key_of
 from tautolog.testing.stateful.contents import Content
-from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.faults import FaultsModel
 from tautolog.testing.stateful.model.transactions import Transaction
 from tautolog.testing.stateful.model.violations import Sighting, Suspicion, Violation, Violations

@@ -13,7 +13,7 @@ from math import inf
 from typing import NamedTuple
 
 from tautolog.protocol.topic_partition import TopicPartition
-from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.checks.history import key_of
 from tautolog.testing.stateful.model import Model
 from tautolog.testing.stateful.model.faults import OF_CLIENTS
 from tautolog.testing.stateful.model.violations import Violation

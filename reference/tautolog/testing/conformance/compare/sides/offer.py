@@ -16,7 +16,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.testing.conformance.compare.requests import DETAIL, FAILURE, Request, Values, coordinator_of, find
 from tautolog.testing.conformance.compare.sides.brokers import Side
 from tautolog.testing.conformance.compare.sides.client import Client, Layout
-from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaError
+from tautolog.testing.stateful.brokers.unusable import MissingApiError, UnusableKafkaError
 
 SECONDS: Final = 20
 """How long a request may take that prepares the comparison, or cleans up after it."""

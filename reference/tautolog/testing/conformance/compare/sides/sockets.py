@@ -14,9 +14,9 @@ from tautolog.protocol.errors import ProtocolError
 from tautolog.protocol.scram import LoginError
 from tautolog.sim.clients.link import Destination
 from tautolog.testing.conformance.compare.sides.brokers import Address
-from tautolog.testing.stateful.real.connection import LARGEST_RESPONSE_BYTES, open_socket
-from tautolog.testing.stateful.targets import ExternalKafka, addresses, security_of
-from tautolog.testing.stateful.unusable import DeadBrokerError, UnusableKafkaError
+from tautolog.testing.stateful.brokers.real.connection import LARGEST_RESPONSE_BYTES, open_socket
+from tautolog.testing.stateful.brokers.targets import ExternalKafka, addresses, security_of
+from tautolog.testing.stateful.brokers.unusable import DeadBrokerError, UnusableKafkaError
 
 _SEND_SECONDS: Final = 30
 _CONNECT_PAUSES: Final = (0, 0.2, 1)

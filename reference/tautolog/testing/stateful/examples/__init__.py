@@ -1,0 +1,1 @@
+"""Where the examples of `KafkaMachine` come from: what its rules may draw, and who runs them. Begin with `rules.py`."""
