@@ -21,7 +21,7 @@ def test_each_imported_library_is_a_dependency():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     installed = {Requirement(one).name for one in project["dependencies"] + project["optional-dependencies"]["testing"]}
     imported = set()
-    for folder in ("testing", "local", "testing/simulation/runtime"):
+    for folder in ("testing", "local"):
         for path in (ROOT / "reference" / "tautolog" / folder).rglob("*.py"):
             for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
                 if isinstance(node, ast.Import):
