@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from difflib import get_close_matches
 from types import FunctionType
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 F = TypeVar("F", bound=Callable[..., Any])
+_MARKED: Final[set[object]] = set()
 
 
 def no_hook(method: F) -> F:
     """Mark a public method of a rule that other code calls, and not the observer."""
-    vars(method)["is_no_hook"] = True
+    _MARKED.add(method)
     return method
 
 
@@ -21,7 +22,7 @@ def refuse_misspelt_hooks(rule: type, hooks: Collection[str]) -> None:
     for owner in rule.__mro__:
         for name, method in vars(owner).items():
             is_public = isinstance(method, FunctionType) and not name.startswith("_")
-            if is_public and name not in hooks and "is_no_hook" not in vars(method):
+            if is_public and name not in hooks and method not in _MARKED:
                 similar = " or ".join(get_close_matches(name, hooks, n=2))
                 guess = similar and f" Did you mean {similar}?"
                 raise TypeError(
