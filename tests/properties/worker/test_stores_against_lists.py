@@ -86,7 +86,7 @@ class Stores(PartScenario):
 
     async def _call_stores(self) -> None:
         self.shorten(
-            import_module(f"tautolog.worker.store.{self.store}_outbox"),
+            import_module(f"tautolog.worker.store.{self.store}.outbox"),
             PAGE_RECORDS=3,
             PAGE_BYTES=self.draws.pick([1, 1000]),
         )
