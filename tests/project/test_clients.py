@@ -115,11 +115,12 @@ def private_names(source, members):
 @pytest.mark.slow
 def test_only_public_names_of_the_clients_are_used(members):
     packages = ("cli", "client", "console", "demo", "local", "experiments", "testing", "worker")
+    imitated = SOURCE / "testing/simulation/runtime/confluent"  # its private members are those of our own classes
     sources = {path: path.read_text(encoding="utf-8") for name in packages for path in (SOURCE / name).rglob("*.py")}
     found = {
         str(path.relative_to(SOURCE)): private_names(text, members)
         for path, text in sources.items()
-        if "kafka" in text.lower()
+        if "kafka" in text.lower() and path.parent != imitated
     }
     assert {name: names for name, names in found.items() if names} == {}
 
