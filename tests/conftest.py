@@ -20,6 +20,7 @@ from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.runtime import Runtime
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
+collect_ignore_glob += ["interop/docs/checks/*"]  # programs that the guides' tests run
 ALL_SLOW = re.compile(r"(?m)^pytestmark = .*pytest\.mark\.slow")
 OPTIONAL_PLUGINS = {"timeout": ("timeout", ("timeout", "timeout_method")), "rerunfailures": ("flaky", ())}
 """The marker and the settings of each plugin that the README's installation lacks. Tests must run there, too."""
