@@ -25,7 +25,8 @@ OTHERS = [
     "tests/interop/net/security",
     "tests/interop/worker",
     "tests/simulation/testing/simulation/test_applications.py",
-    "--deselect=tests/simulation/testing/simulation/test_applications.py::test_redis_client_runs",  # it relies on the retries of newer clients
+    # It relies on the retries of newer clients.
+    "--deselect=tests/simulation/testing/simulation/test_applications.py::test_redis_client_runs",
 ]
 
 

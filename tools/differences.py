@@ -548,8 +548,8 @@ details are under [Not built](#not-built), and missing features in [Compatibilit
 
 The page leaves out requests that no client library sends, and details of stored logs. It also leaves out that a request
 can succeed or get another retriable error where Kafka returns one. `python -m tools` generates it from
-`tools/differences.py`, `tests/conformance/differences.py` and `tautolog.testing.conformance.compare.allowed`, which have those
-cases too.
+`tools/differences.py`, `tests/conformance/differences.py` and `tautolog.testing.conformance.compare.allowed`,
+which have those cases too.
 """
 
 BUGS = """

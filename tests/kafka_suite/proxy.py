@@ -37,7 +37,7 @@ def _serve(client, target_port, token):
 
 
 def _exchange(broker, api_key, body):
-    """Send version 1 of a request without a client id, and skip its response."""
+    """Send version 1 of a request without a client id, and discard its response."""
     request = struct.pack(">hhih", api_key, 1, 0, -1) + body
     broker.sendall(struct.pack(">i", len(request)) + request)
     broker.recv(int.from_bytes(broker.recv(4, socket.MSG_WAITALL)), socket.MSG_WAITALL)

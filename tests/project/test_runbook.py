@@ -23,7 +23,7 @@ def test_table_has_each_kind_once_with_its_severity():
 
 
 def test_command_makes_no_other_kinds():
-    """A kind follows a severity or has a hyphen. The kinds that brokers report about themselves come from `SEVERITIES`."""
+    """A kind follows a severity or has a hyphen. `SEVERITIES` has those that brokers report about themselves."""
     source = inspect.getsource(health)
     made = {*re.findall(r'Severity\.\w+,\s+"([a-z-]+)"', source), *re.findall(r'"([a-z]+(?:-[a-z]+)+)"', source)}
     assert {"moving", "voter-silent"} <= made <= KINDS.keys()

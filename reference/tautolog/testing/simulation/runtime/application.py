@@ -190,7 +190,7 @@ class _Globals:
 
 
 class Application(ProgramProcess):
-    """A user's program in a simulated test. It needs the replacements of `tautolog.testing.simulation.runtime.stdlib` to block."""
+    """A user's program in a simulated test. It needs the replacements in `stdlib/` to block."""
 
     loop: ThreadedLoop
 

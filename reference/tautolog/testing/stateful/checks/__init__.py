@@ -1,1 +1,1 @@
-"""The checks beside the `model`: of what the brokers have stored, of their progress, and the history for the checkers."""
+"""The checks beside the `model`: of stored records and of progress. `history.py` serves the checkers."""
