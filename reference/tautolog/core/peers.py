@@ -19,7 +19,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.identity import NodeIdentity
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.quorum import splits
+from tautolog.core.quorum import given_up, splits
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import clock
 from tautolog.core.runtime.control import COMPARISONS
@@ -190,6 +190,8 @@ class Peers:
             runtime.clock.steady,
             *quorum.committed.position,
             [NodeProblem(one.kind, one.text, one.advice) for one in own if one.kind in _LOGGED],
+            quorum.directory_id,
+            list(quorum.voters.lost),
         )
 
     def _where(self, address: Address, source_host: str) -> str:
@@ -217,6 +219,9 @@ class Peers:
         elif other.node_id == quorum.node_id:
             self._met_namesake(address, other)
         else:
+            is_rejected = self._identity.first is not None
+            if is_rejected and other.node_id in quorum.voters.ids and quorum.directory_id in other.lost_directories:
+                given_up.stop(runtime)
             quorum.committed.elsewhere[address] = other.committed_epoch, other.committed_offset
             if splits.has_other_leader(quorum, other.node_id, other.committed_epoch):
                 self._note(address, splits.problem(other.node_id, address))
@@ -236,6 +241,8 @@ class Peers:
         if other.process_id == self._lifecycle.incarnation_id:
             self._own_addresses.add(address)
             return
+        if self._quorum.directory_id in other.lost_directories or other.directory_id in self._quorum.voters.lost:
+            return  # one has replaced the other, and the voters refuse the lost disk (`given_up`)
         own = self._lifecycle.epoch >= 0, self._runtime.clock.running_ms
         is_second = not other.is_second and (other.is_registered, other.running_ms) > own
         if Protection.ONE_NODE_FOR_EACH_ID in self._runtime.without:

@@ -3,6 +3,10 @@
 Two such disks are still a majority of the old voters, and would continue the old history as a second cluster. So each member of the recovered
 cluster refuses their votes and fetches with `ERROR`. A node that gets this answer once writes a file, and never starts again.
 
+The replacement of such a disk has the same node id. If either knows the recovery, neither is rejected as a second
+process (`core/peers.py`). A disk that was rejected earlier sends no votes or fetches, so it takes a voter's word from
+CompareNodes.
+
 A voter does not take this from a node whose place is vacant in its own log. That is a split (`splits.py`), and this
 disk may have the only copy of the records that its part has acknowledged.
 """
@@ -28,7 +32,7 @@ _TEXT: Final = "the cluster was recovered without this disk: start the node with
 def check_start(storage: Storage) -> None:
     """Raises `DiskGivenUpError` if the cluster has refused this disk before."""
     if storage.size(PATH):
-        _stop()
+        _refuse()
 
 
 def is_refusal(outcome: Outcome) -> bool:
@@ -39,10 +43,15 @@ def is_refusal(outcome: Outcome) -> bool:
 def check_answer(runtime: Runtime, outcome: Outcome) -> None:
     """Stop the node if this answer refuses its disk. Call it also for late answers: an election can be won before they arrive."""
     if is_refusal(outcome):
-        with suppress(StorageError):  # then the next start is refused in the same way
-            runtime.storage.replace(PATH, f"{_TEXT}\n".encode())
-        runtime.when_durable(_stop)
+        stop(runtime)
 
 
-def _stop() -> NoReturn:
+def stop(runtime: Runtime) -> None:
+    """Mark this disk as given up, and stop the node when the mark is durable."""
+    with suppress(StorageError):  # then the next start is refused in the same way
+        runtime.storage.replace(PATH, f"{_TEXT}\n".encode())
+    runtime.when_durable(_refuse)
+
+
+def _refuse() -> NoReturn:
     raise DiskGivenUpError(_TEXT)

@@ -40,3 +40,5 @@ class CompareNodesResponse(Message):
     committed_epoch: int = 0
     committed_offset: int = 0
     problems: list[NodeProblem] = NEW
+    directory_id: bytes = ZERO_UUID
+    lost_directories: list[bytes] = NEW
