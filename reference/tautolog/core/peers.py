@@ -190,7 +190,6 @@ class Peers:
             runtime.clock.steady,
             *quorum.committed.position,
             [NodeProblem(one.kind, one.text, one.advice) for one in own if one.kind in _LOGGED],
-            quorum.directory_id,
             list(quorum.voters.lost),
         )
 
@@ -241,8 +240,6 @@ class Peers:
         if other.process_id == self._lifecycle.incarnation_id:
             self._own_addresses.add(address)
             return
-        if self._quorum.directory_id in other.lost_directories or other.directory_id in self._quorum.voters.lost:
-            return  # one has replaced the other, and the voters refuse the lost disk (`given_up`)
         own = self._lifecycle.epoch >= 0, self._runtime.clock.running_ms
         is_second = not other.is_second and (other.is_registered, other.running_ms) > own
         if Protection.ONE_NODE_FOR_EACH_ID in self._runtime.without:

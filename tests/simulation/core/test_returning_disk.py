@@ -50,26 +50,20 @@ def assert_stops_alone(lab, old):
     assert len(lab.read_all()) == 5
 
 
-@pytest.mark.parametrize("replacement_restarts", [False, True])
-def test_lost_disk_and_its_replacement_do_not_reject_each_other(replacement_restarts):
+def test_lost_disk_that_meets_its_replacement_first_is_silent_until_a_voter_stops_it():
+    """It must stay rejected, because two lost disks that reach no other voter would form a second cluster."""
     with Lab(3) as lab:
         old = lose_majority(lab)
-        replacement, *voters = lab.brokers
+        _, *voters = lab.brokers
         start(lab, *lab.brokers)
         assert lab.until(lambda: is_recovered(lab))
         for voter in voters:
             lab.world.network.cut(old.host, voter.host)
-        if replacement_restarts:  # it has then run for a shorter time, and cannot register
-            replacement.kill()
-            start(lab, old)
-            for voter in voters:
-                lab.world.network.cut(replacement.host, voter.host)
-        start(lab, replacement if replacement_restarts else old)
+        old.start()
         lab.run(5000)
-        assert not any(lab.said(one, "node.id") for one in (old, replacement))
+        assert lab.said(old, "this node is rejected")
         for voter in voters:
-            for one in old, replacement:
-                lab.world.network.heal(one.host, voter.host)
+            lab.world.network.heal(old.host, voter.host)
         assert_stops_alone(lab, old)
 
 

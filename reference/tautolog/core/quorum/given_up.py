@@ -3,9 +3,8 @@
 Two such disks are still a majority of the old voters, and would continue the old history as a second cluster. So each member of the recovered
 cluster refuses their votes and fetches with `ERROR`. A node that gets this answer once writes a file, and never starts again.
 
-The replacement of such a disk has the same node id. If either knows the recovery, neither is rejected as a second
-process (`core/peers.py`). A disk that was rejected earlier sends no votes or fetches, so it takes a voter's word from
-CompareNodes.
+A disk that meets its replacement first is rejected as a second process, and sends no more votes or fetches. So it takes
+a voter's word from CompareNodes (`core/peers.py`).
 
 A voter does not take this from a node whose place is vacant in its own log. That is a split (`splits.py`), and this
 disk may have the only copy of the records that its part has acknowledged.

@@ -40,5 +40,4 @@ class CompareNodesResponse(Message):
     committed_epoch: int = 0
     committed_offset: int = 0
     problems: list[NodeProblem] = NEW
-    directory_id: bytes = ZERO_UUID
     lost_directories: list[bytes] = NEW
