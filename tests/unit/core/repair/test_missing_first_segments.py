@@ -3,6 +3,7 @@
 import pytest
 
 from support.clusters.damaged_cluster import DamagedCluster
+from support.clusters.modelled_cluster import ModelledCluster
 
 pytestmark = pytest.mark.slow
 
@@ -106,3 +107,35 @@ def test_no_discard_is_advised_before_the_other_replicas_have_responded():
     assert world.run(100, lambda: world.problems(victim))
     assert "its repair has begun" in world.problems(victim)[0]
     assert "log.damage.discard" not in advice_of(world, victim)
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+@pytest.mark.parametrize("cleanly", [False, True])
+@pytest.mark.parametrize("returned", [[0], [0, 8], [0, 8, 16]], ids=str)
+def test_segment_that_has_not_returned_does_not_pass_for_compacted(returned, cleanly, brokers):
+    """Without the checkpoint and the indexes, one empty file stands for all missing first segments."""
+    world = ModelledCluster(brokers=brokers, log_cleanup_policy="compact", log_cleaner_enable="false")
+    for offset in range(25):
+        if offset in {8, 16, 24}:
+            world.roll(*world.processes)
+        world.append(b"%d" % offset)
+    world.run(1000)
+    victim, disk, folder = world.first, world.processes[world.first].disk, world.log(world.first).folder
+    paths = {base: f"{folder}/{base:020}.log" for base in returned}
+    moved = {path: bytes(disk.read(path, 0, disk.size(path))) for path in paths.values()}
+    world.holds_repairs = True
+    last = f"{24:020}.log"
+    world.restart(victim, meanwhile=lambda: [disk.remove(f"{folder}/{n}") for n in disk.list(folder) if n != last])
+    world.run(1000)
+    world.restart(victim, cleanly=cleanly, meanwhile=lambda: [disk.append(*file) for file in moved.items()])
+    for _ in range(2):  # the second start has a checkpoint with the sizes of the returned files
+        world.run(1000)
+        world.elect(victim)
+        world.check_what_is_served()
+        assert "damaged-segment" in world.kinds(victim) or len(world.consume(0, committed=False)[0]) == 25
+        world.restart(victim)
+    world.holds_repairs = False
+    if brokers > 1 or (len(returned) == 3 and not cleanly):
+        assert world.run(30_000, lambda: world.is_healthy), world.problems(victim)
+        world.elect(victim)
+        world.check_leader()

@@ -73,7 +73,8 @@ class Checkpoint(NamedTuple):
     while a swap is announced."""
     rewritten: tuple[int, ...] = ()
     """The base offsets of the segments with `Segment.rewritten`. The size does not tell them apart: the file from
-    before a merge can have the same size, but it ends too early."""
+    before a merge can have the same size, but it ends too early. Without `segments`, an entry says that the list was
+    lost, and stands for each segment before `segment`."""
     swapping: tuple[int, ...] = ()
     """The segments that a rewritten file is about to replace, or has just replaced."""
     copying: int = 0

@@ -29,7 +29,8 @@ def infer_facts(folder: LogFolder, facts: LogFacts) -> LogFacts:
         may_be_unsynced = _start_offset(folder, first) < first and not facts.no_power_cut
         if not may_be_unsynced and (start := _start_of_epochs(folder, default=0)) < first:
             # The missing records may have had producers. A snapshot that does not exist makes each start replay them.
-            folder.write_checkpoint(Checkpoint(start).scanning_from(first, snapshot=first), needs_sync=False)
+            checkpoint = Checkpoint(start, rewritten=(start,)).scanning_from(first, snapshot=first)
+            folder.write_checkpoint(checkpoint, needs_sync=False)
             folder.storage.sync_all()
             return facts._replace(start_offset=start, recovery_point=first, producers_end=first, lost_checkpoint=True)
     elif facts.restorable and is_corrupt:
