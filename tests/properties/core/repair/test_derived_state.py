@@ -1,11 +1,14 @@
 """An operator removes any files of one replica. They return or are repaired, and a client cannot tell afterwards."""
 
+from itertools import takewhile
+
 import pytest
 
 from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
 from support.draws import drawn
 from support.sizes import size
 from support.storage.logs import compact_some
+from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT
 from tautolog.core.log.segments.segment import LOG, SNAPSHOT, offsets_of
 from tautolog.protocol.records.control import ControlType
 
@@ -163,6 +166,15 @@ class Operator:
             # A log that has lost its end cannot use its last snapshot to bridge a gap, or for its deleted records.
             if not any(map(size_of, segments[-1:])):
                 self.world.has_lost_snapshots |= not all(map(size_of, segments[:-1])) or max(starts) not in snapshots
+            # Without its checkpoint, a log ends at the first gap between two files, and loses the later snapshots.
+            if CHECKPOINT not in disk.list(self.folder):
+                head = [*takewhile(lambda name: not size_of(name), segments)]
+                left = offsets_of(segments[len(head) :], LOG)
+                gaps = offsets_of([name for name in segments[len(head) :] if not size_of(name)], LOG)
+                if gaps:
+                    self.world.has_lost_snapshots |= not any(
+                        max(*starts, left[0]) <= one <= gaps[0] for one in snapshots
+                    )
 
         self.world.holds_repairs = draws.choose("repairs wait", [False, True])
         self.restart(remove)
