@@ -348,3 +348,12 @@ def test_commit_without_a_marker_does_not_decide_for_the_next_transaction(monkey
     discard(world, "3-3")
     remove(world, 1, ".snapshot", bases=())
     assert 2 not in world.consume(0, committed=True)[0]
+
+
+def test_rebuilt_producers_outlast_a_deletion_and_a_crash_before_the_next_checkpoint():
+    world = with_three_segments(brokers=1)
+    remove(world, 1, ".snapshot", bases=())
+    world.delete_before(AFTER_GAP)
+    world.run(1000)
+    world.restart(1, cleanly=False)
+    assert_healed(world)
