@@ -1,7 +1,5 @@
 """An operator removes any files of one replica. They return or are repaired, and a client cannot tell afterwards."""
 
-from itertools import takewhile
-
 import pytest
 
 from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
@@ -9,6 +7,7 @@ from support.draws import drawn
 from support.sizes import size
 from support.storage.logs import compact_some
 from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT
+from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.segments.segment import LOG, SNAPSHOT, offsets_of
 from tautolog.protocol.records.control import ControlType
 
@@ -166,15 +165,17 @@ class Operator:
             # A log that has lost its end cannot use its last snapshot to bridge a gap, or for its deleted records.
             if not any(map(size_of, segments[-1:])):
                 self.world.has_lost_snapshots |= not all(map(size_of, segments[:-1])) or max(starts) not in snapshots
-            # Without its checkpoint, a log ends at the first gap between two files, and loses the later snapshots.
-            if CHECKPOINT not in disk.list(self.folder):
-                head = [*takewhile(lambda name: not size_of(name), segments)]
-                left = offsets_of(segments[len(head) :], LOG)
-                gaps = offsets_of([name for name in segments[len(head) :] if not size_of(name)], LOG)
-                if gaps:
-                    self.world.has_lost_snapshots |= not any(
-                        max(*starts, left[0]) <= one <= gaps[0] for one in snapshots
-                    )
+            # A log ends at the first gap in its tail, and loses the later snapshots.
+            kept = offsets_of([name for name in segments if size_of(name)], LOG)
+            gone = offsets_of([name for name in segments if not size_of(name)], LOG)
+            tail_from = min(kept, default=0)
+            if size_of(CHECKPOINT):
+                tail_from = Checkpoint.decode(disk.read(f"{self.folder}/{CHECKPOINT}", 0, size_of(CHECKPOINT))).segment
+            for end in [base for base in gone if base >= tail_from][:1]:
+                needed = max(
+                    [*starts, *(min(base for base in [*kept, end] if base > one) for one in gone if one < end)]
+                )
+                self.world.has_lost_snapshots |= not any(needed <= offset <= end for offset in snapshots)
 
         self.world.holds_repairs = draws.choose("repairs wait", [False, True])
         self.restart(remove)
