@@ -18,7 +18,7 @@ from tautolog.core.log.recovery.corrupt import lost_checkpoint, lost_segments
 from tautolog.core.log.recovery.epochs import restore_start
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder, advice, containing
-from tautolog.core.log.recovery.producers import producers_at_end, read_producers, store_replayed
+from tautolog.core.log.recovery.producers import producers_at_end, read_producers
 from tautolog.core.log.recovery.restored import foreign
 from tautolog.core.log.recovery.scanner import TailScanner
 from tautolog.core.log.recovery.tail import discard_segments, remove_all, truncate_tail
@@ -44,6 +44,8 @@ class LoadedLog(NamedTuple):
     producers: ProducerStates
     snapshots: tuple[int, ...]
     """The offsets of the producer snapshots in the folder."""
+    lost_snapshot: int | None
+    """The offset of the snapshot that the checkpoint names, if that file is missing or corrupt."""
     start_offset: int
     end_offset: int
     high_watermark: int
@@ -90,7 +92,7 @@ def load_log(
 
     # 3. Take the state at the recovery point from its files, and scan the tail.
     producers = yield from read_producers(folder, facts)
-    has_lost_snapshot = producers is None
+    lost_snapshot = folder.checkpoint.snapshot if producers is None else None
     scanner = TailScanner(folder, facts, segments, producers)
     invalid_tail = yield from scanner.run()
     start_offset, end_offset, epochs = facts.start_offset, scanner.end_offset, scanner.epochs
@@ -110,8 +112,6 @@ def load_log(
         producers = yield from lost_segments.move_recovery_point_back(folder, facts, segments, end_offset)
     else:
         producers = yield from producers_at_end(folder, facts, segments, producers, end_offset)
-    if has_lost_snapshot:
-        store_replayed(folder, producers, end_offset)
     epochs.truncate_from_start(start_offset)
     epochs.truncate_from_end(end_offset)
     restore_start(folder, epochs, start_offset)
@@ -130,6 +130,7 @@ def load_log(
         epochs=epochs,
         producers=producers,
         snapshots=tuple(folder.offsets(SNAPSHOT)),
+        lost_snapshot=lost_snapshot,
         start_offset=start_offset,
         end_offset=end_offset,
         high_watermark=min(max(folder.checkpoint.high_watermark, facts.committed_end, start_offset), end_offset),

@@ -6,8 +6,6 @@ the states again. So if the log ends before that snapshot, or is truncated later
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from tautolog.common.steps import RECORD, Steps, bytes_cost
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.corruption.surviving import surviving
@@ -22,7 +20,7 @@ from tautolog.core.log.segments.segment import (
     file_name,
     offsets_of,
 )
-from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.core.runtime.ports import Storage
 from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 
@@ -78,13 +76,6 @@ def producers_at_end(
         folder.remove(offset, SNAPSHOT)
         folder.needs_sync = True
     return states
-
-
-def store_replayed(folder: LogFolder, states: ProducerStates, end_offset: int) -> None:
-    """Write a snapshot in place of a lost one, because a deletion counts on it to keep the producers of its batches."""
-    if states.producers:
-        with suppress(StorageError):  # the log must open on a full disk, too, and the next checkpoint writes a snapshot
-            folder.write_snapshot(end_offset, states.encode())
 
 
 def replay_producers(
