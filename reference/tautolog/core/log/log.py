@@ -132,10 +132,11 @@ class Log:
         local.cleaned_to = min(loaded.checkpoint.cleaned_to, loaded.end_offset)
         local.epochs, local.producers = loaded.epochs, loaded.producers
         local.snapshots = Snapshots(local.storage, local.folder, loaded.snapshots, loaded.checkpoint.snapshot)
-        local.snapshots.lost = loaded.lost_snapshot
         checkpoints.written, checkpoints.unscanned = loaded.checkpoint, loaded.scan_cost
         self.manifest_entry.noted_end = self.manifest_entry.note.synced_end
-        if loaded.scan_cost > _LONG_SCAN:
+        # A deletion counts on a snapshot to keep the producers of its batches. Provisional states wait for their repair.
+        needs_snapshot = loaded.has_lost_snapshot and not loaded.producers.uncertain
+        if loaded.scan_cost > _LONG_SCAN or needs_snapshot:
             yield from checkpoints.preparing()
             checkpoints.begin()
         if loaded.was_damaged:

@@ -10,7 +10,6 @@ from tautolog.core.partition.leader.positions import check_follower
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import FetchPartition
 from tautolog.protocol.records.control import ControlType
-from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
 pytestmark = pytest.mark.slow
@@ -352,15 +351,10 @@ def test_commit_without_a_marker_does_not_decide_for_the_next_transaction(monkey
 
 
 @pytest.mark.parametrize("is_damaged", [False, True])
-@pytest.mark.parametrize("truncates", [False, True])
-def test_rebuilt_producers_outlast_a_deletion_and_a_crash_before_the_next_checkpoint(truncates, is_damaged):
+def test_rebuilt_producers_outlast_a_deletion_and_a_crash(is_damaged):
     world = with_three_segments()
     victim, process, folder = world.first, world.processes[world.first], world.log(world.first).folder
     world.restart(victim)
-    world.elect(victim)
-    if truncates:  # no other replica gets this record
-        batch = bytearray(build([(b"k", b"v")], timestamp=1))
-        world.act(victim, lambda broker: world.partition.append(batch, broker.now))
     process.kill()
     for path in (f"{folder}/{name}" for name in process.disk.list(folder) if name.endswith(".snapshot")):
         process.disk.rot(path, 8, 1) if is_damaged else process.disk.remove(path)

@@ -247,17 +247,7 @@ class Checkpoints:
         return states
 
     def rebased(self, base_offset: int, producers: Callable[[], ProducerStates]) -> Checkpoint:
-        """Return a checkpoint that needs no segment below `base_offset`, and write a snapshot of the `producers` there (KIP-360)."""
-        return self.written.scanning_from(base_offset, snapshot=self._keep_producers(base_offset, producers))
-
-    def make_up_for_lost_snapshot(self, base_offset: int) -> None:
-        """Prepare the deletion of the segments below `base_offset`, if the snapshot that the checkpoint names is lost."""
-        local, lost = self._local, self._local.snapshots.lost
-        if self.written.snapshot == lost and (base_offset == lost or base_offset not in local.snapshots.offsets):
-            self._keep_producers(base_offset, lambda: steps.finish(local.producers.copying_below(base_offset)))
-
-    def _keep_producers(self, base_offset: int, producers: Callable[[], ProducerStates]) -> int:
-        """Write a snapshot of the `producers` at the new start of the log. Return its offset, or -1 if there is none.
+        """Return a checkpoint that needs no segment below `base_offset`, and write a snapshot of the `producers` there (KIP-360).
 
         Without the snapshot, a recovery would forget these producers, and the log would append their retries a second time. But a full
         disk or a corrupt segment must not prevent a deletion, so an error is only reported.
@@ -271,7 +261,7 @@ class Checkpoints:
                 text = f"{local.folder}: cannot write a producer snapshot, so a crash would lose the producer state below offset {base_offset}: {error}; check the disk"
                 local.report("warning", text)
         local.producers.changed |= bool(local.snapshots.offsets)  # the newest snapshot is no longer that of the end
-        return snapshot
+        return self.written.scanning_from(base_offset, snapshot=snapshot)
 
     def check_invariants(self) -> None:
         """No checkpoint promises records that the log does not have."""

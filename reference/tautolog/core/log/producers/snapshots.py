@@ -20,8 +20,6 @@ class Snapshots:
     def __init__(self, storage: Storage, folder: str, offsets: Iterable[int] = (), newest: int = -1) -> None:
         self.offsets = list(offsets)
         self.newest = newest
-        self.lost: int | None = None
-        """The offset of a snapshot that recovery has found missing or corrupt. The checkpoint may still name it."""
         self._storage = storage
         self._folder = folder
 
@@ -30,8 +28,6 @@ class Snapshots:
         self._storage.replace(self._path(offset), producers.encode())
         producers.changed = False
         self.newest = offset
-        if offset == self.lost:
-            self.lost = None
         if offset not in self.offsets:
             insort(self.offsets, offset)
 

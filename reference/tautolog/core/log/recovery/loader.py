@@ -44,8 +44,8 @@ class LoadedLog(NamedTuple):
     producers: ProducerStates
     snapshots: tuple[int, ...]
     """The offsets of the producer snapshots in the folder."""
-    lost_snapshot: int | None
-    """The offset of the snapshot that the checkpoint names, if that file is missing or corrupt."""
+    has_lost_snapshot: bool
+    """Whether the snapshot that the checkpoint names was missing or corrupt."""
     start_offset: int
     end_offset: int
     high_watermark: int
@@ -92,7 +92,7 @@ def load_log(
 
     # 3. Take the state at the recovery point from its files, and scan the tail.
     producers = yield from read_producers(folder, facts)
-    lost_snapshot = folder.checkpoint.snapshot if producers is None else None
+    has_lost_snapshot = producers is None
     scanner = TailScanner(folder, facts, segments, producers)
     invalid_tail = yield from scanner.run()
     start_offset, end_offset, epochs = facts.start_offset, scanner.end_offset, scanner.epochs
@@ -130,7 +130,7 @@ def load_log(
         epochs=epochs,
         producers=producers,
         snapshots=tuple(folder.offsets(SNAPSHOT)),
-        lost_snapshot=lost_snapshot,
+        has_lost_snapshot=has_lost_snapshot,
         start_offset=start_offset,
         end_offset=end_offset,
         high_watermark=min(max(folder.checkpoint.high_watermark, facts.committed_end, start_offset), end_offset),

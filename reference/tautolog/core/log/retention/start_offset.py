@@ -62,8 +62,6 @@ class Retention:
                 checkpoints.cancel()
                 checkpoint = checkpoints.rebased(base, partial(checkpoints.producers_at, base))
                 remove_snapshots = partial(local.snapshots.remove_below, base)
-            else:
-                checkpoints.make_up_for_lost_snapshot(base)
         start_epoch = local.epochs.known_epoch_at(offset - 1)
         leader_start = offset if by_leader else checkpoints.written.leader_start
         checkpoints.write(checkpoint, start_offset=offset, start_epoch=start_epoch, leader_start=leader_start)
