@@ -14,9 +14,9 @@ def lose_majority(lab, *, also_recovered=False):
     """Recover node 3, and give the others new disks. Return another machine with the old disk of node 1."""
     lab.write(5)
     first, second, third = lab.brokers
-    disks = {one: one.node.quorum.directory_id for one in lab.brokers}
-    for one in lab.brokers:
-        one.kill()
+    disks = {broker: broker.node.quorum.directory_id for broker in lab.brokers}
+    for broker in lab.brokers:
+        broker.kill()
 
     def recover(process, node_id, lost):
         runtime = Runtime(process.disk, lab.world.choices.stream("recovery"))
@@ -34,13 +34,13 @@ def lose_majority(lab, *, also_recovered=False):
 
 
 def start(lab, *processes):
-    for one in processes:
-        one.start()
+    for process in processes:
+        process.start()
         lab.run(1500)
 
 
 def is_recovered(lab):
-    return lab.cluster.is_ready() and all(kinds(one) <= {"removals-paused"} for one in lab.brokers)
+    return lab.cluster.is_ready() and all(kinds(broker) <= {"removals-paused"} for broker in lab.brokers)
 
 
 def assert_stops_alone(lab, old):

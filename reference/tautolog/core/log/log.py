@@ -134,7 +134,7 @@ class Log:
         local.snapshots = Snapshots(local.storage, local.folder, loaded.snapshots, loaded.checkpoint.snapshot)
         checkpoints.written, checkpoints.unscanned = loaded.checkpoint, loaded.scan_cost
         self.manifest_entry.noted_end = self.manifest_entry.note.synced_end
-        # A deletion counts on a snapshot to keep the producers of its batches. Provisional states wait for their repair.
+        # Only a snapshot keeps the producers of deleted batches. Provisional states wait for their repair.
         needs_snapshot = loaded.has_lost_snapshot and not loaded.producers.uncertain
         if loaded.scan_cost > _LONG_SCAN or needs_snapshot:
             yield from checkpoints.preparing()

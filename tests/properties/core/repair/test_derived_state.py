@@ -165,17 +165,20 @@ class Operator:
             # A log that has lost its end cannot use its last snapshot to bridge a gap, or for its deleted records.
             if not any(map(size_of, segments[-1:])):
                 self.world.has_lost_snapshots |= not all(map(size_of, segments[:-1])) or max(starts) not in snapshots
-            # A log ends at the first gap in its tail, and loses the later snapshots.
+            self.world.has_lost_snapshots |= truncation_takes_needed_snapshot(segments, max(starts), snapshots)
+
+        def truncation_takes_needed_snapshot(segments, start, snapshots):
+            """A log ends at the first gap in its tail, and loses the later snapshots."""
             kept = offsets_of([name for name in segments if size_of(name)], LOG)
             gone = offsets_of([name for name in segments if not size_of(name)], LOG)
             tail_from = min(kept, default=0)
             if size_of(CHECKPOINT):
                 tail_from = Checkpoint.decode(disk.read(f"{self.folder}/{CHECKPOINT}", 0, size_of(CHECKPOINT))).segment
-            for end in [base for base in gone if base >= tail_from][:1]:
-                needed = max(
-                    [*starts, *(min(base for base in [*kept, end] if base > one) for one in gone if one < end)]
-                )
-                self.world.has_lost_snapshots |= not any(needed <= offset <= end for offset in snapshots)
+            end = min((base for base in gone if base >= tail_from), default=None)
+            if end is None:
+                return False
+            gap_ends = [min(base for base in [*kept, end] if base > gap) for gap in gone if gap < end]
+            return not any(max([start, *gap_ends]) <= offset <= end for offset in snapshots)
 
         self.world.holds_repairs = draws.choose("repairs wait", [False, True])
         self.restart(remove)

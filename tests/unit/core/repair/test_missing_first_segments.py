@@ -121,11 +121,16 @@ def test_segment_that_has_not_returned_does_not_pass_for_compacted(returned, cle
         world.append(b"%d" % offset)
     world.run(1000)
     victim, disk, folder = world.first, world.processes[world.first].disk, world.log(world.first).folder
-    paths = {base: f"{folder}/{base:020}.log" for base in returned}
-    moved = {path: bytes(disk.read(path, 0, disk.size(path))) for path in paths.values()}
+    paths = [f"{folder}/{base:020}.log" for base in returned]
+    moved = {path: bytes(disk.read(path, 0, disk.size(path))) for path in paths}
     world.holds_repairs = True
-    last = f"{24:020}.log"
-    world.restart(victim, meanwhile=lambda: [disk.remove(f"{folder}/{n}") for n in disk.list(folder) if n != last])
+
+    def keep_only_the_last_segment():
+        for name in disk.list(folder):
+            if name != f"{24:020}.log":
+                disk.remove(f"{folder}/{name}")
+
+    world.restart(victim, meanwhile=keep_only_the_last_segment)
     world.run(1000)
     world.restart(victim, cleanly=cleanly, meanwhile=lambda: [disk.append(*file) for file in moved.items()])
     for _ in range(2):  # the second start has a checkpoint with the sizes of the returned files

@@ -83,8 +83,8 @@ class Segment:
     listed_size: int = 0
     """The size that the checkpoint had for this file when its log was opened."""
     rewritten: bool = False
-    """Whether the cleaner or a repair has written this file, up to the offset before the next segment. A file whose size
-    the checkpoint has lost counts as such, so that it must end there, too."""
+    """Whether the cleaner or a repair has written this file, up to the offset before the next segment. A file whose
+    size the checkpoint has lost counts as such, so that it must end there, too."""
 
     # what `note` derives from the batches
     index: OffsetIndex = attrs.field(factory=OffsetIndex)

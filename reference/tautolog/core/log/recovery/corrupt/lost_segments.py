@@ -78,16 +78,17 @@ def compare_sizes(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -
 
     A longer file may be from before its compaction. It must be cleaned again, or its values would outlive their tombstones.
 
-    A size is unknown if the segment went missing together with the checkpoint (`lost_checkpoint.py`). One empty file may
-    then stand for several segments. So a returned file must reach the next one, or the others would pass for compacted.
+    A size is unknown if the segment went missing together with the checkpoint (`lost_checkpoint.py`). One empty file
+    may then stand for several segments. So a returned file must reach the next one, or the others would pass for
+    compacted.
     """
     checkpoint = folder.checkpoint
     sizes, rewritten = dict(zip(checkpoint.segments, checkpoint.sizes, strict=False)), set(checkpoint.rewritten)
     for segment, following in pairwise(segments):
         base = segment.base_offset
         if base < checkpoint.segment and base not in checkpoint.swapping:
-            is_unknown = sizes.get(base) == 0 if checkpoint.segments else bool(checkpoint.rewritten)
-            segment.listed_size, segment.rewritten = sizes.get(base, 0), base in rewritten or is_unknown
+            has_unknown_size = sizes.get(base) == 0 if checkpoint.segments else bool(checkpoint.rewritten)
+            segment.listed_size, segment.rewritten = sizes.get(base, 0), base in rewritten or has_unknown_size
             if 0 < segment.listed_size < segment.size and folder.config.compacts:
                 folder.checkpoint = checkpoint._replace(cleaned_to=min(folder.checkpoint.cleaned_to, base))
             is_reported = max(base, facts.start_offset) in folder.suspicions
