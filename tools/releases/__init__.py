@@ -27,6 +27,7 @@ COMMITS = (
     "7b44fdc4",
     "c78e5711",
     "48a32a90",
+    "d8785276",
 )
 """The releases, from the first to the last."""
 FOLDERS = ("reference", "spec", "checkers", "files")
