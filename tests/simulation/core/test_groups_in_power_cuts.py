@@ -171,8 +171,8 @@ def test_consumer_waits_for_any_absent_leader_if_configured():
 # share groups
 
 
-def heartbeat(world, epoch=0):
-    body = ShareGroupHeartbeatRequest(GROUP, "member", epoch, subscribed_topic_names=["orders"])
+def heartbeat(world, epoch=0, member_id="member"):
+    body = ShareGroupHeartbeatRequest(GROUP, member_id, epoch, subscribed_topic_names=["orders"])
     assert world.ask(1, body, 1).error_code == 0
     world.run(500)
 
@@ -200,6 +200,17 @@ def test_share_group_gets_each_later_record(losing, accepts):
         assert (len(member.fetch()), member.accept(15, 19)) == (5, 0)
     world.lose(losing)
     assert new_records(join(world)) == 20
+
+
+def test_share_group_keeps_its_progress_if_a_power_cut_takes_its_last_records():
+    """The second member raises the group epoch, so a second initialization would replace the state."""
+    world = Orders()
+    member = join(world)
+    world.append("orders", 5)
+    assert (len(member.fetch()), member.accept(15, 19)) == (5, 0)
+    world.lose(OFFSETS_TOPIC)
+    heartbeat(world, member_id="second")
+    assert [value for _, value, _ in join(world).fetch()] == [b"new"] * 20
 
 
 def test_share_group_does_not_outlive_its_deleted_state():

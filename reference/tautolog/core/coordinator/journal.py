@@ -466,7 +466,7 @@ class Journal:
         if batch:
             yield batch
 
-    def write_split(self, name: str, records: Sequence[Pair]) -> ErrorCode:
+    def write_split(self, name: str, records: Sequence[Pair], *, hold: bool = False) -> ErrorCode:
         """Like `write`, with as many batches as necessary. A crash can keep only the first of them, so `load` must accept that.
 
         If only some can be written, the partition is loaded again, because the caller takes back the whole change.
@@ -477,7 +477,7 @@ class Journal:
         if max(map(_size, records), default=0) > _room(partition):
             return self._too_large(partition, name)
         for number, batch in enumerate(self.split(name, records)):
-            if error := self.write(name, batch):
+            if error := self.write(name, batch, hold=hold):
                 if number:
                     self._hand_over(partition.index, 0)
                 return error

@@ -44,8 +44,8 @@ class GroupChanges(Rule):
         """See `Rule.watch`."""
         groups = node.broker.groups
 
-        def write(write: Callable[..., ErrorCode], *arguments: Any) -> ErrorCode:
-            error = write(*arguments)
+        def write(write: Callable[..., ErrorCode], *arguments: Any, **options: Any) -> ErrorCode:
+            error = write(*arguments, **options)
             self._refused[node] += bool(error)
             self._changed.add(node)
             return error
@@ -83,7 +83,13 @@ class GroupChanges(Rule):
                 node.fail(problem, Guarantee.PROGRESS)
 
     def _change(
-        self, node: Node, name: str, id_of: Callable[..., str], call: Callable[..., Any], *arguments: Any
+        self,
+        node: Node,
+        name: str,
+        id_of: Callable[..., str],
+        call: Callable[..., Any],
+        *arguments: Any,
+        **options: Any,
     ) -> Any:
         groups, group_id, refused = node.broker.groups.groups, id_of(*arguments), self._refused[node]
         old = groups.get(group_id)
@@ -92,9 +98,10 @@ class GroupChanges(Rule):
             and isinstance(old, ShareGroup)
             and len(old.unwritten) > probes.owed_records_of(old)
         ):
-            return call(*arguments)  # a part of `initialize`, whose other changes a refusal takes back, too
+            # It is a part of `initialize`, whose other changes a refusal takes back, too.
+            return call(*arguments, **options)
         before = _state(old)
-        result = call(*arguments)
+        result = call(*arguments, **options)
         new, error = groups.get(group_id), getattr(result, "error_code", result)
         after, what = _state(new), f"group {group_id[:200]}"
         if error and error not in _GO_ON and error != ErrorCode.UNKNOWN_SERVER_ERROR:

@@ -106,9 +106,9 @@ class Disturbances:
         if was_trusted and not clock.may_expire:
             self._is_disturbed = True
 
-    def _notice_failed_write(self, write: Callable[..., ErrorCode], *arguments: Any) -> ErrorCode:
+    def _notice_failed_write(self, write: Callable[..., ErrorCode], *arguments: Any, **options: Any) -> ErrorCode:
         """A coordinator reports only the first write that fails, so the reports do not show the others."""
-        error = write(*arguments)
+        error = write(*arguments, **options)
         if error:
             self._is_disturbed = True
         return error

@@ -68,7 +68,7 @@ def test_late_removal_of_an_old_offset_keeps_the_pending_one_of_a_new_topic(
     assert commit(broker, "t") == 0
     assert broker.ask(EndTxnRequest("payments", 0, 0, committed=True), 4).error_code == 0
     with monkeypatch.context() as patch:  # as with too few in-sync replicas
-        patch.setattr(broker.broker.groups.journal, "write", lambda *_: ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        patch.setattr(broker.broker.groups.journal, "write", lambda *_, **__: ErrorCode.COORDINATOR_NOT_AVAILABLE)
         assert broker.controller.delete_topic("t") == 0
     broker.controller.create_topic("t", 1, {})
     if restarts:

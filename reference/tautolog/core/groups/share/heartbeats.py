@@ -244,15 +244,17 @@ class ShareHeartbeats(HeartbeatSteps[ShareGroup]):
         error = ErrorCode.NOT_COORDINATOR
         if self._groups.get(group.group_id) is group:  # it was not deleted, and has not moved
             done = {partition for partition, failed in errors.items() if not failed}
-            error = self.set_partitions(group, group.partitions.answered(errors.keys(), done))
+            # If a power cut took this record, the group would initialize the partitions again in a later epoch, which
+            # resets their progress. So the record is held, and the heartbeat that assigns them waits for its sync.
+            error = self.set_partitions(group, group.partitions.answered(errors.keys(), done), hold=bool(done))
         then(dict.fromkeys(errors, error) if error else errors)
 
-    def set_partitions(self, group: ShareGroup, partitions: SharePartitions) -> ErrorCode:
-        """Change the share-partitions of a group, unless the log cannot be written now."""
+    def set_partitions(self, group: ShareGroup, partitions: SharePartitions, *, hold: bool = False) -> ErrorCode:
+        """Change the share-partitions of a group, unless the log cannot be written now. For `hold`, see `Journal`."""
         self._checked.discard(group.group_id)
         before = group.partitions
         group.set_partitions(partitions)
-        error = self._journal.write_split(group.group_id, group.unwritten)
+        error = self._journal.write_split(group.group_id, group.unwritten, hold=hold)
         if error:
             group.undo()
         else:

@@ -31,6 +31,8 @@ a power cut of all replicas, the election prefers the longest log.
 * A record is durable before a share state names it (`ShareLeader._write_state`). Otherwise the group would skip the next record at its offset.
 * A group's intent to initialize or delete a state is durable before the request (`Journal.after_flush`), and the changed state before the
   response (`ShareCoordinator._write`). Otherwise the group could rely on a state that does not exist.
+* The group's record that a state exists is durable before a member gets the partition (`ShareHeartbeats._initialized`).
+  Otherwise the group would initialize the state again, and so reset its progress.
 * A dead letter is durable before its record is archived. Here each replica holds the batches, because the topic has a config for it.
 
 The other references need no sync here. A committed offset is limited when it is read (`tautolog.core.groups.offset_limits`). Producer states
