@@ -12,6 +12,7 @@ from support.servers import redis_server as server
 from support.workers import until
 from tautolog.worker.errors import Reject
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress, StoreError, StoreUnavailable, open_store
+from tautolog.worker.store.outbox import Entry
 from tautolog.worker.store.redis import store as module
 
 ORDERS = Partition("t1", 0)
@@ -119,6 +120,85 @@ def test_message_is_rejected_if_redis_refuses_a_command(store, client, run):
         run(sell(store, lambda pipe: pipe.decr("apples").lpush("apples", 1)))
     assert client.get("apples") == "9", "Redis undoes nothing"
     assert known(store, run) == [range(1)]
+
+
+async def bill(store, handler):
+    """A transaction with three records."""
+    progress = Progress({ORDERS: [range(1)]}, ids=["order 1"])
+    async with store.transaction(progress, await store.lease([str(ORDERS)], "worker", 10, force=True)) as pipe:
+        progress.sent = [Entry(topic, None, b"1", "[]") for topic in ("invoices", "mails", "invoices")]
+        handler(pipe)
+
+
+def records(client):
+    return [client.zcard(f"tautolog:{{shop}}:outbox:{topic}") for topic in ("invoices", "mails")]
+
+
+@pytest.mark.parametrize("writes_too", [False, True])
+def test_redis_that_takes_no_writes_executes_no_command_of_a_handler(store, client, run, writes_too):
+    def handler(pipe):
+        pipe.publish("dashboard", "sold")
+        if writes_too:
+            pipe.eval("return redis.call('DECR', KEYS[1])", 1, "apples")
+        client.config_set("min-replicas-to-write", 1)
+
+    async def scenario():
+        client.config_resetstat()
+        billing = asyncio.create_task(bill(store, handler))
+        await until(lambda: billing.done() or "errorstat_NOREPLICAS" in client.info("errorstats"))
+        client.config_set("min-replicas-to-write", 0)
+        await billing
+
+    with pytest.raises(StoreUnavailable):
+        run(scenario())
+    assert "cmdstat_publish" not in client.info("commandstats")
+    assert (client.get("apples"), known(store, run), records(client)) == ("10", [], [0, 0])
+
+
+@pytest.mark.parametrize("broken", ["place", "outbox", "outbox:mails", f"partition:{ORDERS}", "ids", "holds"])
+@pytest.mark.parametrize("is_dead_letter", [False, True])
+def test_failed_save_is_repeated_with_each_record_once(store, client, run, monkeypatch, caplog, broken, is_dead_letter):
+    """A key of the wrong type lets the script fail before, among or after the records."""
+    monkeypatch.setattr(module, "RETRY_SECONDS", 0.001)
+    key = f"tautolog:{{shop}}:{broken}"
+
+    def handler(pipe):
+        pipe.decr("apples")
+        if is_dead_letter:
+            pipe.lpush("apples", 1)
+        client.lpush(key, "of another program")
+
+    async def scenario():
+        client.config_resetstat()
+        billing = asyncio.create_task(bill(store, handler))
+        await until(
+            lambda: billing.done() or client.info("commandstats").get("cmdstat_evalsha", {}).get("failed_calls", 0) > 4
+        )
+        client.delete(key)
+        await billing
+
+    with pytest.raises(Reject, match="one command of the handler") if is_dead_letter else contextlib.nullcontext():
+        run(scenario())
+    assert (client.get("apples"), known(store, run), run(store.seen(["order 1"]))) == ("9", [range(1)], {"order 1"})
+    assert records(client) == [2, 1] or is_dead_letter
+    assert "the offsets 0 to 0 of partition t1:0, but refuses to save them" in caplog.text
+
+
+def test_repeated_save_ends_with_the_lease(store, client, run, caplog):
+    def handler(pipe):
+        pipe.decr("apples").lpush("tautolog:{shop}:place", "of another program")
+
+    async def scenario():
+        billing = asyncio.create_task(bill(store, handler))
+        await until(lambda: "refuses to save" in caplog.text)
+        await store.lease([str(ORDERS)], "another worker", 10, force=True)
+        client.delete("tautolog:{shop}:place")
+        await billing
+
+    with pytest.raises(LeaseLost):
+        run(scenario())
+    assert (known(store, run), records(client)) == ([], [0, 0])
+    assert "the next owner may repeat the handler's commands" in caplog.text
 
 
 @pytest.mark.parametrize("protocol", [2, 3])

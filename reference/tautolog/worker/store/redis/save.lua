@@ -2,6 +2,8 @@
 -- Otherwise return the number of writes of each partition in `progress.writes` before this one (writes.py),
 -- or -1 if Redis has nothing of the partition.
 -- KEYS[1]: what the group's keys begin with. ARGV: the progress as JSON, and how many seconds ids are kept.
+-- Options in the progress: `tidies` drops the inline entries of finished offsets, `hold` keeps the records from the
+-- relays, and `counter` and `is_repeat` are described at the end.
 local group, progress, keep = KEYS[1], cjson.decode(ARGV[1]), tonumber(ARGV[2])
 
 for name, token in pairs(progress.held) do
@@ -21,14 +23,16 @@ end
 if is_older and next(progress.held) then return reported end
 
 -- The records of a handler: [topic, text]. outbox.lua describes the keys.
-if progress.sent then
+local added_records = progress.is_repeat and tonumber(redis.call('GET', progress.counter)) or 0
+local function add_records()
   local clock = redis.call('TIME')
   local written = string.format('%.0f', clock[1] * 1000000 + clock[2])
   local before = redis.call('INCRBY', group .. 'place', #progress.sent) - #progress.sent
-  for index, record in ipairs(progress.sent) do
-    local place = string.format('%.0f', before + index)
-    redis.call('ZADD', group .. 'outbox:' .. record[1], place, place .. ' ' .. written .. ' ' .. record[2])
+  for index = added_records + 1, #progress.sent do
+    local record, place = progress.sent[index], string.format('%.0f', before + index)
     redis.call('SADD', group .. 'outbox', record[1])
+    redis.call('ZADD', group .. 'outbox:' .. record[1], place, place .. ' ' .. written .. ' ' .. record[2])
+    added_records = index
   end
   if progress.hold then -- [ticket, seconds]
     redis.call('HSET', group .. 'holds', progress.hold[1],
@@ -183,7 +187,7 @@ local function change_ranges(key, new, stored_epoch)
   return finished, singles(outdated)
 end
 
-for partition, new in pairs(progress.partitions) do
+local function save_partition(partition, new)
   local key, waiting = group .. 'partition:' .. partition, group .. 'waiting:' .. partition
   if new.replaced then redis.call('DEL', key, waiting) end
   local stored_epoch = tonumber(redis.call('HGET', key, 'epoch'))
@@ -209,7 +213,7 @@ end
 
 -- Ids lie in sets of at most 512 integers, which Redis packs into 8 bytes each. A table is a number of such sets; when it is
 -- full, or old, the next one begins, as large as the ids of late ask for. Sets expire by themselves.
-if #progress.ids > 0 then
+local function save_ids()
   local now = tonumber(redis.call('TIME')[1])
   local tables = cjson.decode(redis.call('GET', group .. 'ids') or '[]')
   while tables[1] and now - tables[1].since > 2 * keep do table.remove(tables, 1) end
@@ -228,9 +232,24 @@ if #progress.ids > 0 then
   redis.call('SET', group .. 'ids', cjson.encode(tables))
 end
 
-for index, writes in ipairs(progress.writes or {}) do
-  if progress.partitions[writes[1]] and counts[index] >= writes[2] then -- an older state must not catch up
-    redis.call('SET', group .. 'writes:' .. writes[1], string.format('%.0f', counts[index] + 1))
+-- The records come first, so that no message is finished without them, wherever this fails.
+local function save()
+  if progress.sent then add_records() end
+  for partition, new in pairs(progress.partitions) do save_partition(partition, new) end
+  if progress.ids[1] then save_ids() end
+  for index, writes in ipairs(progress.writes or {}) do
+    if progress.partitions[writes[1]] and counts[index] >= writes[2] then -- an older state must not catch up
+      redis.call('SET', group .. 'writes:' .. writes[1], digits(counts[index] + 1))
+    end
   end
+  return reported
 end
-return reported
+
+if not progress.counter then return save() end
+
+-- Redis undoes nothing if a script fails, and the worker then repeats the save of a transaction. Only the records would
+-- be doubled, so the key `counter` tells the repeat how many of them to skip.
+local is_saved, result = pcall(save)
+if progress.is_repeat or not is_saved then redis.call('SET', progress.counter, added_records, 'EX', keep) end
+if is_saved then return result end
+return redis.error_reply('ERR ' .. tostring(type(result) == 'table' and result.err or result))

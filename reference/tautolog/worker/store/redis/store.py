@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+from attrs import evolve
 from redis import exceptions
 from redis.asyncio import Redis
 from redis.asyncio.client import Pipeline
@@ -131,12 +132,14 @@ class RedisStore(Store):
 
     async def save(self, progress: Progress, held: Mapping[str, int] | None = None) -> None:
         """Check the leases and save the progress in one script. Also raises `LeaseLost` if Redis has lost writes."""
-        expected = self._expected(held or {})
-        response = await self._run(self._save, *_arguments(progress, held or {}, expected, tidies=True))
+        await self._save_with(progress, held or {})
+
+    async def _save_with(self, progress: Progress, held: Mapping[str, int], **options: object) -> None:
+        expected = self._expected(held)
+        response = await self._run(self._save, *_arguments(progress, held, expected, tidies=True, **options))
         if isinstance(response, str):
-            await self._with_lost_writes(
-                expected
-            )  # the lease may be gone with other data, which the operator must know
+            # The lease may be gone with other data, which the operator must know.
+            await self._with_lost_writes(expected)
             raise LeaseLost(f"the lease on {response} is held by another worker")
         if older := self._compare(expected, response, progress):
             raise LeaseLost(f"{self._name} has lost writes of {older[0]}")
@@ -148,6 +151,8 @@ class RedisStore(Store):
         If one command fails, Redis does not undo the others. Then the message is rejected, not retried. A script cannot see this
         failure, so the records are held back from the relays until the answer is here. They are then dropped, unless
         another message of the batch has succeeded. If the worker crashes or loses its connection first, they are sent.
+
+        If the save itself fails, the handler's commands have run, too. So the save is repeated, and never the handler.
         """
         ticket = self._key("transaction", uuid4().hex)
         client = await self._client()
@@ -174,25 +179,54 @@ class RedisStore(Store):
                 )
             pipe.multi()  # type: ignore[no-untyped-call]  # redis-py
             pipe.scripts |= queue.scripts
+            # This writes nothing, because the key never exists. But a Redis that takes no writes now refuses the whole
+            # transaction. Otherwise it would execute a PUBLISH, and refuse only the scripts that try to write.
+            pipe.set(self._prefix, "", xx=True)
             for command in queue.commands:
                 pipe.execute_command(*command.arguments)
             hold = ticket if progress.sent and queue.commands else None
+            counter = f"{ticket}:records" if progress.sent else None
             expected = self._expected(held)
-            pipe.eval(SAVE, 1, self._prefix, *_arguments(progress, {}, expected, hold))
-            answers = await self._execute(client, pipe, ticket, progress, held)
-            if answers and not isinstance(answers[-1], Exception):
-                self._compare(expected, answers[-1], progress)
+            arguments = _arguments(progress, {}, expected, hold=hold and (hold, HOLD_SECONDS), counter=counter)
+            pipe.eval(SAVE, 1, self._prefix, *arguments)
+            replies = await self._execute(client, pipe, ticket, progress, held)
+            if replies and not isinstance(replies[-1], Exception):
+                self._compare(expected, replies[-1], progress)
         finally:
             queue.open = False
             await _unwatch(pipe)
-        refusal, failed = _refusal(queue, answers), False
+        refusal = _refusal(queue, replies[1:-1])
+        failed = False
         if refusal:  # a record of a batch may belong to any of its messages, so it stays if one of them is finished
             messages = sum(len(offsets) for ranges in progress.finished.values() for offsets in ranges)
             failed = all(map(refusal.concerns, range(messages)))
         if hold:
             await self._end_hold(hold, {entry.topic for entry in progress.sent} if failed else ())
+        if replies and isinstance(replies[-1], Exception):
+            await self._repeat_save(evolve(progress, sent=[]) if failed else progress, held, counter, replies[-1])
         if refusal:
             raise refusal
+
+    async def _repeat_save(
+        self, progress: Progress, held: Mapping[str, int], counter: str | None, error: Exception
+    ) -> None:
+        """Save the progress of a transaction whose other commands are executed, however long Redis refuses it."""
+        messages = _names(progress)
+        text = "%s has executed the handler's commands for %s, but refuses to save them as finished, so they wait: %s"
+        log.error(text, self._name, messages, error)
+        try:
+            while True:
+                try:
+                    await self._save_with(progress, held, counter=counter, is_repeat=counter is not None)
+                    break
+                except LeaseLost:
+                    raise
+                except StoreError:
+                    await _pause()
+        except (LeaseLost, asyncio.CancelledError):
+            log.error("%s may not be saved as finished, so the next owner may repeat the handler's commands", messages)  # noqa: TRY400  # no bug
+            raise
+        log.warning("%s has now saved %s as finished", self._name, messages)
 
     async def _end_hold(self, ticket: str, delete_from: Collection[str]) -> None:
         with suppress(StoreError):  # the hold expires, and the caller must get the result of the transaction
@@ -205,9 +239,6 @@ class RedisStore(Store):
         try:
             async with self._server(client):
                 replies: list[Any] = await pipe.execute(raise_on_error=False)
-                if all(isinstance(reply, Exception) and code_of(reply) in PASSING for reply in replies):
-                    # Redis refuses scripts only when they try to write.
-                    raise replies[-1]  # noqa: TRY301  # `_server` converts it
                 return replies
         except (StoreUnavailable, exceptions.WatchError):
             if not await self._was_executed(ticket, progress, held):
@@ -234,9 +265,7 @@ class RedisStore(Store):
                 await self._with_lost_writes(held)  # it learns the count, which may include this transaction
                 return await self._has_transaction(progress)
             except StoreUnavailable:
-                if (task := asyncio.current_task()) and task.cancelling():  # redis-py can swallow a cancellation
-                    raise asyncio.CancelledError from None
-                await asyncio.sleep(RETRY_SECONDS)
+                await _pause()
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
         """Take or renew the leases in one script.
@@ -422,6 +451,21 @@ class RedisStore(Store):
             raise asyncio.CancelledError
 
 
+async def _pause() -> None:
+    if (task := asyncio.current_task()) and task.cancelling():  # redis-py can swallow a cancellation
+        raise asyncio.CancelledError from None
+    await asyncio.sleep(RETRY_SECONDS)
+
+
+def _names(progress: Progress) -> str:
+    """The finished messages, for the log."""
+    return ", ".join(
+        f"the offsets {offsets.start} to {offsets.stop - 1} of partition {partition}"
+        for partition, ranges in progress.finished.items()
+        for offsets in ranges
+    )
+
+
 async def _unwatch(pipe: Pipeline) -> None:
     # A failed `UNWATCH` must not replace the result of the handler.
     with suppress(exceptions.RedisError, OSError), own_threads():
@@ -429,6 +473,7 @@ async def _unwatch(pipe: Pipeline) -> None:
 
 
 def _refusal(queue: Queue, answers: list[Any]) -> PartlyRefused | None:
+    """`answers` has the replies to the handler's commands only."""
     if not (errors := [answer for answer in answers if isinstance(answer, Exception)]):
         return None
     results = [
@@ -442,14 +487,9 @@ def _refusal(queue: Queue, answers: list[Any]) -> PartlyRefused | None:
 
 
 def _arguments(
-    progress: Progress,
-    held: Mapping[str, int],
-    writes: Mapping[str, int],
-    hold: str | None = None,
-    *,
-    tidies: bool = False,
+    progress: Progress, held: Mapping[str, int], writes: Mapping[str, int], **options: object
 ) -> tuple[str, int]:
-    """The arguments of `save.lua`. Only with `tidies` does it drop the inline entries of finished offsets."""
+    """The arguments of `save.lua`, which describes the `options`."""
     partitions = {
         str(partition): {
             "finished": sorted((offsets.start, offsets.stop) for offsets in progress.finished.get(partition, ())),
@@ -466,14 +506,11 @@ def _arguments(
         for partition in progress.partitions()
     }
     document: dict[str, object] = {"held": held, "partitions": partitions, "ids": list(map(_member, progress.ids))}
-    if tidies:
-        document["tidies"] = True
+    document |= {name: value for name, value in options.items() if value}
     if writes:
         document["writes"] = list(writes.items())
     if progress.sent:
         document["sent"] = list(map(member, progress.sent))
-    if hold:
-        document["hold"] = hold, HOLD_SECONDS
     return json.dumps(document), KEEP_IDS_SECONDS
 
 
