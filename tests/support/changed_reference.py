@@ -1,6 +1,9 @@
 """A simulated target with defects for `test-broker --compare`, and short examples for it."""
 
+from threading import Lock
+
 from tautolog.protocol import codec
+from tautolog.testing.conformance.compare.comparison import BrokerComparison
 from tautolog.testing.conformance.compare.differences import Kind
 from tautolog.testing.conformance.compare.drawing.draw import DrawnStep
 from tautolog.testing.conformance.compare.sides.reference import Reference
@@ -36,6 +39,18 @@ class Changed(Reference):
 
         connection.send, connection.receive = changing_send, changing_receive
         return connection
+
+
+class OneAtATime(BrokerComparison):
+    """It plays one script at a time, as the threads of a search must with a simulated target."""
+
+    def __init__(self, target):
+        super().__init__(target)
+        self._lock = Lock()
+
+    def play(self, *arguments, **options):
+        with self._lock:
+            return super().play(*arguments, **options)
 
 
 def failing(played):

@@ -12,10 +12,9 @@ from support.wire.other_broker import OtherBroker
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import Kafka
-from tautolog.testing.conformance.compare import search
 from tautolog.testing.conformance.compare.drawing import themes
 
-OPTIONS = ["--compare", "--no-tests", "--seed", 0, "--out", "out"]
+OPTIONS = ["--compare", "--no-tests", "--examples", 3, "--seed", 0, "--out", "out"]
 NAME = "Fetch responses.partitions.high_watermark: is too high"
 
 
@@ -28,9 +27,7 @@ def broker():
 
 @pytest.fixture
 def other(broker, tmp_path, monkeypatch):
-    """A run has three short examples about records, however fast the machine is."""
-    run = search.Search.run
-    monkeypatch.setattr(search.Search, "run", lambda self, seconds, on_turn: run(self, seconds, on_turn, 3))
+    """The examples are short, and about records."""
     monkeypatch.setattr(themes, "_themes", lambda _: ["records", "topics"])
     monkeypatch.setattr(themes, "_LENGTHS", [25])
     monkeypatch.chdir(tmp_path)
@@ -78,6 +75,15 @@ def test_defect_is_shrunk_and_can_be_repeated_and_listed_as_known(broker, other)
     assert topics(broker) == ["foreign-orders"]
 
 
+def test_known_defect_that_ends_each_example_leaves_no_verdict(other):
+    vars(other).update(defects.response(keys.CREATE_TOPICS, "topics", num_partitions=77))
+    Path("known.txt").write_text("difference CreateTopics", "utf-8")
+    code, text = command("test-broker", other.bootstrap, *OPTIONS, "--known", "known.txt", "--json")
+    report = json.loads(text)
+    assert (code, report["verdict"]) == (2, "unknown")
+    assert report["error"].endswith("too little; 3 ended at CreateTopics topics.num_partitions: is too high")
+
+
 def test_keep_topics_leaves_only_those_of_a_failure(broker, other):
     other.on_response = defects.response(keys.CREATE_TOPICS, "topics", num_partitions=77)["on_response"]
     code, _ = command("test-broker", other.bootstrap, *OPTIONS, "--keep-topics")
@@ -88,8 +94,8 @@ def test_keep_topics_leaves_only_those_of_a_failure(broker, other):
 
 def test_update_known_says_that_it_writes_no_difference(other):
     other.on_response = defects.response(keys.CREATE_TOPICS, "topics", num_partitions=77)["on_response"]
-    options = ["--compare", "--test", "seek", "--seed", 0, "--out", "out", "--known", "known.txt", "--update-known"]
-    code, text = command("test-broker", other.bootstrap, *options)
+    options = ["--compare", "--examples", 3, "--test", "seek", "--seed", 0, "--out", "out", "--known", "known.txt"]
+    code, text = command("test-broker", other.bootstrap, *options, "--update-known")
     assert (code, "writes only the fixed tests" in text) == (1, True)
 
 
@@ -144,9 +150,17 @@ def test_broker_without_an_authorizer_must_not_deny_a_request(other):
     [
         ([], "--compare needs the address of a broker"),
         (["127.0.0.1:1", "--minutes", 0], "--compare needs --minutes above 0"),
+        (
+            ["127.0.0.1:1", "--examples", 3, "--minutes", 1],
+            "--minutes cannot be combined with --examples, whose run must not depend on time",
+        ),
         (["127.0.0.1:1", "--replay", "steps.json"], "--compare has no effect with --replay"),
         (["127.0.0.1:1", "--stop", "true", "--start", "true"], "--stop is for the search, which --compare replaces"),
     ],
 )
 def test_option_without_an_effect_is_refused(options, message):
     assert command("test-broker", "--compare", *options) == (64, message)
+
+
+def test_examples_are_only_for_the_comparison():
+    assert command("test-broker", "127.0.0.1:1", "--examples", 3) == (64, "--examples needs --compare")

@@ -3,12 +3,11 @@
 import re
 from itertools import count
 from pathlib import Path
-from threading import Lock
 
 import pytest
 
 from support import compared as requests
-from support.changed_reference import FOUNDER, Changed, failing, plain_steps
+from support.changed_reference import FOUNDER, Changed, OneAtATime, failing, plain_steps
 from support.wire import defects
 from tautolog.cli.testing.broker.compared import Compared
 from tautolog.protocol.errors import ErrorCode
@@ -49,16 +48,10 @@ def rebuilt(**fields):
 
 
 def searched(hooks, steps, lines=""):
-    """The search of one example with these steps. It plays one script at a time, as a simulated target must."""
-    comparison = BrokerComparison(Changed(**hooks))
-    script, play, lock = comparison.rehearse(steps), comparison.play, Lock()
-
-    def play_alone(*arguments, **options):
-        with lock:
-            return play(*arguments, **options)
-
+    """The search of one example with these steps."""
+    comparison = OneAtATime(Changed(**hooks))
+    script = comparison.rehearse(steps)
     comparison.draw = lambda _: script
-    comparison.play = play_alone
     search = Search(comparison, 0)
     search.run(60, lambda: None, max_examples=1)
     return Compared(search, Path(), "tautolog test-broker", known.differences(lines))
@@ -190,6 +183,30 @@ def test_worst_comes_first_and_each_printed_name_can_be_pasted():
     listing = Path("all-differences.txt").read_text(encoding="utf-8")
     assert (known.parse(listing), set(known.differences(listing))) == ([], set(known.differences("\n".join(named))))
     assert not searched(MANY_DEFECTS, MANY_STEPS, "\n".join(named)).has_new_failure
+
+
+def accepts(api, path, error):
+    def without_error(entry):
+        return ErrorCode.NONE if entry.error_code == error else entry.error_code
+
+    return defects.response(api, path, error_code=without_error)
+
+
+@pytest.mark.parametrize(
+    ("api", "path", "error", "steps", "is_first"),
+    [
+        (keys.END_TXN, "", ErrorCode.PRODUCER_FENCED, [requests.init(), requests.init(), requests.end()], True),
+        (keys.HEARTBEAT, "", ErrorCode.UNKNOWN_MEMBER_ID, [DrawnStep("heartbeat", "classic-1", {})], True),
+        (keys.FETCH, defects.FETCHED, ErrorCode.OFFSET_OUT_OF_RANGE, [requests.fetch(9)], False),
+    ],
+    ids=["producer", "member", "no fencing"],
+)
+def test_accepted_request_of_a_fenced_client_comes_before_an_error_code(api, path, error, steps, is_first):
+    refuses = defects.response(keys.OFFSET_FOR_LEADER_EPOCH, defects.PARTITIONS, error_code=ErrorCode.INVALID_REQUEST)
+    steps = [*plain_steps("offset_for_leader_epoch reader"), *steps]
+    compared = searched(together(refuses, accepts(api, path, error)), steps)
+    kinds = [cause.finding.kind for cause in compared.causes if cause.fails]
+    assert kinds == (["accepted", "refused"] if is_first else ["refused", "accepted"])
 
 
 def test_known_difference_is_not_printed_as_new_for_another_one_of_its_cause():

@@ -88,6 +88,12 @@ def commit(api="offset_commit", generation=-1):
     return Request(api, 9 if api == "offset_commit" else 3, "transactional-1", values)
 
 
+def of_second_producer(request):
+    second = {"transactional_id": "~tx-2", "producer_id": "transactional-2#1"}
+    values = {name: second.get(name, value) for name, value in request.values.items()}
+    return attrs.evolve(request, client="transactional-2", values=values)
+
+
 def fetch_offset():
     values = {"group_id": "~g", "topics": [{"name": "~a", "partition_indexes": [0]}], "require_stable": True}
     return Request("offset_fetch", 7, "reader", values)
@@ -112,6 +118,8 @@ def not_found(**values):
 MEMBER = [join(), join("classic-1#1")]
 OPEN = [create(), init(), add(), in_transaction("t+0", "t+0", "t+0")]
 ADD_GROUP = Request("add_offsets_to_txn", 3, "transactional-1", PRODUCER | {"group_id": "~g"})
+PENDING = [init(), ADD_GROUP, commit("txn_offset_commit")]
+TWO_COMMITS = [create(), *PENDING, *map(of_second_producer, PENDING)]
 FENCED = [create(), init(), init(), add(1)]
 FENCED_INIT = Request("init_producer_id", 4, "transactional-1", init().values | PRODUCER)
 THREE = [create(), write("t+10"), write("t+30"), write("t+20")]
@@ -247,6 +255,12 @@ ROWS = [
         [create(), init(), ADD_GROUP, commit("txn_offset_commit"), commit(), fetch_offset()],
         in_partition(error_code="UNSTABLE_OFFSET_COMMIT"),
         wrong_requests=[create(), init(), ADD_GROUP, commit("txn_offset_commit"), commit(), end(), fetch_offset()],
+    ),
+    Row(
+        "replaced-offset-stays-unstable",
+        [*TWO_COMMITS, of_second_producer(end()), fetch_offset()],
+        in_partition(error_code="UNSTABLE_OFFSET_COMMIT"),
+        wrong_requests=[*TWO_COMMITS, of_second_producer(end()), end(), fetch_offset()],
     ),
     Row(
         "assignment-from-outdated-members",

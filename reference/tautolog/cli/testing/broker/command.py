@@ -5,6 +5,7 @@ No option comes from the environment, because an exported address or login can b
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import secrets
@@ -47,8 +48,15 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
     "--compare",
     is_flag=True,
     help="In place of the search, send generated requests to the broker and to a built-in Tautolog, and compare the "
-    "responses. After --minutes, it finishes the repeats of its differences, and shrinks them for at most half of "
-    "--minutes or 30 seconds, whichever is longer.",
+    "responses. After its examples, it finishes the repeats of its differences, and shrinks them for at most half of "
+    "the examples' time or 30 seconds, whichever is longer.",
+)
+@click.option(
+    "--examples",
+    metavar="N",
+    type=click.IntRange(1),
+    help="Compare this many examples, in the place of --minutes. With --seed, each run then sends the same requests, "
+    "as long as the broker offers the same versions and configs.",
 )
 @click.option("--list-tests", is_flag=True, help="Print the fixed tests and what each expects, and run nothing.")
 @click.option(
@@ -158,6 +166,11 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
     if options["replay"] is not None:
         return run.repeat(options["replay"], options["tries"] or (5 if address else 1), 60 * minutes)
     tests = [] if address is None else _chosen_tests(options)
+    if not options["compare"]:
+        _refuse({"examples": "needs --compare"})
+    if options["examples"] is not None:
+        _refuse({"minutes": "cannot be combined with --examples, whose run must not depend on time"})
+        minutes = math.inf
     if options["tests"] and not _is_given("minutes") and not options["compare"]:
         minutes = 0
     if not minutes and not tests:
@@ -174,7 +187,15 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
         _refuse({"update_known": "needs fixed tests"})
     known = KnownFile(options["known"], is_updated=options["update_known"])
     return run.search(
-        tests, 60 * minutes, seed, known, pages, jobs=options["jobs"], dask=dask, compares=options["compare"]
+        tests,
+        60 * minutes,
+        seed,
+        known,
+        pages,
+        jobs=options["jobs"],
+        dask=dask,
+        compares=options["compare"],
+        examples=options["examples"],
     )
 
 
@@ -218,7 +239,8 @@ def _refuse(reasons: dict[str, str]) -> None:
 
 def _refuse_misplaced_options(*, is_real: bool, is_replay: bool) -> None:
     misplaced = dict.fromkeys(
-        (*_OF_RESULTS, "seed", "jobs", "executor", "without", "compare", *_OF_TESTS), "has no effect with --replay"
+        (*_OF_RESULTS, "seed", "jobs", "executor", "without", "compare", "examples", *_OF_TESTS),
+        "has no effect with --replay",
     )
     if not is_replay:
         misplaced = {"tries": "needs --replay"}

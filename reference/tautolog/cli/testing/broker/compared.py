@@ -88,9 +88,9 @@ class Compared:
 
     @property
     def has_compared(self) -> bool:
-        """Whether the run could have failed. It could not if each example has ended at a permission, for example."""
+        """Whether the run could have failed. It could not if a known defect has ended each example, for instance."""
         counts = self._search.counts
-        return counts["examples"] > counts["ended early"] or self.has_known_failure
+        return counts["examples"] > counts["ended early"]
 
     def _unrepeated(self) -> dict[str, int]:
         return {

@@ -164,8 +164,12 @@ class Run:
         jobs: int,
         dask: str | None,
         compares: bool = False,
+        examples: int | None = None,
     ) -> int:
-        """Run the fixed tests, and then examples for this time. Print the rows, and return the exit code."""
+        """Run the fixed tests, and then examples for this time. Print the rows, and return the exit code.
+
+        A comparison ends after this number of `examples`, if there is one.
+        """
         totals = Totals(known.failures, known.expected, is_real=isinstance(self._target, ExternalKafka))
         with self._supervised():
             try:
@@ -175,7 +179,7 @@ class Run:
                 tests = [test for test in tests if test.name != totals.tests[0].name]
             is_alive = self._run_tests(tests, totals)
             if is_alive and compares:
-                self._compare(seconds, seed, known.differences, totals)
+                self._compare(seconds, examples, seed, known.differences, totals)
             elif is_alive and seconds:
                 try:
                     self._run_examples(seconds, seed, totals, jobs, dask)
@@ -285,7 +289,7 @@ class Run:
         self._on_turn()
         return BrokerComparison(SocketBrokers(self._target), self._target.max_versions)
 
-    def _compare(self, seconds: float, seed: int, known: Sequence[str], totals: Totals) -> None:
+    def _compare(self, seconds: float, examples: int | None, seed: int, known: Sequence[str], totals: Totals) -> None:
         assert isinstance(self._target, ExternalKafka)
         search = self._search = Search(self._comparison(), seed, partial(compared.is_known, known=known))
         totals.advertised.update(search.comparison.layout.advertised)
@@ -301,7 +305,7 @@ class Run:
             self._on_turn()
 
         try:
-            search.run(seconds, on_turn)
+            search.run(seconds, on_turn, examples)
         except UnusableKafkaError:
             for number, script in enumerate(search.playing, 1):  # one of them may have killed the broker
                 self._ending.last_steps.append(path := self._out / f"last-requests-{number}.json")
@@ -314,8 +318,12 @@ class Run:
             raise UnusableKafkaError(
                 f"the login may not use {', '.join(apis)}, so the comparison has tested too little"
             )
-        if search.counts["examples"] == search.counts["ended early"] and not search.findings:
-            raise UnusableKafkaError("each example of the comparison has ended early, so it has tested too little")
+        if search.counts["examples"] == search.counts["ended early"]:
+            causes = "".join(f"; {times} ended at {name}" for name, times in search.endings.most_common(1))
+            problem = f"each example of the comparison has ended early, so it has tested too little{causes}"
+            if worst == Harm.NONE:
+                raise UnusableKafkaError(problem)
+            printing.above_status(problem)
 
     def _repeat_difference(self, path: Path, text: str, tries: int, seconds: float) -> int:
         if not isinstance(target := self._target, ExternalKafka):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -25,7 +25,7 @@ QUICK: Final = Pace(pause=0, retries=1.5, response=5)
 REPEATS: Final = (Pace(pause=0.01, retries=3, response=5), Pace(pause=0.04, retries=15, response=10))
 """A difference counts only if it returns at each of these paces, so that a race with the test is none.
 
-Corruption needs no repeat.
+The last one also rests after the last asynchronous change before the difference. Corruption needs no repeat.
 """
 
 
@@ -83,3 +83,23 @@ class BrokerComparison:
         finally:
             client.close()
         return played
+
+    def repeat(self, played: Played, names: Collection[str], known: Container[str] = ()) -> tuple[Played, list[str]]:
+        """Play both repeats of these differences of a run. Return the last run, and the names that have returned."""
+        played = self.play(_part_with(played, names), REPEATS[0], known)
+        return self.confirm(played, [name for name in names if played.first(name)], known)
+
+    def confirm(self, played: Played, names: Collection[str], known: Container[str] = ()) -> tuple[Played, list[str]]:
+        """The same with only the last repeat. A difference that moves to a place without a rest has not returned."""
+        if not names:
+            return played, []
+        rests = {played.script.last_barrier_before(seen.exchange) for name in names if (seen := played.first(name))}
+        again = self.play(_part_with(played, names), REPEATS[-1]._replace(rests_after=rests), known)
+        returned = [seen for name in names if (seen := again.first(name))]
+        rested = [seen for seen in returned if again.script.last_barrier_before(seen.exchange) in rests]
+        return again, [seen.difference.name for seen in rested]
+
+
+def _part_with(played: Played, names: Iterable[str]) -> Script:
+    parts = [played.script.until(seen.exchange) for name in names if (seen := played.first(name))]
+    return max(parts, key=lambda part: len(part.steps))

@@ -14,12 +14,18 @@ from tautolog.testing.conformance.compare.differences import FieldDifference, Ki
 from tautolog.testing.conformance.compare.drawing.choices import by_site
 from tautolog.testing.conformance.compare.drawing.draw import DrawnStep
 from tautolog.testing.conformance.compare.playing import Observation, Played
-from tautolog.testing.conformance.compare.requests import find
+from tautolog.testing.conformance.compare.requests import ERROR_FIELDS, errors_of, find
 
 _OF_RECORDS: Final = re.compile(r"\.records(\.(?!\w+_epoch|max_timestamp)\w+)?$|\.aborted_transactions")
 """The fields that decide which records an application gets, and what is in them."""
 _OF_ADMINS: Final = re.compile(r"describe|list_(?!offsets)|alter|create|delete|elect")
 """No producer and no consumer needs these APIs."""
+_FENCING: Final = frozenset(
+    [
+        *("PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH", "INVALID_PRODUCER_ID_MAPPING"),
+        *("ILLEGAL_GENERATION", "UNKNOWN_MEMBER_ID", "FENCED_INSTANCE_ID", "FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH"),
+    ]
+)
 
 
 class Harm(IntEnum):
@@ -37,11 +43,21 @@ def harm_of(difference: FieldDifference) -> Harm:
     """What a difference does to applications."""
     if difference.is_corruption:
         return Harm.CORRUPT_RECORDS
+    if _serves_fenced_client(difference):
+        return Harm.WRONG_RECORDS
     if difference.kind == Kind.WRONG_DATA:
         has_records = any(find([difference.expected, difference.actual], "records"))
         return Harm.WRONG_RECORDS if has_records or _OF_RECORDS.search(difference.path) else Harm.OTHER
     harms = {Kind.NO_RESPONSE: Harm.NO_RESPONSE, Kind.REFUSED: Harm.REFUSED, Kind.MINOR: Harm.NONE}
     return harms.get(difference.kind, Harm.OTHER)
+
+
+def _serves_fenced_client(difference: FieldDifference) -> bool:
+    """A zombie can then write, or commit offsets, so records are doubled or skipped. That it can leave does no harm."""
+    if difference.kind == Kind.MINOR or not difference.path.endswith(ERROR_FIELDS):
+        return False
+    is_accepted = not errors_of(difference.actual_entry)
+    return is_accepted and difference.expected in _FENCING and difference.request.api != "leave_group"
 
 
 @attrs.define(eq=False)

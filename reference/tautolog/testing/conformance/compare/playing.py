@@ -20,6 +20,8 @@ _FIRST_POLL_SECONDS: Final = 0.002
 _POLL_OF_KNOWN_SECONDS: Final = 0.03
 _ARRIVAL_SECONDS: Final = 0.005
 """The time for a request that waits to arrive, before the one that may end its wait is sent."""
+_REST_SECONDS: Final = 2
+"""A barrier reads only some effects of a change. Kafka drops the offsets of a deleted topic later, for example."""
 _REBALANCE_DELAY_SECONDS: Final = 6
 """By default, the first JoinGroup of a group waits 3 seconds, and once more if another member has come."""
 
@@ -32,6 +34,8 @@ class Pace(NamedTuple):
     retries: float
     """For a transient error to end, or for a barrier to show a change."""
     response: float
+    rests_after: Container[int | None] = ()
+    """The exchanges after which it gets `_REST_SECONDS`. A rest after each change would hide stale reads."""
 
 
 class Observation(NamedTuple):
@@ -56,6 +60,11 @@ class Played:
     """The number of exchanges that have begun."""
     parted_by: Observation | None = None
     """The difference that has ended the example."""
+    race: Observation | None = None
+    """The difference that has ended an earlier try, and has not ended this one."""
+    is_complete: bool = False
+    """Whether the example has run to its end."""
+    is_out_of_time: bool = False
 
     def first(self, name: str) -> Observation | None:
         """The first difference with this name that is not allowed. One that shows corruption goes before the others."""
@@ -64,7 +73,10 @@ class Played:
 
 
 class Player:
-    """Plays one script, or stops when `is_over` says so. A barrier hardly waits for a difference that is `known`."""
+    """Plays one script, or stops when `is_over` says so.
+
+    A barrier hardly waits for a difference that is `known`, or that has outlasted an earlier barrier of this script.
+    """
 
     def __init__(
         self, script: Script, client: Client, pace: Pace, known: Container[str], is_over: Callable[[], bool]
@@ -73,6 +85,7 @@ class Player:
         self._client = client
         self._pace = pace
         self._known = known
+        self._lasting: set[str] = set()
         self._is_over = is_over
         self._epochs = Epochs()
         self._waiting: dict[int, Pending] = {}
@@ -83,7 +96,7 @@ class Player:
         for index, exchange in enumerate(self._exchanges):
             request = self._epochs.for_target(self._with_time_to_load(exchange))
             if request is None or self.played.parted_by is not None or self._is_over():
-                return
+                break
             self._waiting[index] = self._client.send(request)
             self.played.sent += 1
             if exchange.ends_after != index:
@@ -91,6 +104,11 @@ class Player:
             self._collect(index)
             if self._pace.pause and request.is_change:
                 self._client.brokers.pause(self._pace.pause)
+            if index in self._pace.rests_after and self.played.parted_by is None:
+                self._client.brokers.pause(_REST_SECONDS)
+        self.played.is_out_of_time = self._is_over()
+        has_sent_all = self.played.sent == len(self._exchanges)
+        self.played.is_complete = has_sent_all and self.played.parted_by is None and not self.played.is_out_of_time
 
     def _with_time_to_load(self, exchange: ScriptedExchange) -> Request:
         """A ShareFetch must not end while the broker loads a state. It returns early with records, so this is cheap."""
@@ -169,6 +187,8 @@ class Player:
             return
         self.played.observations += observations
         for seen in observations:
+            if request.purpose == "barrier" and waited >= self._pace.retries:
+                self._lasting.add(seen.difference.name)
             if seen.difference.parts_states or (seen.allowed is not None and seen.allowed.ends_example):
                 self.played.parted_by = self.played.parted_by or seen
 
@@ -178,7 +198,9 @@ class Player:
         ]
         if not names or any(seen.difference.kind == Kind.NO_RESPONSE for seen in observations):
             return 0
-        return _POLL_OF_KNOWN_SECONDS if all(name in self._known for name in names) else self._pace.retries
+        if all(name in self._known or name in self._lasting for name in names):
+            return _POLL_OF_KNOWN_SECONDS
+        return self._pace.retries
 
     def _observe(self, index: int, raw: Values, last: int) -> list[Observation]:
         exchange = self._exchanges[index]

@@ -11,6 +11,7 @@ from typing import Final
 from tautolog.testing.conformance.compare.comparison import REPEATS, BrokerComparison
 from tautolog.testing.conformance.compare.differences import Kind
 from tautolog.testing.conformance.compare.findings import RepeatedDifference
+from tautolog.testing.conformance.compare.playing import Played
 from tautolog.testing.conformance.compare.requests import Request
 from tautolog.testing.conformance.compare.shrinking import Shrinker
 from tautolog.testing.stateful.brokers.unusable import MissingApiError
@@ -48,15 +49,26 @@ class DifferenceReplay:
     def _try(self, tries: int) -> None:
         for _ in range(tries):
             played = self._comparison.play(self._script, REPEATS[0])
+            runs = self._confirmed(played)
             if self._comparison.stopping.is_set():
                 return
             self.tries += 1
-            failing = [seen for seen in played.observations if not seen.allowed and seen.difference.kind != Kind.MINOR]
-            if played.first(self._name) is not None:
+            if self._name in runs:
                 self.returned += 1
-                self.finding = RepeatedDifference(self._name, played)
-            elif failing:
-                self.others[failing[0].difference.name] += 1
+                self.finding = RepeatedDifference(self._name, runs[self._name])
+            elif runs:
+                self.others[next(iter(runs))] += 1
+
+    def _confirmed(self, played: Played) -> dict[str, Played]:
+        """The saved difference and the failing ones, as far as the search would count them, each with its run."""
+        unlisted = [seen.difference for seen in played.observations if not seen.allowed]
+        counting = [other for other in unlisted if other.kind != Kind.MINOR or other.name == self._name]
+        runs = {difference.name: played for difference in counting if difference.is_corruption}
+        if self._name not in runs:
+            suspects = dict.fromkeys(difference.name for difference in counting if difference.name not in runs)
+            again, returned = self._comparison.confirm(played, suspects)
+            runs |= dict.fromkeys(returned, again)
+        return runs
 
     def _supervise(self, task: Callable[[], None], seconds: float, on_turn: Callable[[], None]) -> None:
         end = time.monotonic() + seconds

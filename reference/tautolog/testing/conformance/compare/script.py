@@ -65,6 +65,11 @@ class Script:
         """How long the target may take for it."""
         return min(_LONGEST_SECONDS.get(api, _LONGEST_SECONDS[""]) for api in ("", *(step.api for step in self.steps)))
 
+    def last_barrier_before(self, index: int) -> int | None:
+        """The index of the exchange that ends the last asynchronous change before the one with this index."""
+        barriers = [number for number in range(index) if self.exchanges[number].request.purpose == "barrier"]
+        return max(barriers, default=None)
+
     def until(self, index: int) -> Script:
         """The part up to the step that ends the request with this index."""
         exchange = self.exchanges[index]

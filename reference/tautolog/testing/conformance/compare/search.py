@@ -1,7 +1,10 @@
-"""Draws examples for some time, repeats each new difference, and shrinks it.
+"""Draws examples, repeats each new difference, and shrinks it.
 
-One thread draws, so a seed gives the same examples until a difference parts the states. Other threads play them,
-because an example mostly waits for the target.
+One thread draws, and other threads play, because an example mostly waits for the target. Their results are taken in
+the order of the examples, so that timing does not decide which differences are repeated.
+
+A search for some time learns to avoid the requests that part the states, so its examples depend on when it has found
+what. A search with a number of examples learns nothing: the seed and the target's offer decide all its requests.
 """
 
 from __future__ import annotations
@@ -12,6 +15,8 @@ from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from functools import partial
 from typing import Any, Final
+
+import attrs
 
 from tautolog.testing.conformance.compare.allowed import Allowed
 from tautolog.testing.conformance.compare.comparison import QUICK, REPEATS, BrokerComparison
@@ -44,6 +49,8 @@ class Search:
         self.sightings: Counter[str] = Counter()
         """The number of examples with each difference, also if it has not returned."""
         self.counts = Counter({"examples": 0, "requests": 0, "ended early": 0})
+        self.endings: Counter[str] = Counter()
+        """The number of examples that each difference has ended early."""
         self.exercised: set[tuple[str, int]] = set()
         self.playing: list[Script] = []
         """The examples that have begun and not ended."""
@@ -57,6 +64,11 @@ class Search:
         self.repeating: set[str] = set()
         """The differences whose repeats have not ended."""
         self._repeats = 0
+        self._due: list[tuple[Played, list[str]]] = []
+        """The differences that are to be repeated, each as soon as no other repeat of its name runs."""
+        self._results: dict[int, Played] = {}
+        """The examples that have ended before an earlier one, by their numbers."""
+        self._learns = True
         self._shrinkers: dict[RepeatedDifference, Shrinker] = {}
 
     @property
@@ -65,20 +77,22 @@ class Search:
         return sorted(self._denied - self._served)
 
     def run(self, seconds: float, on_turn: Callable[[], None], max_examples: int | None = None) -> None:
-        """Search for this time, finish the repeats, and shrink. Raises `UnusableKafkaError`.
+        """Search for this time or number of examples, finish the repeats, and shrink. Raises `UnusableKafkaError`.
 
-        The shrinking gets half of this time, but at least 30 seconds.
+        The shrinking gets half as much time as the examples, but at least 30 seconds.
         `on_turn` is called several times a second, and may raise. The examples then still clean up.
         """
-        end = time.monotonic() + seconds
+        self._learns = max_examples is None
+        start = time.monotonic()
         drawn = 0
         try:
-            while time.monotonic() < end and drawn != max_examples:
+            while time.monotonic() < start + seconds and drawn != max_examples:
                 has_room = len(self.playing) < AT_ONCE and self._repeats < AT_ONCE
                 if has_room:
-                    self._begin(self.comparison.draw(self._chooser))
+                    self._begin(drawn, self.comparison.draw(self._chooser))
                     drawn += 1
                 self._turn(0 if has_room else _TURN_SECONDS, on_turn)
+            seconds = min(seconds, time.monotonic() - start)
             while self.playing or self._repeats:
                 self._turn(_TURN_SECONDS, on_turn)
             self.phase = "shrinking"
@@ -118,6 +132,7 @@ class Search:
         for future in wait(self._tasks, seconds, FIRST_COMPLETED).done:
             self._tasks.pop(future)(future.result())
         self._note_corruptions()
+        self._begin_repeats()
         waiting = [finding for finding in self.findings.values() if self._needs_shrinking(finding)]
         waiting.sort(key=lambda finding: finding.rank if self.phase == "shrinking" else (-finding.examples,))
         for finding in waiting[: _SHRINKERS - len(self._shrinkers)]:
@@ -134,15 +149,31 @@ class Search:
         if finding.is_shrunk or finding in self._shrinkers or finding.kind == Kind.MINOR:
             return False
         if self.phase == "comparing":
-            return finding.seen.difference.parts_states
+            return self._learns and finding.seen.difference.parts_states
         return not self._is_known(finding.name)
 
-    def _begin(self, script: Script) -> None:
+    def _begin(self, number: int, script: Script) -> None:
         self.playing.append(script)
-        self._submit(partial(self.comparison.play, script, QUICK, self.findings), self._played)
+        self._submit(partial(self._play, script), partial(self._ended, number))
 
-    def _played(self, played: Played) -> None:
+    def _play(self, script: Script) -> Played:
+        """Without learning, a race must not end an example, because the next run would find more in its rest."""
+        if self._learns:
+            return self.comparison.play(script, QUICK, self.findings)
+        played = self.comparison.play(script, QUICK)
+        if played.parted_by is None:
+            return played
+        rests = {script.last_barrier_before(played.parted_by.exchange)}
+        again = self.comparison.play(script, REPEATS[0]._replace(rests_after=rests))
+        return attrs.evolve(again, race=played.parted_by) if again.sent > played.sent else played
+
+    def _ended(self, number: int, played: Played) -> None:
         self.playing = [script for script in self.playing if script is not played.script]
+        self._results[number] = played
+        while self.counts["examples"] in self._results:
+            self._take(self._results.pop(self.counts["examples"]))
+
+    def _take(self, played: Played) -> None:
         self.counts.update({"examples": 1, "requests": len(played.responses)})
         sent = played.script.exchanges[: played.sent]
         self.exercised |= {(exchange.request.api, exchange.request.version) for exchange in sent}
@@ -153,9 +184,13 @@ class Search:
             elif not errors and _has_a_result(request.api, response):
                 self._served.add(request.title)
         self.allowed.update({seen.allowed for seen in played.observations if seen.allowed})
-        if played.parted_by is not None:
+        if not played.is_complete:
             self.counts["ended early"] += 1
+        if played.parted_by is not None:
+            self.endings[played.parted_by.difference.name] += 1
             self._avoid(played, played.parted_by.difference.name)
+        if played.race is not None and not played.race.allowed and played.first(played.race.difference.name) is None:
+            self.sightings[played.race.difference.name] += 1
         new = []
         corruptions = {seen.difference.name for seen in played.observations if seen.difference.is_corruption}
         for name in dict.fromkeys(seen.difference.name for seen in played.observations if not seen.allowed):
@@ -164,12 +199,23 @@ class Search:
                 self.findings[name].examples += 1
             # One that has not returned gets fewer and fewer new chances.
             is_due = self.sightings[name] < 5 or self.sightings[name].bit_count() == 1
-            if is_due and name not in self.repeating | corruptions and self._is_news(played, name):
+            if is_due and name not in corruptions:
                 new.append(name)
-        if new:
-            self.repeating.update(new)
-            self._repeats += 1
-            self._submit(partial(self._repeat, played, new), partial(self._repeated, new))
+        self._due.append((played, new))
+
+    def _begin_repeats(self) -> None:
+        later = []
+        for played, names in self._due:
+            new = [name for name in names if self._is_news(played, name)]
+            if blocked := [name for name in new if name in self.repeating]:
+                later.append((played, blocked))
+            if ready := [name for name in new if name not in blocked]:
+                self.repeating.update(ready)
+                self._repeats += 1
+                known = self.findings if self._learns else [name for name in self.findings if played.first(name)]
+                repeat = partial(self.comparison.repeat, played, ready, known)
+                self._submit(repeat, partial(self._repeated, played, ready))
+        self._due = later
 
     def _is_news(self, played: Played, name: str) -> bool:
         """A difference beside an error is minor, and the same one can still fail the run elsewhere."""
@@ -177,21 +223,15 @@ class Search:
         assert seen is not None
         return name not in self.findings or self.findings[name].kind == Kind.MINOR != seen.difference.kind
 
-    def _repeat(self, played: Played, names: list[str]) -> tuple[Played, list[str]]:
-        for pace in REPEATS:
-            if names:
-                parts = [played.script.until(seen.exchange) for name in names if (seen := played.first(name))]
-                played = self.comparison.play(max(parts, key=lambda part: len(part.steps)), pace, self.findings)
-                names = [name for name in names if played.first(name)]
-        return played, names
-
-    def _repeated(self, tried: list[str], result: tuple[Played, list[str]]) -> None:
+    def _repeated(self, original: Played, tried: list[str], result: tuple[Played, list[str]]) -> None:
         self._repeats -= 1
         self.repeating.difference_update(tried)
         played, names = result
         for name in names:
             if self._is_news(played, name):
                 self.findings[name] = RepeatedDifference(name, played, self.sightings[name])
+        if names and played.is_out_of_time:  # the waits for these have kept it from reaching the others
+            self._due.append((original, [name for name in tried if name not in names]))
 
     def _shrunk(self, finding: RepeatedDifference, _: None) -> None:
         finding.played = self._shrinkers.pop(finding).best
@@ -208,7 +248,7 @@ class Search:
         """Stop drawing what has parted the states here. The shrunk run says which choices of the step matter."""
         finding = self.findings.get(name)
         seen = played.first(name)
-        if finding is None or not finding.is_shrunk or seen is None:
+        if not self._learns or finding is None or not finding.is_shrunk or seen is None:
             return
         number = played.script.exchanges[seen.exchange].step
         step = played.script.steps[number]

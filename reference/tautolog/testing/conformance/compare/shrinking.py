@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeVar
 
-from tautolog.testing.conformance.compare.comparison import REPEATS, BrokerComparison
+from tautolog.testing.conformance.compare.comparison import BrokerComparison
 from tautolog.testing.conformance.compare.differences import Kind
 from tautolog.testing.conformance.compare.drawing.choices import Choices
 from tautolog.testing.conformance.compare.drawing.draw import DrawnStep
@@ -60,9 +60,8 @@ class Shrinker:
         may_be_a_race = self.best is not original and not self._seen.difference.is_corruption
         if may_be_a_race and not self._comparison.stopping.is_set():
             # At the quick pace of the tries, a race can look like the difference.
-            script = self.best.script.until(self._seen.exchange)
-            has_returned = self._comparison.play(script, REPEATS[0], self._others).first(self._name) is not None
-            if not has_returned and not self._comparison.stopping.is_set():
+            _, returned = self._comparison.confirm(self.best, [self._name], self._others)
+            if not returned and not self._comparison.stopping.is_set():
                 self.best = original
 
     def _shrink(self) -> None:

@@ -101,8 +101,22 @@ def _without(commit: Request, places: set[tuple[str, int]]) -> Request:
 def _replaced_offset_stays_unstable(case: Case) -> bool:
     """In Apache Kafka, an offset is unstable until its transaction ends, even if a later commit has replaced it."""
     group_id = group_of(case)
-    commits = {index: () for index, exchange in enumerate(case.history) if exchange.request.api == "offset_commit"}
     topics = [{"name": case.place[0], "partition_indexes": [case.place[1]]}]
     fetch = probe("offset_fetch", 7, group_id=group_id, topics=topics, require_stable=True)
-    response = response_at_the_end(case, fetch, commits)
+    response = response_at_the_end(case, fetch, _without_finished_commits(case))
     return bool(case.request.values["require_stable"]) and errors_of(response) == {"UNSTABLE_OFFSET_COMMIT"}
+
+
+def _without_finished_commits(case: Case) -> dict[int, list[Request]]:
+    """Leave only the commits of open transactions to the differing partition, so that nothing replaces them."""
+    replacements: dict[int, list[Request]] = {}
+    ended_ids = set()
+    for index, exchange in reversed(list(enumerate(case.history))):
+        request = exchange.request
+        if request.api == "offset_commit":
+            replacements[index] = []
+        elif ends_transaction(exchange, case):
+            ended_ids.add(request.values["transactional_id"])
+        elif request.api == "txn_offset_commit" and request.values["transactional_id"] in ended_ids:
+            replacements[index] = [_without(request, {case.place})]
+    return replacements
