@@ -479,3 +479,21 @@ def test_each_guarantee_skips_a_copy_of_a_message(shop, broker, guarantee):
 
     asyncio.run(scenario())
     assert runs == [(b"a", guarantee == "inbox"), (b"b", guarantee == "inbox")]
+
+
+def test_result_can_be_read_after_its_attempt(shop):
+    """psycopg converts the elements of an array only when the row is fetched."""
+    cursor = shop.handle(lambda connection: connection.execute("SELECT ARRAY['Zoë'], ARRAY[date '2024-05-06']"))
+    ((names, dates),) = cursor.fetchall()
+    assert (names, str(*dates), cursor.connection.closed) == (["Zoë"], "2024-05-06", True)
+
+
+def test_result_may_arrive_after_the_end_of_its_attempt(shop, run):
+    async def scenario():
+        async with shop.work(0, awaited=True) as connection:
+            query = asyncio.create_task(connection.execute("SELECT 'Ada'"))
+            await asyncio.sleep(0)
+            shop.last.seal()  # as after a timeout
+            assert await (await query).fetchall() == [("Ada",)]
+
+    run(scenario())

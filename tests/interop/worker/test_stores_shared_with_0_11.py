@@ -233,3 +233,27 @@ def test_user_who_may_not_change_tables_loses_no_attempt_before_or_after_the_upg
     assert run(fail(1)) == ([1], set(), True)
     server.ask(SCHEMA.read_text(encoding="utf-8"))
     assert run(fail(2)) == ([1, 2], {1}, False)
+
+
+@pytest.mark.parametrize("kind", ["postgresql"])
+def test_user_who_may_execute_only_the_functions_of_the_release_keeps_working(server, variables, run, caplog):
+    user = f"caller_{server.name}"
+    code = Path(next(path for path in variables["PYTHONPATH"].split(os.pathsep) if path.endswith("reference")))
+    server.ask((code / "tautolog/worker/store/postgresql.sql").read_text(encoding="utf-8"))
+    server.ask(f"""
+        CREATE ROLE {user} LOGIN PASSWORD 'secret'; GRANT USAGE ON SCHEMA {server.name} TO {user};
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {server.name} TO {user};
+        GRANT EXECUTE ON ALL ROUTINES IN SCHEMA {server.name} TO {user}
+    """)
+
+    async def fail(offset):
+        caplog.clear()
+        async with open_store(server.url.replace("postgres@", f"{user}:secret@"), "shop") as store:
+            await store.save(Progress({ORDERS: [range(offset)]}, attempts={ORDERS: {offset: 1}}))
+            return (await store.load([ORDERS]))[ORDERS].attempts, "tautolog_drop_attempts" in caplog.text
+
+    server.ask(SCHEMA.read_text(encoding="utf-8"))
+    server.ask(f"REVOKE EXECUTE ON ALL ROUTINES IN SCHEMA {server.name} FROM PUBLIC")
+    assert run(fail(1)) == ({1: 1}, False)
+    server.ask(f"REVOKE EXECUTE ON FUNCTION tautolog_drop_attempts FROM {user}")  # as the file of 0.12 leaves it
+    assert run(fail(2)) == ({2: 1}, True)

@@ -450,6 +450,20 @@ BEGIN
     RETURN deleted;
 END $$;
 
+-- Users who may call tautolog_save may also call its helper, even if the database revokes EXECUTE from PUBLIC.
+DO $$
+DECLARE
+    name text;
+BEGIN
+    FOR name IN
+        SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
+        FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
+        WHERE oid = 'tautolog_save(text, bigint, text[], bigint[], jsonb)'::regprocedure
+    LOOP
+        EXECUTE format('GRANT EXECUTE ON FUNCTION tautolog_drop_attempts TO %s', name);
+    END LOOP;
+END $$;
+
 -- The functions that a worker calls do not depend on the settings of a handler. They use the indexes, because the statistics of
 -- tables with short-lived rows say that these are empty. And they give up before the worker does, so that no sessions pile up.
 DO $$

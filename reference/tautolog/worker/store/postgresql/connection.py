@@ -23,7 +23,7 @@ import psycopg
 from psycopg import pq, sql
 from psycopg.abc import AdaptContext
 from psycopg.adapt import AdaptersMap
-from psycopg.pq.abc import PGresult
+from psycopg.pq.abc import PGconn, PGresult
 from psycopg.rows import tuple_row
 
 from tautolog.worker.store.base import OF_ANOTHER_ATTEMPT, REVOKED, RUNNING, Revocable, StoreError
@@ -55,8 +55,6 @@ SESSION_TIMED_OUT = ("25P03", "25P04")
 """The SQLSTATEs of `idle_in_transaction_session_timeout` and `transaction_timeout`."""
 MARK_SECONDS = 60.0
 INTRANS, INERROR = pq.TransactionStatus.INTRANS, pq.TransactionStatus.INERROR
-CLOSED = pq.PGconn.connect_start(b"=")  # libpq refuses these settings before it opens a socket
-CLOSED.finish()
 
 Lent = TypeVar("Lent", bound="_OfAttempt")
 
@@ -78,6 +76,7 @@ class Attempt(Revocable):
     """The right of one attempt to use a connection. `begin` has the statements that make a new transaction the worker's.
 
     `has_written` says that these statements write. `on_use` is called before the handler gets an object for the connection.
+    `closed` replaces the real connection in such an object when it must no longer work (`closed.py`).
 
     Attributes:
         error: The last error that the handler got from PostgreSQL.
@@ -100,6 +99,7 @@ class Attempt(Revocable):
         begin: list[str],
         on_revoke: Callable[[Attempt], None],
         on_use: Callable[[], None],
+        closed: PGconn,
         *,
         has_written: bool = False,
     ) -> None:
@@ -121,6 +121,7 @@ class Attempt(Revocable):
         self._begin = begin
         self._on_revoke = on_revoke
         self._on_use = on_use
+        self._closed_connection = closed
         self._connection: Connection | AsyncConnection | None = None
         self._lock = threading.Lock()
         self._calls = 0
@@ -144,7 +145,7 @@ class Attempt(Revocable):
             self.open = False
         for connection in (self._connection, self.borrower):
             if connection is not None:
-                connection.pgconn = CLOSED
+                connection.pgconn = self._closed_connection
         self._connection = self.borrower = None
 
     def lend(self, kind: type[Lent]) -> Lent:
@@ -166,7 +167,8 @@ class Attempt(Revocable):
         """Close this object, if it is the borrowed one."""
         with self._lock:
             if self.open and connection is self.borrower:
-                connection.pgconn, self.borrower = CLOSED, None
+                connection.pgconn = self._closed_connection
+                self.borrower = None
                 self.link.pgconn.notice_handler, self.link.pgconn.notify_handler = self._listeners
 
     def used_by(self, connection: _OfAttempt) -> Self:

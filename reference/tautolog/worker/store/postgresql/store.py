@@ -55,6 +55,7 @@ from tautolog.worker.store.base import (
     without_login,
 )
 from tautolog.worker.store.layout import AttemptRow, inline_attempts, rows_of, with_rows
+from tautolog.worker.store.postgresql import closed
 from tautolog.worker.store.postgresql.connection import ENDED, SESSION_TIMED_OUT, UNMARKED, WAS_RESET, Attempt
 from tautolog.worker.store.postgresql.expected import ExpectedOffsets
 from tautolog.worker.store.postgresql.outbox import PostgresqlOutbox
@@ -157,6 +158,7 @@ class PostgresqlStore(Store):
         self._committed: dict[str, Committed] = {}
         self._last_begun: Committed | None = None
         self._ending: set[asyncio.Task[None]] = set()
+        self._closed_connection = closed.NEVER_OPENED
         self._next_cleaning = 0.0
         self._tickets = itertools.count(secrets.randbits(62))
 
@@ -169,6 +171,10 @@ class PostgresqlStore(Store):
         self._spares = Spares(self._handlers, ANSWER_SECONDS)
         try:
             await self._find_tables()
+            if closed.NEEDS_ENCODING:
+                link, _ = await self._ask(self._own, lambda: "SELECT")
+                self._own.give_back(None)
+                self._closed_connection = closed.broken(link)
         except BaseException as error:
             await self.close()
             if isinstance(error, StoreUnavailable) and REFUSED_LOGIN.search(reason := str(error.__cause__)):
@@ -307,7 +313,8 @@ class PostgresqlStore(Store):
         if committed:
             committed.opened = opened
         again = [*begin, self._claiming(ids, again=True)] if ids else begin
-        attempt = Attempt(link, again, partial(self._abandon, ticket), _watch_sqlalchemy, has_written=bool(ids))
+        abandon = partial(self._abandon, ticket)
+        attempt = Attempt(link, again, abandon, _watch_sqlalchemy, self._closed_connection, has_written=bool(ids))
         begun, spare = time.monotonic(), None
         try:
             try:
@@ -488,15 +495,22 @@ class PostgresqlStore(Store):
                 *(self._name, SCHEMA),
             )
         self._has_attempts = revision >= ADDED_TABLES["tautolog_attempts"] and tables.get("tautolog_attempts") == "rw"
+        self._has_attempts = self._has_attempts and await self._may_drop_attempts()
         if not self._has_attempts and revision >= EPOCH_REVISION and tables["tautolog_partitions"] == "rw":
             log.warning(
                 "%s has no table tautolog_attempts that this user may write, so waiting retries slow each save down: "
-                "let an administrator run %s, and grant that table",
+                "let an administrator run %s, and grant that table and the function tautolog_drop_attempts",
                 *(self._name, SCHEMA),
             )
         self.claims_ids = revision >= OUTBOX_REVISION
         if (rights := tables.get("tautolog_outbox", "")).startswith("r"):
             self.outbox = PostgresqlOutbox(self._rows, self._schema, self._group, writable=rights == "rw")
+
+    async def _may_drop_attempts(self) -> bool:
+        """A database that revokes EXECUTE from PUBLIC may have granted only the functions of an earlier release."""
+        function = literal(f"{self._schema}.tautolog_drop_attempts(text,text,integer,int8multirange)")
+        ((is_allowed,),) = await self._rows(f"SELECT has_function_privilege(to_regprocedure({function}), 'EXECUTE')")
+        return is_allowed == "t"
 
     async def _look(self) -> tuple[int, dict[str, str]]:
         """Find the schema. Return its revision or 0, and its tables with the rights of this user: "r", "rw" or none."""
