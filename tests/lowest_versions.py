@@ -11,7 +11,7 @@ from pathlib import Path
 from tautolog.client.library import LOWEST
 
 ROOT = Path(__file__).parents[1]
-EXTRAS = "fast,redis,codecs,regex,oauth,schemas,prove,worker,testing"
+EXTRAS = "fast,redis,codecs,regex,oauth,schemas,prove,worker,testing,postgresql,django,sqlalchemy,remote"
 FIXTURES = ["tests/interop/testing/test_plugin.py", "-k", "do_not_import or own_topics"]
 """These work with any kafka-python."""
 OTHERS = [
@@ -25,6 +25,7 @@ OTHERS = [
     "tests/interop/net/security",
     "tests/interop/worker",
     "tests/simulation/testing/simulation/test_applications.py",
+    "--ignore=tests/interop/worker/test_old_libraries.py",  # it installs old versions itself
     # It relies on the retries of newer clients.
     "--deselect=tests/simulation/testing/simulation/test_applications.py::test_redis_client_runs",
 ]
@@ -34,7 +35,9 @@ def main(folder):
     def run(*command):
         subprocess.run([str(part) for part in command], cwd=ROOT, check=True)
 
-    uv, python, pins = (sys.executable, "-m", "uv", "--quiet"), folder / "bin" / "python", folder / "lowest.txt"
+    uv = (sys.executable, "-m", "uv", "--quiet", "--no-config")  # the constraints of `make update` exclude old versions
+    python = folder / "bin" / "python"
+    pins = folder / "lowest.txt"
     install = (*uv, "pip", "install", "--python", python)
     pytest = (python, "-m", "pytest", "-m", "not apache_kafka", "-rfER")
     run(*uv, "venv", "--clear", "--python", sys.executable, folder)

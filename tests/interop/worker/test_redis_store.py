@@ -401,5 +401,21 @@ def test_an_id_takes_at_most_12_bytes(store, client, run):
     }
 
 
-def test_scripts_are_part_of_the_package():
-    assert module.SAVE.startswith("-- Add progress")
+def test_transaction_sends_its_script_without_comments_and_indentation(store, client, run):
+    run(sell(store))
+    before = client.info("stats")["total_net_input_bytes"]
+    run(sell(store))
+    assert client.info("stats")["total_net_input_bytes"] - before < 10_000
+
+
+def test_no_call_gets_a_connection_that_is_being_closed(store, run):
+    async def scenario():
+        for turns in range(10):
+            await asyncio.gather(*(store.seen(["order"]) for _ in range(5)))
+            doubt = asyncio.create_task(store._primary.doubt(store._primary.latest))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            assert await store.seen(["order"]) == set()
+            await doubt
+
+    run(scenario())

@@ -66,9 +66,15 @@ def _client(url: str) -> Redis:
 
 
 async def _disconnect_idle(client: Redis) -> None:
-    """Connections in use stay, because redis-py would open them again and send a transaction without its `WATCH`."""
-    with suppress(exceptions.RedisError, OSError):
-        await client.connection_pool.disconnect(inuse_connections=False)
+    """Connections in use stay, because redis-py would open them again and send a transaction without its `WATCH`.
+
+    The idle ones leave the pool first. Its own `disconnect` keeps them, so another call could take one that is being
+    closed, and redis-py before 7 would then fail with any exception.
+    """
+    pooled = client.connection_pool._available_connections  # noqa: SLF001  # no public method removes a connection
+    closing = [connection.disconnect() for connection in pooled]
+    pooled.clear()
+    await asyncio.gather(*closing, return_exceptions=True)
 
 
 class Primary:

@@ -15,7 +15,6 @@ from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import chain
-from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
@@ -48,14 +47,11 @@ from tautolog.worker.store.redis.commands import Commands, Queue, RawPipeline
 from tautolog.worker.store.redis.errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
 from tautolog.worker.store.redis.outbox import RedisOutbox, member
 from tautolog.worker.store.redis.primary import primary_of
+from tautolog.worker.store.redis.scripts import LEASE, OUTBOX, RELEASE, RESERVE, SAVE, SEEN
 from tautolog.worker.store.redis.writes import EMPTIED, Writes
 
 log = logging.getLogger("tautolog.worker")
 
-SAVE, SEEN, LEASE, RESERVE, RELEASE, OUTBOX = (
-    Path(__file__).with_name(f"{name}.lua").read_text(encoding="utf-8")
-    for name in ("save", "seen", "lease", "reserve", "release", "outbox")
-)
 VERSION = 1
 """The value of the key `version`. It changes only if workers of an earlier version must not use the keys."""
 RETRY_SECONDS = 0.5
