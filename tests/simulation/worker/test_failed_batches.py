@@ -63,6 +63,26 @@ async def test_next_owner_retries_a_failed_batch_as_a_whole(world, tmp_path):
 
 
 @calm
+async def test_retries_of_a_split_batch_wait_side_by_side_after_a_restart(world, tmp_path):
+    bootstrap = await filled(world, map(str, range(9)))
+    attempts = []
+
+    async def upload(events):
+        if len(events) > 1:
+            raise Reject
+        if events[0].data < 8:
+            attempts.append(events[0].attempt)
+            raise Retry(after=20 + events[0].data)
+
+    for count in (8, 24):
+        worker = Worker("crm", bootstrap=bootstrap, store=f"sqlite:///{tmp_path}/worker.sqlite")
+        worker.on("events", batch=30, retries=5)(upload)
+        async with running(worker):
+            await world.until(lambda count=count: len(attempts) >= count)
+    assert attempts == [2] * 8 + [3] * 8 + [4] * 8
+
+
+@calm
 async def test_next_owner_does_not_repeat_the_first_attempt_of_a_halved_batch(world, tmp_path):
     bootstrap, calls = await filled(world, [None] * 32), []
 

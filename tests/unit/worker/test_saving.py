@@ -30,9 +30,11 @@ def test_store_learns_of_a_transaction_that_ends_after_its_save():
         partition.commit.offset = 7
         await saver.save([partition])
         await saver.save([partition])
+        partition.revoke()
+        await saver.save([partition])
 
     asyncio.run(scenario())
-    assert saved == [[range(5)], [range(7)]]
+    assert saved == [[range(5)], [range(5, 7)], [range(7)]], "only the first and the last save begin at 0"
 
 
 def test_a_save_that_a_new_epoch_has_overtaken_is_repeated():

@@ -22,7 +22,7 @@ from tautolog.worker.group.assigned_parts import (
 )
 from tautolog.worker.group.commit_metadata import CommitFormat
 from tautolog.worker.group.offsets import Offsets
-from tautolog.worker.handling.halving import Parts, Search
+from tautolog.worker.handling.halving import Parts, Search, spare_calls_of
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.keys import KeyOrder
 from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending, resumed
@@ -262,31 +262,35 @@ class Assigned:
         return left
 
     def _jobs_of_begun(self, messages: list[Message]) -> list[Job]:
-        """Messages for which something is pending join no new batch, and keep their place in the order."""
+        """Messages for which something is pending join no new batch, and keep their place in the order.
+
+        They are parts of one job, because the next job would wait for all retries of the one before.
+        """
         if self.subscription.batch is None:
             return self._jobs(messages)
         jobs = []
-        for (was_begun, failed_call), group in groupby(messages, self._past_of):
+        for was_begun, group in groupby(messages, lambda message: message.offset in self.pending):
             for job in self._jobs(list(group)):
                 job.is_new = not was_begun
-                if was_begun and failed_call is None:
-                    job.split = Parts([[message] for message in job.messages])
+                if was_begun:
+                    parts = [list(part) for _, part in groupby(job.messages, self._last_call_of)]
+                    if len(parts) > 1:
+                        job.split = Parts(parts, spare_calls_of(job.messages))
                 jobs.append(job)
         return jobs
 
-    def _past_of(self, message: Message) -> tuple[bool, tuple[int, float] | None]:
-        """Whether something is pending for a message, and the attempt and due time if that is an ordinary retry.
+    def _last_call_of(self, message: Message) -> tuple[int, float] | int:
+        """The attempt and the due time of an ordinary retry, or else the offset, which no other message has.
 
         Messages with the same due time have failed together, so they are retried as a batch. A dead letter, a suspect
         of a crash, and a message whose batch has no attempt left must run alone.
         """
-        if (pending := self.pending.get(message.offset)) is None:
-            return False, None
+        pending = self.pending[message.offset]
         due = self._known.notes.get(message.offset, Note()).due
         has_attempt = pending.attempt <= self.subscription.policy.retries + 1
         if due and has_attempt and pending.letter is None and not pending.crashes:
-            return True, (pending.attempt, due)
-        return True, None
+            return pending.attempt, due
+        return message.offset
 
     def _pending_of(self, offset: int) -> Pending | None:
         known, subscription = self._known, self.subscription

@@ -36,6 +36,20 @@ class Commit:
     stored: int
     stored_epoch: int
     allowed: bool = True
+    _was_stored: bool = attrs.field(default=False, init=False)
+
+    def unstored(self, *, has_finished: bool, is_whole: bool) -> list[range]:
+        """With transactions: the committed offsets for the next save. The first one begins at 0, as if `is_whole`.
+
+        Others have only the new offsets, because PostgreSQL reads the deleted attempts in a range until VACUUM. A slow
+        or paused transaction is committed after the save that has seen its messages finish.
+        """
+        if not (has_finished or self.stored < self.offset or (is_whole and self._was_stored)):
+            return []
+        start = self.stored if self._was_stored and not is_whole else 0
+        self.stored = self.offset
+        self._was_stored = True
+        return [range(start, self.offset)] if start < self.offset else []
 
 
 @attrs.define

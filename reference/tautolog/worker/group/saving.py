@@ -66,9 +66,10 @@ class Saver:
             # The store has ignored the last saves if another write has told it of the new epoch first.
             has_new_epoch = partition.commit.stored_epoch < partition.read_to.epoch
             finished = partition.offsets.unsaved(everything=progress.unfenced and has_new_epoch)
-            # A slow or paused transaction is committed after the save that has seen its messages finish.
-            if self._transactions and (finished or partition.commit.stored < partition.commit.offset):
-                finished, partition.commit.stored = [range(partition.commit.offset)], partition.commit.offset
+            if self._transactions:
+                # These saves begin at 0, so that they fill the gap of one that the store has ignored or lost.
+                is_whole = has_new_epoch or partition.revoked
+                finished = partition.commit.unstored(has_finished=bool(finished), is_whole=is_whole)
             if finished:
                 progress.finished[partition.log] = finished
             partition.unsaved.move_to(progress, partition.log)
