@@ -15,6 +15,7 @@ from aiokafka import AIOKafkaConsumer
 
 from tautolog.worker.connections import kafka, partitioners
 from tautolog.worker.connections.connection import IDLE_MS
+from tautolog.worker.connections.credentials import Credentials
 from tautolog.worker.connections.limits import SMALL_BYTES
 from tautolog.worker.errors import UsageError
 from tautolog.worker.options import Options
@@ -117,7 +118,7 @@ def warn(options: Options) -> None:
 
 
 def _why_invalid(name: str, value: Any) -> str | None:
-    if name not in DEFAULTS:
+    if name not in DEFAULTS and not isinstance(value, Credentials):
         return (
             "aiokafka's consumer has no such setting; the supported producer settings are "
             "compression_type, linger_ms, max_batch_size, max_request_size, partitioner"

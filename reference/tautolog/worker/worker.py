@@ -18,6 +18,7 @@ import attrs
 
 from tautolog.common.passwords import takes_passwords
 from tautolog.worker import environment, running
+from tautolog.worker.connections.credentials import CREDENTIALS, Credentials
 from tautolog.worker.connections.tokens import PROVIDER, Tokens
 from tautolog.worker.django_setup import undo_if_imported_again
 from tautolog.worker.errors import UsageError
@@ -117,6 +118,7 @@ class Worker:
         self._occupied = Occupied()
         self._health = Health()
         self._tokens: Tokens | None = None
+        self._credentials: Credentials | None = None
         self._is_from_command = self._has_warned = False
 
     def on(
@@ -224,13 +226,16 @@ class Worker:
         self._warn_of_variables()
         return running.new_sender(options_of(self))
 
-    def _kafka_with_tokens(self) -> dict[str, Any]:
+    def _kafka_with_logins(self) -> dict[str, Any]:
         """The settings, with one `Tokens` for all runs and senders. A program may change `kafka` between them."""
-        if (provider := self.kafka.get(PROVIDER)) is None:
-            return self.kafka
+        settings = self.kafka
+        if self._credentials is not None:
+            settings = {**settings, CREDENTIALS: self._credentials}
+        if (provider := settings.get(PROVIDER)) is None:
+            return settings
         if self._tokens is None or self._tokens.provider is not provider:
             self._tokens = Tokens(provider)
-        return {**self.kafka, PROVIDER: self._tokens}
+        return {**settings, PROVIDER: self._tokens}
 
     def _warn_of_variables(self) -> None:
         if not self._is_from_command and not self._has_warned:
@@ -333,5 +338,10 @@ def options_of(worker: Worker) -> Options:
     values = {field.name: getattr(worker, field.name) for field in attrs.fields(Options)}
     values["guarantee"] = guarantee_named(worker.guarantee)
     values["lifespan"] = None if worker.lifespan is None else partial(worker.lifespan, worker)
-    values["kafka"] = worker._kafka_with_tokens()  # noqa: SLF001  # the other methods of `Worker` are public
+    values["kafka"] = worker._kafka_with_logins()  # noqa: SLF001  # the other methods of `Worker` are public
     return Options(**values)
+
+
+def use_credentials(worker: Worker, credentials: Credentials) -> None:
+    """Let the connections of a worker follow the files of `--command-config`."""
+    worker._credentials = credentials  # noqa: SLF001  # users see the other members of `Worker`

@@ -74,18 +74,22 @@ NAMES = {
         "redis.asyncio.client:Redis": ["self.response_callbacks", "self.connection_pool"],
         "redis.asyncio.connection:ConnectionPool": [
             "def make_connection",
-            "inuse_connections",
+            "self._available_connections.pop()",
             "self.connection_kwargs",
         ],
         "redis.commands.core:AsyncScript": ["client.scripts.add"],
         "redis.crc": ["def key_slot"],
     },
     # A producer hides that it has repeated a request: tests/simulation/worker/test_late_requests.py
+    # A producer gets renewed credentials: tests/interop/net/security/test_renewed_workers.py
     # The members of a group agree through their assignors: tests/interop/worker/test_transactional_worker.py
     "aiokafka": {
         "aiokafka.producer.producer:AIOKafkaProducer": ["self.client ="],
         "aiokafka.producer.sender": ["self._sender.client.send(node_id, req", "self._client.send(node_id, request"],
-        "aiokafka.client:AIOKafkaClient": ["async def send(self, node_id, request", "raise NodeNotReadyError"],
+        "aiokafka.client:AIOKafkaClient": [
+            *("async def send(self, node_id, request", "raise NodeNotReadyError", "await self.ready(node_id"),
+            *(f"{name}=self._{name}" for name in ("ssl_context", "sasl_plain_username", "sasl_plain_password")),
+        ],
         "aiokafka.protocol.transaction:EndTxnRequest": ["API_KEY = 26"],
         "aiokafka.coordinator.assignors.abstract": ["def assign", "def metadata", "def on_assignment"],
         "aiokafka.coordinator.protocol": ["user_data", "class ConsumerProtocolMemberMetadata", "def partitions"],

@@ -20,6 +20,7 @@ from tautolog.client import config_names
 from tautolog.client import configs as client_config
 from tautolog.client.errors import Failed
 from tautolog.local.python import TAUTOLOG
+from tautolog.net.security.settings import SettingsError
 
 if TYPE_CHECKING:
     from tautolog.worker import Worker
@@ -102,6 +103,8 @@ def launch(
         printing.problem(OTHER_PARTITIONER)
     for worker in workers:
         apply_command_line(worker, settings)
+    if command_config is not None and "security.protocol" in from_file:
+        _follow_credentials(workers, command_config, from_file)
     if status:
         from tautolog.cli.workers.work_status import show
 
@@ -115,6 +118,20 @@ def launch(
     if command_config is not None:
         options += ["--command-config", str(command_config)]
     return asyncio.run(run(workers, supervisor, [*TAUTOLOG, *arguments, *options]))
+
+
+def _follow_credentials(workers: Sequence[Worker], path: Path, from_file: dict[str, str]) -> None:
+    from tautolog.cli.workers.work_credentials import CredentialFiles
+    from tautolog.worker.connections.credentials import Credentials
+    from tautolog.worker.worker import use_credentials
+
+    try:
+        files = CredentialFiles(path, from_file)
+    except SettingsError:  # a pipe had the key, and it can be read only once
+        return
+    credentials = Credentials(files.latest, files.read)
+    for worker in workers:
+        use_credentials(worker, credentials)
 
 
 def _configure(worker: Worker, from_file: dict[str, str], bootstrap: str | None = None) -> list[str]:

@@ -34,6 +34,7 @@ from tautolog.protocol.errors import ProtocolError
 from tautolog.protocol.frames import SIZE_BYTES
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages._base import Message
+from tautolog.worker.connections.credentials import CREDENTIALS, Credentials
 from tautolog.worker.connections.logins import log_in
 from tautolog.worker.connections.own_threads import own_threads
 from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, RefusedError, TooManyConnectsError
@@ -76,6 +77,7 @@ class BrokerConnection:
         self._address = address
         self._settings = settings
         self._tokens = tokens_of(settings)
+        self._credentials: Credentials | None = settings.get(CREDENTIALS)
         self._streams: _Streams | None = None
         self._session = Session(settings["client_id"])
         self._lock = asyncio.Lock()
@@ -137,6 +139,23 @@ class BrokerConnection:
         return time.time() >= self._token_used_until and self._tokens.has_successor(self._token)
 
     async def _open(self) -> None:
+        if (credentials := self._credentials) is None:
+            await self._connect_and_log_in()
+            return
+        tried = credentials.current
+        self._settings = {**self._settings, **tried}
+        try:
+            await self._connect_and_log_in()
+        except ConnectionRefusedError:  # the broker is down, and has not seen the credentials
+            raise
+        except (RefusedError, ssl.SSLError, EOFError, ConnectionError):  # a broker may close without a response
+            if (renewed := await credentials.instead_of(tried)) is None:
+                raise
+            self._settings = {**self._settings, **renewed}
+            await self._connect_and_log_in()
+            credentials.accept(renewed)
+
+    async def _connect_and_log_in(self) -> None:
         await self._connect()
         if self._tokens is None:
             await self._log_in(None)

@@ -13,10 +13,12 @@ from typing import Any
 from aiokafka import AIOKafkaClient, AIOKafkaProducer
 from aiokafka.errors import KafkaConnectionError, KafkaError, NodeNotReadyError
 
+from tautolog.client.protocol import METADATA
 from tautolog.protocol.messages.api_keys import PRODUCE
 from tautolog.worker.connections import partitioners
-from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.connections.connection import Address, never_long_idle
+from tautolog.worker.connections.cluster import ONLY_BROKERS, KnownCluster
+from tautolog.worker.connections.connection import Address, BrokerConnection, never_long_idle
+from tautolog.worker.connections.credentials import CREDENTIALS, Credentials
 from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.connections.limits import TOO_LARGE
 from tautolog.worker.connections.own_threads import own_threads
@@ -29,6 +31,7 @@ NEVER_MS = 2**31 - 1
 UNLIMITED = {"connections_max_idle_ms", "max_poll_records", "metadata_max_age_ms"}
 """No broker sees these settings, so programs give any large number for "never"."""
 LEAVE_SECONDS = 5.0
+LOGIN_SECONDS = 10.0
 MAX_REQUEST_BYTES = 2**30
 """This is larger than any record, so that only the broker limits the size of a dead letter."""
 MAX_DISCONNECTS = 3
@@ -53,6 +56,7 @@ class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka
         self._servers = bootstrap_servers.split(",")
         defaults = {name: parameter.default for name, parameter in inspect.signature(AIOKafkaClient).parameters.items()}
         self._all_settings = {**defaults, **settings}
+        self._credentials: Credentials | None = settings.pop(CREDENTIALS, None)
         self._provider: TokenProvider | None = None
         if (tokens := tokens_of(self._all_settings)) is not None:
             self._provider = settings[PROVIDER] = TokenProvider(tokens)
@@ -82,17 +86,41 @@ class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka
             return response
 
         self.client.send = send_and_note
+        if self._credentials is not None:
+            self.client.ready = partial(self._connect, self.client.ready, self._credentials)
+
+    async def _connect(
+        self, connect: Callable[..., Awaitable[bool]], credentials: Credentials, node_id: int, **options: Any
+    ) -> bool:
+        """Connect. aiokafka hides why that fails, so a connection of the worker tries renewed credentials."""
+        tried = self._use(credentials)
+        if await connect(node_id, **options):
+            return True
+        if (address := self.brokers().get(node_id)) and await credentials.instead_of(tried):
+            with closing(BrokerConnection(address, self._all_settings)) as connection, suppress(KafkaError):
+                await connection.ask(METADATA, ONLY_BROKERS, LOGIN_SECONDS)
+            self._use(credentials)
+        return False
+
+    def _use(self, credentials: Credentials) -> Mapping[str, Any]:
+        """Give the current credentials to the next connections. aiokafka has no public way to change them."""
+        current = credentials.current
+        for name, value in current.items():
+            setattr(self.client, f"_{name}", value)
+        return current
 
     async def start(self) -> None:
         """Raises `BrokerFencedError` if a new producer would be ready sooner: aiokafka asks a random broker for its coordinator.
 
         It would also wait `request_timeout_ms` for a silent bootstrap server, so it gets only the one that responds first. If none does,
-        all remain, because it waits longer for a slow one. That request also replaces a token that the brokers refuse.
+        all remain, because it waits longer for a slow one. That request also replaces refused credentials.
         """
         with closing(KnownCluster(",".join(self._servers), self._all_settings, ())) as cluster:
-            if len(self._servers) > 1 or self._provider is not None:
+            if len(self._servers) > 1 or self._provider is not None or self._credentials is not None:
                 with suppress(KafkaError):
                     self._servers[:] = [str(await cluster.refresh_from_any())]
+            if self._credentials is not None:
+                self._use(self._credentials)
             async with until_fenced(lambda: cluster.fenced_and_silent(self.brokers())):
                 with own_threads():  # also for the tasks that it starts
                     await super().start()
@@ -126,6 +154,7 @@ def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str) -> 
     settings.setdefault("max_request_size", MAX_REQUEST_BYTES)
     settings["partitioner"] = partial(partitioners.choose, more.get("partitioner", partitioners.DEFAULT))
     settings["value_serializer"] = lambda value: None if value is NULL else value
+    settings[CREDENTIALS] = more.get(CREDENTIALS)
     with refused_settings():
         return TransactionalProducer(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
 
