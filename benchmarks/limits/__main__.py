@@ -14,12 +14,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.framework import positive, scratch
-from benchmarks.limits import brokers, cold_reads, partitions, recovery
+from benchmarks.limits import brokers, cold_reads, coordinators, partitions, recovery
 
 PAGE = Path(__file__).parents[2] / "docs" / "explanation" / "scaling.md"
 PARTS = {
     "partitions": partitions.rows,
     "recovery": recovery.rows,
+    "coordinators": coordinators.rows,
     "cold-reads": cold_reads.rows,
     "brokers": brokers.rows,
 }

@@ -68,7 +68,7 @@ class Client:
         while self._connections:
             self._connections.popitem()[1].close()
 
-    def _ask(self, broker: int, key: int, version: int, body: Message) -> Any:
+    def ask(self, broker: int, key: int, version: int, body: Message) -> Any:
         if broker not in self._connections:
             address = self._served.address if self._served.count == 1 else self._served.address_of(broker)
             connected = socket.create_connection(address, TIMEOUT_S)
@@ -83,16 +83,16 @@ class Client:
         """Create the topic, with a replica on each broker."""
         first = min(partitions, MAX_RECORDS - 1)  # the topic is a record of the same change
         body = CreateTopicsRequest([CreatableTopic(self._topic, first, self._served.count)], 1000 * TIMEOUT_S)
-        _check(self._ask(self.via, api_keys.CREATE_TOPICS, 5, body).topics[0].error_code)
+        check(self.ask(self.via, api_keys.CREATE_TOPICS, 5, body).topics[0].error_code)
         for count in range(first, partitions, MAX_RECORDS):
             wish = CreatePartitionsTopic(self._topic, min(count + MAX_RECORDS, partitions), None)
             more = CreatePartitionsRequest([wish], 1000 * TIMEOUT_S)
-            _check(self._ask(self.via, api_keys.CREATE_PARTITIONS, 2, more).results[0].error_code)
+            check(self.ask(self.via, api_keys.CREATE_PARTITIONS, 2, more).results[0].error_code)
 
     def partitions(self) -> list[Any]:
         """The leader and the in-sync replicas of each partition."""
         body = MetadataRequest([MetadataRequestTopic(name=self._topic)], allow_auto_topic_creation=False)
-        return self._ask(self.via, api_keys.METADATA, 8, body).topics[0].partitions
+        return self.ask(self.via, api_keys.METADATA, 8, body).topics[0].partitions
 
     def in_sync(self) -> bool:
         """Whether all replicas of all partitions are in sync."""
@@ -101,18 +101,18 @@ class Client:
     def controller(self) -> int:
         """The active controller."""
         topic = DescribeQuorumRequestTopicData(METADATA_TOPIC, [DescribeQuorumRequestPartitionData(0)])
-        answer = self._ask(self.via, api_keys.DESCRIBE_QUORUM, 0, DescribeQuorumRequest([topic]))
+        answer = self.ask(self.via, api_keys.DESCRIBE_QUORUM, 0, DescribeQuorumRequest([topic]))
         return answer.topics[0].partitions[0].leader_id
 
     def _produce(self, broker: int, indexes: Iterable[int], batch: bytes) -> list[Any]:
         data = TopicProduceData(self._topic, partition_data=[PartitionProduceData(index, batch) for index in indexes])
-        answer = self._ask(broker, api_keys.PRODUCE, 8, ProduceRequest(None, -1, 30_000, [data]))
+        answer = self.ask(broker, api_keys.PRODUCE, 8, ProduceRequest(None, -1, 30_000, [data]))
         return answer.responses[0].partition_responses
 
     def write(self, indexes: Iterable[int], batch: bytes, broker: int = 1) -> None:
         """Write a batch to each of these partitions, with one request and `acks=all`."""
         for result in self._produce(broker, indexes, batch):
-            _check(result.error_code)
+            check(result.error_code)
 
     def write_to_all(self, count: int, batch: bytes) -> None:
         """Write a batch to each partition, and try again until its leader has acknowledged it.
@@ -154,18 +154,18 @@ class Client:
     def end_offsets(self, count: int) -> list[int]:
         """The end of each partition of a single broker."""
         topic = ListOffsetsTopic(self._topic, [ListOffsetsPartition(index, -1, LATEST) for index in range(count)])
-        answer = self._ask(1, api_keys.LIST_OFFSETS, 5, ListOffsetsRequest(-1, 0, [topic]))
+        answer = self.ask(1, api_keys.LIST_OFFSETS, 5, ListOffsetsRequest(-1, 0, [topic]))
         return [partition.offset for partition in answer.topics[0].partitions]
 
     def read(self, index: int, offset: int) -> Sequence[int]:
         """Fetch up to 1 MiB from a single broker, as Kafka's consumers do."""
         wanted = FetchPartition(index, fetch_offset=offset, partition_max_bytes=1 << 20)
         body = FetchRequest(max_wait_ms=0, max_bytes=1 << 20, topics=[FetchTopic(self._topic, partitions=[wanted])])
-        found = self._ask(1, api_keys.FETCH, 11, body).responses[0].partitions[0]
-        _check(found.error_code)
+        found = self.ask(1, api_keys.FETCH, 11, body).responses[0].partitions[0]
+        check(found.error_code)
         return found.records
 
 
-def _check(error_code: int) -> None:
+def check(error_code: int) -> None:
     if error_code:
         raise OSError(f"the broker answers {ErrorCode(error_code).name}")

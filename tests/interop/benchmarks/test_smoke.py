@@ -81,7 +81,7 @@ def test_gate_reaches_its_verdict(module):
 def test_limits_prints_a_table_for_each_part():
     done = run("benchmarks.limits", "--scale", "0.002")
     assert done.returncode == 0, done.stderr
-    assert done.stdout.count("\n|---|") == 4
+    assert done.stdout.count("\n|---|") == 5
 
 
 @pytest.mark.slow

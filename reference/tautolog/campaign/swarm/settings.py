@@ -47,6 +47,7 @@ _LIMITS: Final = {
     "least_read_ahead_bytes": _Limit((1,), "partition.read_ahead.SMALLEST"),
     "timers_at_once": _Limit((4, 1), "timers.MOST_AT_ONCE"),
     "journal_read_bytes": _Limit((1000, 1), "journal._READ_BYTES"),
+    "journal_segment_bytes": _Limit((2000, 1), "journal_segment_bytes"),
     "cleaner_keys": _Limit((50, 12), "log.compaction.MAX_KEYS"),
     "checkpoints_at_once": _Limit((3, 1), "log.work.CHECKPOINTS_AT_ONCE"),
     "sync_slice_folders": _Limit((3, 1), "sync_slice_folders", of_producers=True),

@@ -60,6 +60,8 @@ class NodeLimits(NamedTuple):
     # coordinators
     journal_read_bytes: int = 128 << 10
     """A coordinator that loads its log reads this much at a time."""
+    journal_segment_bytes: int = 4 << 20
+    """The cleaner rolls a larger active segment of an internal topic, so that it can compact these records."""
     offset_key_bytes: int = 32 << 10
     """The size of the keys of the offsets that are deleted in one slice."""
     highest_producer_epoch: int = 32766

@@ -22,6 +22,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.compaction.rounds import Due
 from tautolog.core.log.log import Log
+from tautolog.core.metadata import names
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.permits import Permit, Permits
 from tautolog.core.runtime.clock import BEFORE_ALL_MS
@@ -203,6 +204,7 @@ class Maintenance:
 
     def _cleaning(self, permit: Permit, due: Due, log: Log) -> Work:
         partition = permit.partition
+        self._roll_journal(partition, log)
         # A round uses the time at which it began, so the clock must have been trusted then, too.
         may_expire = self._cleaner_may_expire and self._runtime.clock.may_expire
         if not self._permits.holds(permit):
@@ -216,6 +218,17 @@ class Maintenance:
             purge_to = None
         if may_expire or not log.config.min_compaction_lag_ms or log.compaction.is_running:
             yield from log.compaction.cleaning(self._runtime.now, removes_tombstones, purge_to, due)
+
+    def _roll_journal(self, partition: Partition, log: Log) -> None:
+        """Close a large active segment of an internal topic, so that the next round can compact it.
+
+        A new coordinator decodes each record of its partition, also the overwritten ones, and its clients wait for
+        that. With `segment.bytes` alone, these would be the commits of up to a week. That config is stored with the
+        topic, so a smaller default would not help an existing cluster.
+        """
+        is_large = bool(log.segments) and log.segments[-1].size > self._runtime.limits.journal_segment_bytes
+        if is_large and partition.topic in names.INTERNAL and not partition.truncating:
+            log.local.roll(self._runtime.now)
 
     # failures
 
