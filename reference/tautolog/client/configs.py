@@ -19,6 +19,7 @@ from tautolog.core.configs import definitions
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.settings import SettingsError
 from tautolog.net.security.token_source import EXTENSIONS, TOKEN_FUNCTION, TokenSource
+from tautolog.protocol import scram
 
 SECURITY: Final = ("security.", "ssl.", "sasl.", "enable.ssl.")
 _OF_CLIENTS: Final = (
@@ -173,7 +174,18 @@ def for_kafka_python(security: ClientSecurity) -> dict[str, Any]:
             token, _ = self.source.new_or_fallback()
             return self._give(token)
 
-    return _arguments(security, Provider)
+    arguments = _arguments(security, Provider)
+    if security.mechanism in scram.BY_NAME and not _kafka_python_escapes_names(security.mechanism):
+        arguments["sasl_plain_username"] = scram.escaped(security.user)
+    return arguments
+
+
+def _kafka_python_escapes_names(mechanism: str) -> bool:
+    """Version 3.0 sends the comma in a user's name as it is, which ends that field of SCRAM. A later one may not."""
+    from kafka.net.sasl import get_sasl_mechanism
+
+    trial = {"sasl_mechanism": mechanism, "sasl_plain_username": ",", "sasl_plain_password": "unused"}
+    return scram.escaped(",").encode() in get_sasl_mechanism(mechanism)(**trial).auth_bytes()
 
 
 def for_aiokafka(security: ClientSecurity) -> dict[str, Any]:

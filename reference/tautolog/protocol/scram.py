@@ -38,6 +38,11 @@ class UserScramCredentialRecord(NamedTuple):
         return f"UserScramCredentialRecord({self.name!r}, {self.mechanism}, keys hidden)"
 
 
+def escaped(user: str) -> str:
+    """Return the name of a user as the messages of SCRAM write it (RFC 5802)."""
+    return user.replace("=", "=3D").replace(",", "=2C")
+
+
 class LoginError(Exception):
     """A login has failed. The text is for the audit log, and has no secret. `user` is the name that the client claims."""
 
@@ -93,7 +98,7 @@ class Mechanism(NamedTuple):
 
     def client(self, user: str, password: str, nonce: bytes) -> Generator[bytes, bytes, None]:
         """Log in, and check that the other side knows the keys of this user. `nonce` is random and printable."""
-        bare = b"n=%b,r=%b" % (user.replace("=", "=3D").replace(",", "=2C").encode(), nonce)
+        bare = b"n=%b,r=%b" % (escaped(user).encode(), nonce)
         challenge = yield b"n,," + bare
         both, salt, iterations = _parts(_SERVER_FIRST, challenge)
         if not both.startswith(nonce) or int(iterations) not in ITERATIONS:

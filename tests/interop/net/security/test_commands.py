@@ -46,6 +46,16 @@ def test_user_is_added_changed_and_deleted(secured, run):
     assert "password is empty" in run(admin, "user add bob", code=64)
 
 
+@pytest.mark.parametrize("mechanism", ["SCRAM-SHA-512", "PLAIN"])
+def test_user_with_a_comma_in_its_name_produces_and_consumes(secured, run, mechanism):
+    name = f"CN={mechanism},O=Shop=2C"
+    run(secured.client_config("SASL_SSL"), f"user add {name}", "word\n")
+    user = secured.client_config("SASL_SSL", mechanism, name, "word")
+    run(user, f"topic create comma-{mechanism}")
+    run(user, f"produce comma-{mechanism}", "apple\n")
+    assert run(user, f"consume comma-{mechanism} --group {mechanism} --max 1").endswith("apple\n")
+
+
 def test_first_user_cannot_lock_everybody_out(broker, run):
     assert "no listener for logins" in run({"bootstrap.servers": broker.bootstrap}, "user add bob", "b\n", code=1)
 
