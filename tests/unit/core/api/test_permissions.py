@@ -275,3 +275,26 @@ def test_refused_node_is_logged_once_in_a_minute(world, talk):
 )
 def test_settings_that_would_not_work_are_refused(setting):
     assert BrokerConfig.check(dict([setting.split("=")])).startswith("Invalid value")
+
+
+@pytest.mark.parametrize("pattern", ["x.*", "other.*"])
+@pytest.mark.parametrize("member_id", ["first", "second"])
+def test_static_member_that_returns_as_another_user_is_told_no_forbidden_topic(world, talk, member_id, pattern):
+    def beat(user, **fields):
+        own = {"instance_id": "host-1", "subscribed_topic_names": [], "rebalance_timeout_ms": 60_000}
+        body, version = talk.request("consumer_group_heartbeat", **own | fields)
+        response = talk.until(partial(talk.quietly, body, version, user), lambda it: not it.error_code)
+        parts = response.assignment.topic_partitions if response.assignment else []
+        told = {name for name, topic_id in talk.ids.items() if any(part.topic_id == topic_id for part in parts)}
+        return response.member_epoch, told
+
+    epoch = 0
+    for _ in range(3):
+        epoch, told = beat("setup", member_id="first", member_epoch=epoch, subscribed_topic_regex="x.*")
+    assert told == {"x.open", "x.secret"}
+    beat("setup", member_id="first", member_epoch=-2)
+    epoch = 0
+    for _ in range(3):
+        epoch, told = beat("anna", member_id=member_id, member_epoch=epoch, subscribed_topic_regex=pattern)
+        assert "x.secret" not in told
+    assert told == ({"x.open"} if pattern == "x.*" else set())

@@ -21,7 +21,7 @@ from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.consumer.permissions import Basis, Sender, View, hidden_from, permitted
 from tautolog.core.groups.consumer.searches import NEVER_SEARCHED, PatternSearch
 from tautolog.core.groups.epoch_group import EpochGroup
-from tautolog.core.groups.epoch_member import LEFT_FOR_A_MOMENT, Assignment, Subscription, by_topic
+from tautolog.core.groups.epoch_member import LEFT_FOR_A_MOMENT, NOTHING, Assignment, Subscription, by_topic
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
 from tautolog.core.groups.heartbeat_steps import JOINING, Configs, Refused
 from tautolog.core.groups.records import group_key, too_long
@@ -121,7 +121,7 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
             member = _subscription(known, body, client_host, client_id)
             if member.pattern and self._checks_permissions and patterns.AVAILABLE:
                 basis = self._basis(group, member.pattern, self._topics_version)
-                if view is None or view.basis != basis:
+                if joins or view is None or view.basis != basis:  # a member may return as another user
                     group.sender = Sender(member_id, member.pattern, may_use or _as_super_user)
                     self._checked.discard(group.group_id)
             before, current = self.advance(group, member_id, member, owned)
@@ -146,9 +146,19 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         changed = current.assigned.keys() != before.assigned.keys() or (
             member.wants() != known.wants() and self.readable(member, current) != self.readable(known, before)
         )
-        if joins or complete or changed:
-            answer.assignment = _assignment(self.readable(member, current))
+        withheld = self._forbidden(group.views.get(member_id), member, current)
+        if joins or complete or changed or withheld != self._forbidden(view, member, current):
+            answer.assignment = _assignment(self.readable(member, current) - withheld)
         return answer
+
+    def _forbidden(self, view: View | None, member: Subscription, current: Assignment) -> set[TopicIdPartition]:
+        """Return the partitions that a member still has, but may not describe, such as those of its former user."""
+        hidden = hidden_from(view, member.pattern).difference(member.topics)
+        if not hidden:
+            return set()
+        topics = self._metadata.image.topics
+        hidden_ids = {topics[name].topic_id for name in hidden if name in topics}
+        return {partition for partition in current.assigned if partition[0] in hidden_ids}
 
     def readable(self, member: Subscription, current: Assignment) -> set[TopicIdPartition]:
         """Return the partitions that a member is told: not those of a topic that it has given up (KAFKA-19431).
@@ -233,10 +243,13 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         return tuple(name for name in candidates if name in kept)
 
     def _hide_topics(self, group: ConsumerGroup, sender: Sender) -> bool:
-        """Note which matching topics the sender may not describe. Return whether that needs another assignment."""
+        """Note which matching or assigned topics the sender may not describe. Return whether it needs a new target."""
         before = hidden_from(group.views.get(sender.member_id), sender.pattern)
         matches = group.matches.get(sender.pattern, ())
-        hidden = frozenset(name for name in matches if not sender.may_use(name))
+        by_id = self._metadata.image.by_id
+        assignment = group.assignments.get(sender.member_id, NOTHING)
+        assigned = {by_id[topic_id].name for topic_id, _ in assignment.assigned if topic_id in by_id}
+        hidden = frozenset(name for name in assigned.union(matches) if not sender.may_use(name))
         topics = self._metadata.image.topics
         hidden_ids = frozenset(topics[name].topic_id for name in hidden if name in topics)
         group.views[sender.member_id] = View(self._basis(group, sender.pattern, NEVER_SEARCHED), hidden, hidden_ids)

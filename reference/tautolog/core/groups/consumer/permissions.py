@@ -8,6 +8,9 @@ Only a member's own heartbeat shows its permissions, and the log does not store 
 permitted until its next heartbeat, after a topic has begun to match and after the coordinator has moved. That heartbeat
 starts a new epoch if the member's target has a forbidden topic. The next target may come later, so the forbidden
 partitions are withheld until then, as if another member still had them. Fetch checks the permissions itself.
+
+A static member may return as another user, and then has the partitions of the former one. It is not told those that it
+may not describe, and it loses them with the next target.
 """
 
 from __future__ import annotations
