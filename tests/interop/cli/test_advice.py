@@ -221,3 +221,14 @@ def test_advice_for_one_damaged_log_does_not_undo_that_for_another(serve):
     for entry in ("a-0:1-2", "b-0:3-4"):
         operator.run(f"cluster config log.damage.discard+={entry}")
     wait_for(lambda: "a-0:1-2,b-0:3-4" in operator.run("cluster config log.damage.discard"))
+
+
+def test_balance_names_the_uneven_topics_and_the_option_that_spreads_them(operator):
+    for node_id in (1, 2, 3):
+        operator.create(f"on-{node_id}", [node_id], [node_id], [node_id])
+    assert json.loads(operator.run("cluster balance --dry-run --json"))["uneven_topics"] == ["on-1", "on-2", "on-3"]
+    text = operator.run("cluster balance")
+    assert "but not the replicas of 3 topics: on-1, on-2, on-3\n" in text
+    assert "copied" not in text
+    assert "copied 6 replicas" in operator.run(re.search(r"run: tautolog (.+)", text)[1])
+    assert operator.run("cluster balance") == "the cluster is balanced\n"

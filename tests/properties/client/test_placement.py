@@ -8,7 +8,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from support.evenness import lowest_squares, lowest_squares_by_topic, racks_of_brokers, squares
+from support.evenness import lowest_squares, lowest_squares_by_topic, racks_of_brokers, spread, squares
 from tautolog.client.admin import placement
 from tautolog.core.free_space import FreeSpace
 from tautolog.protocol.messages import describe_log_dirs as dirs
@@ -255,3 +255,34 @@ def test_new_broker_leads_its_part_of_each_of_six_topics():
     assert copied(moves) == 6 * 9
     leaders = Counter((topic, replicas[0]) for (topic, _), replicas in after(assignment, moves).items())
     assert list(leaders.values()) == [3] * 24
+
+
+def squares_by_topic(assignment):
+    topics = sorted({topic for topic, _ in assignment})
+    return {topic: squares(all_replicas(of_topic(assignment, topic))) for topic in topics}
+
+
+def of_topic(assignment, topic):
+    return {partition: replicas for partition, replicas in assignment.items() if partition[0] == topic}
+
+
+@given(large_clusters())
+def test_balance_of_each_topic_is_as_even_as_the_racks_allow_and_is_then_done(cluster):
+    assignment, racks = cluster
+    result = after(assignment, placement.balance(assignment, racks, racks, each_topic=True))
+    for topic, reached in squares_by_topic(result).items():
+        partitions = list(of_topic(assignment, topic).values())
+        assert reached == lowest_squares(racks, len(partitions[0]), [()] * len(partitions))
+    if len(set(racks.values())) == 1:
+        assert spread(all_replicas(result), racks) <= 1
+    assert_most_even(result, result, 0)
+    assert placement.balance(result, racks, racks, each_topic=True) == []
+
+
+@given(large_clusters())
+def test_uneven_topics_are_those_that_balance_of_each_topic_improves(cluster):
+    assignment, racks = cluster
+    plain = after(assignment, placement.balance(assignment, racks, racks))
+    before = squares_by_topic(plain)
+    reached = squares_by_topic(after(plain, placement.balance(plain, racks, racks, each_topic=True)))
+    assert placement.uneven_topics(plain, racks, racks) == [topic for topic in before if reached[topic] < before[topic]]

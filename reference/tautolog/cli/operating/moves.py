@@ -58,15 +58,31 @@ def move_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 @click.command()
+@click.option(
+    "--each-topic",
+    is_flag=True,
+    help="Also spread the replicas of each topic evenly. This can copy up to half of all replicas.",
+)
 @move_options
 @cluster_options
-def balance(*, cluster: Cluster, options: MoveOptions) -> None:
+def balance(*, cluster: Cluster, each_topic: bool, options: MoveOptions) -> None:
     """Balance replicas and leaders with few reassignments.
 
     The replicas of each partition are spread over the racks. After Ctrl-C, run the command again to resume.
     """
     with connect(cluster, CHANGE_MS) as link:
-        reach(link, client_moves.Balance(), options, "the cluster is balanced")
+        outcome, size = _carry_out(link, client_moves.Balance(each_topic), options)
+        uneven = [] if each_topic else client_moves.uneven_topics(link, outcome.moves if options.dry_run else ())
+    if options.as_json:
+        printing.show_json(_document(outcome, size, options) | {"uneven_topics": uneven})
+        return
+    _summarize(outcome, size, None if uneven else "the cluster is balanced")
+    if uneven:
+        topics = f"{printing.count(len(uneven), 'topic')}: {', '.join(uneven)}"
+        verb = "would be" if options.dry_run else "are"
+        advice = "to spread these too, which copies more replicas, run: tautolog cluster balance --each-topic"
+        printing.line(f"the totals of the brokers {verb} even, but not the replicas of {topics}", err=options.dry_run)
+        printing.line(cluster.advise(advice), err=options.dry_run)
 
 
 @click.command()
@@ -132,24 +148,33 @@ def moves(*, cluster: Cluster, wait: bool, cancel: bool, as_json: bool) -> None:
 
 def reach(link: Link, goal: Goal, options: MoveOptions, reached: str | None) -> None:
     """Reach a goal or preview it, and print the outcome. `reached` is the last line after a real run."""
-    size = None
-    if options.dry_run:
-        outcome, size = client_moves.preview(link, goal)
-    else:
-        throttle = None if options.throttle is None else round(options.throttle)
-        with _progress() as report:
-            outcome = client_moves.run(link, goal, report, throttle=throttle, at_once=options.at_once)
+    outcome, size = _carry_out(link, goal, options)
     if options.as_json:
-        printing.show_json(
-            {
-                "dry_run": options.dry_run,
-                "moves": _documents(outcome.moves),
-                "bytes": size,
-                "leaders_elected": outcome.elected,
-                "throttle_removed": outcome.throttle_removed,
-            }
-        )
-        return
+        printing.show_json(_document(outcome, size, options))
+    else:
+        _summarize(outcome, size, reached)
+
+
+def _carry_out(link: Link, goal: Goal, options: MoveOptions) -> tuple[Outcome, int | None]:
+    """Return the outcome, and for a dry run the bytes that a real one would copy."""
+    if options.dry_run:
+        return client_moves.preview(link, goal)
+    throttle = None if options.throttle is None else round(options.throttle)
+    with _progress() as report:
+        return client_moves.run(link, goal, report, throttle=throttle, at_once=options.at_once), None
+
+
+def _document(outcome: Outcome, size: int | None, options: MoveOptions) -> dict[str, object]:
+    return {
+        "dry_run": options.dry_run,
+        "moves": _documents(outcome.moves),
+        "bytes": size,
+        "leaders_elected": outcome.elected,
+        "throttle_removed": outcome.throttle_removed,
+    }
+
+
+def _summarize(outcome: Outcome, size: int | None, reached: str | None) -> None:
     changed = printing.count(len(outcome.moves), "partition")
     copied = printing.count(sum(len(move.added) for move in outcome.moves), "replica")
     elected = printing.count(outcome.elected, "leader")

@@ -12,7 +12,7 @@ The free space is checked again before each batch of moves. At its end a run pla
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple, Protocol
 
@@ -78,10 +78,12 @@ class Goal(Protocol):
         """Whether the run waits for this ongoing move, and elects the preferred leader of this partition."""
 
 
+@attrs.frozen
 class Balance:
-    """All brokers have equally many replicas and leaders. Cordoned brokers are left out."""
+    """The brokers have equally many replicas and leaders, with `each_topic` of each topic. Cordoned ones get none."""
 
-    leaving: frozenset[int] = frozenset()
+    each_topic: bool = False
+    leaving: frozenset[int] = attrs.field(default=frozenset(), init=False)
 
     def plan(self, now: Snapshot) -> list[Move]:
         if now.down:
@@ -89,7 +91,7 @@ class Balance:
         without = [node_id for node_id, rack in now.racks.items() if rack is None]
         if 0 < len(without) < len(now.racks):  # as a rack of its own, it would get a replica of each partition
             raise Failed(f"broker {without[0]} has no rack, but others have one: set its broker.rack")
-        return placement.balance(now.assignment, now.racks, now.takers, now.space)
+        return placement.balance(now.assignment, now.racks, now.takers, now.space, each_topic=self.each_topic)
 
     def includes(self, move: Move) -> bool:  # noqa: ARG002  # each partition counts
         return True
@@ -244,6 +246,13 @@ def preview(link: Link, goal: Goal) -> tuple[Outcome, int]:
     planned = now.assignment | {move.topic_partition: move.after for move in moves}
     elected = _not_preferred(attrs.evolve(now, assignment=planned), goal, moves)
     return Outcome(moves, len(elected)), _bytes_left(partitions.free_space(link, now.racks), moves)
+
+
+def uneven_topics(link: Link, planned: Iterable[Move] = ()) -> list[str]:
+    """Return the topics that `Balance(each_topic=True)` would improve, after the moves that are only `planned`."""
+    now = snapshot(link)
+    assignment = now.assignment | {move.topic_partition: move.after for move in planned}
+    return placement.uneven_topics(assignment, now.racks, now.takers)
 
 
 def run(link: Link, goal: Goal, report: Report, *, throttle: int | None = None, at_once: int = AT_ONCE) -> Outcome:

@@ -9,6 +9,8 @@ A plan has these goals, and an earlier one wins:
 5. Each topic is spread over the brokers, because the partitions of one topic usually have a similar load.
 6. The partitions of one leader get different followers, so that all survivors share its work when it stops.
 
+`balance` with `each_topic` puts goal 5 before goal 3. That can copy half of all replicas, so it is not the default.
+
 Then the replicas are ordered, which spreads the preferred leaders and their successors
 (`tautolog.client.admin.ordering`). `balance` may reorder each partition, and the others only those that they change.
 Only `balance` and `drain` choose leaders.
@@ -66,17 +68,36 @@ def new_replicas(moves: Iterable[Move]) -> list[tuple[TopicPartition, int]]:
 
 
 def balance(
-    assignment: Assignment, racks: Racks, brokers: Collection[int], space: FreeSpace | None = None
+    assignment: Assignment,
+    racks: Racks,
+    brokers: Collection[int],
+    space: FreeSpace | None = None,
+    *,
+    each_topic: bool = False,
 ) -> list[Move]:
     """Even out replicas and preferred leaders over `brokers`. Other brokers get no replicas."""
     layout = _Layout(assignment, racks, brokers, space)
     for partition in layout.replicas:
         layout.spread_over_racks(partition)
-    layout.even_out_replicas(only_new=True)  # these are copied anyway
-    layout.even_out_replicas(only_new=False)
+    if each_topic:
+        layout.even_out_topics(layout.replicas, only_new=True)  # these are copied anyway
+        layout.even_out_keeping_topics(only_new=False)  # these moves serve both goals
+        layout.even_out_topics(layout.replicas, only_new=False)
+        layout.even_out_keeping_topics(only_new=True)
+        layout.even_out_keeping_topics(only_new=False)
+    else:
+        layout.even_out_replicas(only_new=True)  # these are copied anyway
+        layout.even_out_replicas(only_new=False)
     even_out_leaders(layout.replicas, sorted(brokers), layout.replicas)
     even_out_successors(layout.replicas, sorted(brokers), layout.replicas)
     return layout.moves()
+
+
+def uneven_topics(assignment: Assignment, racks: Racks, brokers: Collection[int]) -> list[str]:
+    """Return the topics whose replicas `balance` would spread more evenly with `each_topic`."""
+    layout = _Layout(assignment, racks, brokers, None)
+    layout.even_out_topics(layout.replicas, only_new=False)
+    return sorted({move.topic for move in layout.moves()})
 
 
 def drain(
@@ -164,9 +185,7 @@ class _Layout:
     def finish(self, *, chooses_leaders: bool) -> list[Move]:
         """Even out the new replicas, order the partitions that have changed, and return the moves."""
         changed = dict.fromkeys(move.topic_partition for move in self.moves())
-        for topic, partitions in groupby(changed, key=itemgetter(0)):
-            loads = {node_id: self._load.by_topic[topic, node_id] for node_id in self._brokers}
-            self._balancer(list(partitions), only_new=True).run(loads)
+        self.even_out_topics(changed, only_new=True)
         self.even_out_replicas(only_new=True)
         if chooses_leaders:
             even_out_leaders(self.replicas, self._brokers, changed)
@@ -264,16 +283,36 @@ class _Layout:
             self._replace(partition, giver, taker)
             self._load.shift((partition, giver, taker))
 
-    def even_out_replicas(self, *, only_new: bool) -> None:
-        """Move replicas from full brokers to empty ones, as far as the racks allow."""
+    def even_out_topics(self, partitions: Iterable[TopicPartition], *, only_new: bool) -> None:
+        """Move replicas of these partitions, until each of their topics is as even as the racks allow."""
+        for topic, of_topic in groupby(sorted(partitions), key=itemgetter(0)):
+            brokers = self._brokers
+            if not only_new:  # in a tie, the first broker takes and the last one gives, which saves later moves
+                brokers = sorted(brokers, key=self._load.total.__getitem__)
+            loads = {node_id: self._load.by_topic[topic, node_id] for node_id in brokers}
+            self._balancer(list(of_topic), only_new=only_new).run(loads)
+
+    def even_out_keeping_topics(self, *, only_new: bool) -> None:
+        """Even out the totals by moves that make no topic less even. Each such move can permit others of its topic."""
+        while self.even_out_replicas(only_new=only_new, keeps_topics=True):
+            pass
+
+    def even_out_replicas(self, *, only_new: bool, keeps_topics: bool = False) -> bool:
+        """Move replicas from full brokers to empty ones, as far as the racks allow. Return whether any has moved."""
         partitions = [move.topic_partition for move in self.moves()] if only_new else list(self.replicas)
         loads = {node_id: self._load.total[node_id] for node_id in self._brokers}
-        self._balancer(partitions, only_new=only_new).run(loads)
+        before = dict(loads)
+        self._balancer(partitions, only_new=only_new, keeps_topics=keeps_topics).run(loads)
+        return loads != before
 
-    def _balancer(self, partitions: Sequence[TopicPartition], *, only_new: bool) -> _LoadBalancer:
+    def _balancer(
+        self, partitions: Sequence[TopicPartition], *, only_new: bool, keeps_topics: bool = False
+    ) -> _LoadBalancer:
         def allowed(partition: TopicPartition, giver: int, taker: int) -> bool:
             replicas = self.replicas[partition]
             if giver not in replicas or taker in replicas or (only_new and giver in self._before[partition]):
+                return False
+            if keeps_topics and self._load.by_topic[partition[0], giver] <= self._load.by_topic[partition[0], taker]:
                 return False
             same_rack = self._racks.get(giver) == self._racks.get(taker)
             keeps_racks = same_rack or self._in_rack(partition, taker) < self._in_rack(partition, giver)
