@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import re
 import signal
 from contextlib import ExitStack
 
 import pytest
 from click.testing import CliRunner
 
+from support.command import command
 from support.forking import Served
-from support.served import wait_for
+from support.served import TIMEOUT_S, wait_for
 from tautolog.cli.main import tautolog
 from tautolog.local.ports import free_ports
 
@@ -152,3 +154,34 @@ def test_invalid_role_settings_are_refused(tmp_path, settings, complaint):
     assert node.ended() == 64
     assert complaint in node.log_text()
     assert not (tmp_path / "1" / "data").exists()
+
+
+@pytest.mark.slow
+def test_founder_that_has_become_only_a_controller_is_removed_as_a_broker_and_keeps_its_vote(tmp_path):
+    controller, *ports = free_ports(4)
+    common = {
+        "cluster_id": "grown",
+        "controller_quorum_voters": f"1@127.0.0.1:{controller}",
+        "broker_heartbeat_interval_ms": 300,
+    }
+    of_nodes = f"CONTROLLER://127.0.0.1:{controller}"
+    founder = {"node_id": 1, "log_dirs": tmp_path / "data-1", **common}
+    first = write(tmp_path / "first", listeners=f"PLAINTEXT://127.0.0.1:{ports[0]},{of_nodes}", **founder)
+    later = write(tmp_path / "later", listeners=of_nodes, process_roles="controller", **founder)
+    listeners = f"PLAINTEXT://127.0.0.1:{ports[1]},CONTROLLER://127.0.0.1:{ports[2]}"
+    own = {"node_id": 2, "process_roles": "broker", "listeners": listeners, "log_dirs": tmp_path / "data-2"}
+    broker = write(tmp_path / "2", **own, **common)
+
+    def run(line):
+        return command("cluster", *line.split(), "--bootstrap", broker.bootstrap)
+
+    with first, broker:
+        assert "is still running" in run("remove 1")[1]
+        first.stop()
+        with later:
+            wait_for(lambda: re.findall(r"\[([a-z-]+)\]", run("health")[1]) == ["broker-down"])
+            assert run("remove 1") == (0, "removed node 1 from the brokers\n")
+            assert run(f"health --wait {TIMEOUT_S}") == (0, "the cluster is healthy\n")
+            assert run("balance") == (0, "the cluster is balanced\n")
+            assert "is not a broker, and is still running as a controller" in run("remove 1")[1]
+            assert run("voters")[1].startswith("1\tvoter\t")

@@ -91,7 +91,8 @@ def remove_voter(node_id: int, *, cluster: Cluster, as_json: bool) -> None:
 def remove(node_id: int, *, cluster: Cluster, dry_run: bool, as_json: bool) -> None:
     """Remove the broker ID from the cluster, and from the voters.
 
-    Drain and stop the broker first.
+    Drain and stop the broker first. A node that is running with process.roles=controller is only removed from the
+    brokers, and keeps its vote.
     """
     with connect(cluster) as link:
         removal = brokers.remove(link, node_id, dry_run=dry_run)

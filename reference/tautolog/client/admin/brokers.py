@@ -1,4 +1,8 @@
-"""Removes a broker from a cluster for good. It must be empty and stopped, because a running broker registers again."""
+"""Removes a broker from a cluster for good. It must be empty and stopped, because a running broker registers again.
+
+A node that has become only a controller keeps its registration as a broker. If it runs, it loses only that, and stays a
+voter.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from tautolog.client.admin import visibility, voters
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.protocol import Api
-from tautolog.client.reading import partitions
+from tautolog.client.reading import own_problems, partitions
 from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import SILENT_MS, QuorumStanding
@@ -24,14 +28,14 @@ FENCED_SECONDS: Final = 10
 
 
 class Removal(NamedTuple):
-    """Whether the node was a registered broker, and whether it was a voter."""
+    """Whether the node has lost its registration as a broker, and whether it has lost its vote."""
 
     broker: bool
     voter: bool
 
 
 def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
-    """Unregister a broker and take its vote. All checks come before the first change."""
+    """Unregister a broker, and take its vote unless it runs as a controller. All checks come before any change."""
     view = partitions.look(link)
     if held := sum(node_id in partition.replicas for partition in view.partitions):
         raise Failed(f"broker {node_id} has {count(held, 'replica')}; first run: tautolog cluster drain {node_id}")
@@ -43,9 +47,16 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
     if view.brokers.get(node_id) is not None:
         raise Failed(f"broker {node_id} is still running: {_steps(found, node_id)}")
     # This host may only fail to reach it. The controller knows better.
-    if _fetches(link, found, node_id) or _stays_listed(link, node_id):
+    fetches = _fetches(link, found, node_id)
+    is_controller = fetches and node_id in found.voters and not _responds_while_fenced(link, view, node_id)
+    if is_controller and node_id not in view.brokers:
+        raise Failed(
+            f"node {node_id} is not a broker, and is still running as a controller; "
+            f"to retire it, {_steps(found, node_id)}"
+        )
+    if (fetches and not is_controller) or _stays_listed(link, node_id):
         raise Failed(f"node {node_id} is still running, according to the controller: {_steps(found, node_id)}")
-    is_voter = node_id in found.voters
+    is_voter = node_id in found.voters and not is_controller
     if is_voter:
         voters.check_removal(found, node_id)
     registered = node_id in view.brokers
@@ -64,6 +75,11 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
         except Failed as error:
             raise Failed(f"node {node_id} is no longer a broker, but is still a voter: {error}") from None
     return Removal(registered, is_voter)
+
+
+def _responds_while_fenced(link: Link, view: partitions.View, node_id: int) -> bool:
+    """Whether the node is still a broker, for example one with a full disk."""
+    return node_id in view.fenced and own_problems.ask(link, view)[node_id] is not None
 
 
 def _fetches(link: Link, first: QuorumStanding, node_id: int) -> bool:
