@@ -19,6 +19,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} partitions with {{ $labels.kind }}. Run: tautolog cluster health"
+      - alert: TautologCertificateRefused
+        expr: max by (job, kind) (tautolog_cluster_problems{kind=~"certificate-unusable|certificate-expired"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has the problem {{ $labels.kind }}. Renew the certificate; the node's log names it."
       - alert: TautologDamagedLog
         expr: tautolog_damaged_ranges > 0
         for: 1m
@@ -43,7 +49,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no controller if one more voter fails. Run: tautolog cluster voters"
       - alert: TautologUnhealthy
-        expr: max by (job, kind) (tautolog_cluster_problems{severity="error", kind!~"no-leader|under-min-isr"}) > 0
+        expr: max by (job, kind) (tautolog_cluster_problems{severity="error", kind!~"no-leader|under-min-isr|certificate-.*"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -60,6 +66,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanizePercentage }} of its disk free."
+      - alert: TautologCertificateExpires
+        expr: max by (job) (tautolog_cluster_problems{kind="certificate-expires"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.job }} expires soon. Run: tautolog cluster health"
+      - alert: TautologCertificateNotLoaded
+        # The delay leaves time to copy both files of a renewal.
+        expr: max by (job) (tautolog_cluster_problems{kind="certificate-not-loaded"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node of {{ $labels.job }} has TLS files that would stop its next start. Run: tautolog cluster health"
       - alert: TautologThrottleLeft
         expr: max by (job) (tautolog_cluster_problems{kind="throttle-left"}) > 0
         for: 1h

@@ -20,7 +20,7 @@ from tautolog.client import config_names, tunnel
 from tautolog.client import configs as client_config
 from tautolog.client import library as client_library
 from tautolog.client.connection import Connection, connect
-from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Unconfirmed, Warn
+from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, RefusedCertificate, Unconfirmed, Warn
 from tautolog.client.hedging import AllFailed, first_response_in_threads
 from tautolog.client.protocol import METADATA, Session, name_of_code
 from tautolog.common import advice, values
@@ -346,6 +346,8 @@ class Cluster:
         except _CLOSED:
             check = "check security.protocol and the certificate of this client"
             raise Failed(f"{host}:{port} closed the connection; {check}; {LIMIT_HINT}") from None
+        except ssl.SSLCertVerificationError as error:
+            raise RefusedCertificate(f"cannot connect to {host}:{port}: {tls.explain(error)}") from None
         except (ssl.SSLError, LoginError, SettingsError) as error:
             why = tls.explain(error) if isinstance(error, ssl.SSLError) else error
             raise Failed(f"cannot connect to {host}:{port}: {why}") from None

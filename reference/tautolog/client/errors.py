@@ -29,5 +29,9 @@ class Failed(ClientError):  # noqa: N818  # it says what happened
     """The cluster refused a request or did not answer."""
 
 
+class RefusedCertificate(Failed):
+    """A broker is running, but the client does not accept its certificate."""
+
+
 class Unconfirmed(Failed):
     """The cluster may have carried out a request, but has not confirmed that."""

@@ -21,7 +21,7 @@ import attrs
 from tautolog.client.admin import configs, reassignments, stalls, throttles, transactions, visibility
 from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import Cluster
-from tautolog.client.errors import Failed
+from tautolog.client.errors import Failed, RefusedCertificate
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
 from tautolog.client.protocol import METADATA
 from tautolog.client.reading import own_problems, partitions, quorum
@@ -30,7 +30,7 @@ from tautolog.common.text import count
 from tautolog.core.metadata import names as topic_names
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import FollowingState, QuorumStanding
-from tautolog.core.runtime.problems import SPLIT
+from tautolog.core.runtime.problems import OF_CERTIFICATES, SPLIT
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -104,7 +104,7 @@ def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
     moves: dict[TopicPartition, Move] = {}
     try:
         if view.controller == NOBODY:
-            found.append(NO_CONTROLLER)
+            found.append(_no_controller(found))
         else:
             with suppress(Unsupported):  # a Kafka with ZooKeeper has no voters
                 found += of_quorum(quorum.read(link, running))
@@ -116,7 +116,7 @@ def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
     except Unsupported:
         pass  # before Kafka 2.4, only ZooKeeper knows the moves
     except Unanswered:
-        found.insert(0, NO_CONTROLLER)  # the advice for the other problems needs a controller
+        found.insert(0, _no_controller(found))  # the advice for the other problems needs a controller
     except Failed as error:
         advice = "connect as a user with Describe permission on the cluster"
         found.append(
@@ -139,6 +139,14 @@ def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
     if is_healthy(found):  # else a coordinator may be missing, and the questions would wait for it
         found += of_transactions(_hanging(link, view))
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
+
+
+def _no_controller(reported: Iterable[HealthProblem]) -> HealthProblem:
+    """Voters that refuse each other's certificates have intact disks, so `recover` would only do harm."""
+    if any(problem.kind in OF_CERTIFICATES and problem.severity is Severity.ERROR for problem in reported):
+        advice = f"first renew the certificates that the nodes report, because an election needs them; {CHECK_AGAIN}"
+        return attrs.evolve(NO_CONTROLLER, advice=advice)
+    return NO_CONTROLLER
 
 
 def confirmed(
@@ -189,6 +197,10 @@ def wait(cluster: Cluster, seconds: float, seen: Callable[[list[HealthProblem]],
 
 def unreachable(error: Failed) -> HealthProblem:
     """The only problem of a cluster that cannot be asked."""
+    if isinstance(error, RefusedCertificate):
+        advice = "if the certificate has expired, renew it on each node, which needs no restart; "
+        advice += f"otherwise check its host name, and the CA in the client configs; {CHECK_AGAIN}"
+        return HealthProblem(Severity.ERROR, "unreachable", error.message, advice)
     advice = "start the brokers, or check --bootstrap and the client configs; "
     advice += "a broker accepts no clients until there is a controller, and its log says what it is waiting for; "
     advice += "if the log says that the metadata is damaged or lost, and no voter is intact, accept the loss with the command that it names: "

@@ -21,6 +21,7 @@ from tautolog.core.runtime import control
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Disconnect, Durable, Left, Peer, Ready, Reply, Request
 from tautolog.core.runtime.ports import Chance, Instant, Storage
 from tautolog.core.runtime.runtime import REFUSAL_MS, LocalToken
+from tautolog.core.security import audit
 from tautolog.core.services import Services
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.api_keys import API_VERSIONS
@@ -37,12 +38,18 @@ class Broker(Services):
         super().__init__(storage, chance, local=self._serve_itself, **options)
         self._handlers = api.for_clients()
         self._node_handlers: Callable[[], api.Table] = api.for_nodes
+        if self.config.get_bool(audit.CHANGES):
+            from tautolog.core.security.changes import audited  # noqa: PLC0415  # most brokers start without it
+
+            self._handlers = audited(self._handlers)
+            with_audit = audited(api.for_nodes())
+            self._node_handlers = lambda: with_audit
         self._checks_permissions = bool(self.config.get_str("authorizer.class.name"))
         if self._checks_permissions:
             from tautolog.core.permissions.guard import guarded  # noqa: PLC0415  # most brokers start without it
 
             self._handlers = guarded(self, self._handlers)
-            for_nodes = guarded(self, api.for_nodes())
+            for_nodes = guarded(self, self._node_handlers())
             self._node_handlers = lambda: for_nodes
 
     def start(self, now: Instant) -> None:
@@ -91,6 +98,15 @@ class Broker(Services):
         if not may_share(self, sender, message):
             return None
         return (sender.principal, sender.host) if self._checks_permissions else ()
+
+    def may_act_as_node(self, principal: str) -> bool:
+        """Whether this node would serve another one with this principal, from any host. This is not a step."""
+        if not self._checks_permissions:
+            return True
+        from tautolog.core.permissions.authorizer import Authorizer  # noqa: PLC0415  # most brokers start without it
+
+        node = Peer(ITSELF.connection, "", CONTROLLERS, principal)
+        return Authorizer(self.metadata, self.config).allows_node(node)
 
     def _other(self, sender: Peer, message: Request) -> api.Handle | None:
         """Return the handler for a request of a node, or for a rare request of a client.

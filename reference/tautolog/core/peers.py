@@ -24,7 +24,7 @@ from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import clock
 from tautolog.core.runtime.control import COMPARISONS
 from tautolog.core.runtime.node import CONTROLLERS, Address, Answer, Durable, Outcome
-from tautolog.core.runtime.problems import SEVERITIES, SPLIT, OwnProblem
+from tautolog.core.runtime.problems import OF_CERTIFICATES, SEVERITIES, SPLIT, OwnProblem
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.compare_nodes import CompareNodesRequest, CompareNodesResponse, NodeProblem
@@ -50,6 +50,7 @@ _LOGGED: Final = frozenset(
         SPLIT,
     }
 )
+_RELAYED: Final = _LOGGED | OF_CERTIFICATES
 
 
 class Peers:
@@ -189,7 +190,7 @@ class Peers:
             runtime.clock.machine_ms,
             runtime.clock.steady,
             *quorum.committed.position,
-            [NodeProblem(one.kind, one.text, one.advice) for one in own if one.kind in _LOGGED],
+            [NodeProblem(one.kind, one.text, one.advice) for one in own if one.kind in _RELAYED],
             list(quorum.voters.lost),
         )
 

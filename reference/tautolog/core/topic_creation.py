@@ -8,7 +8,7 @@ As in Kafka, the values that are set on this broker decide, and the controller's
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeAlias, cast
 
@@ -16,11 +16,14 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.config_changes import MIN_INSYNC
 from tautolog.core.metadata import names
+from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quotas import mutation_rate
 from tautolog.core.runtime.node import ITSELF, Answer, Outcome, Peer
+from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.security import audit
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.create_topics import (
@@ -38,6 +41,13 @@ INTERNAL_FACTORS: Final = {
     names.OFFSETS_TOPIC: "offsets.topic.replication.factor",
     names.TRANSACTIONS_TOPIC: "transaction.state.log.replication.factor",
     names.SHARE_STATE_TOPIC: "share.coordinator.state.topic.replication.factor",
+}
+WAITING_MS: Final = 900_000
+"""A refused internal topic is a problem for this long. A client that still needs it asks again much sooner."""
+_USERS: Final = {
+    names.OFFSETS_TOPIC: "group",
+    names.TRANSACTIONS_TOPIC: "transaction",
+    names.SHARE_STATE_TOPIC: "share group",
 }
 _OF_CONTROLLER: Final = -1
 _MAX_FACTOR: Final = 2**15 - 1
@@ -60,6 +70,9 @@ class TopicCreation:
         self._reported: dict[str, int] = {}
         """The last refusal of each internal topic."""
         self._has_reported_factor = False
+        self._waiting_until_ms: dict[str, int] = {}
+        """The internal topics that were refused for a lack of brokers."""
+        runtime.problems.watch(self._problems)
 
     def create(
         self, wanted: Sequence[str], then: Then, configs: Mapping[str, str] | None = None, client: Peer = ITSELF
@@ -83,10 +96,9 @@ class TopicCreation:
 
     def _send(self, topics: list[CreatableTopic], wanted: Sequence[str], then: Then, client: Peer) -> None:
         topics = [self._with_own_defaults(topic) for topic in topics]
-        if mutation_rate(self._metadata.image, client) is None:
-            client = (
-                ITSELF  # this broker has checked the permissions, so the controller needs the client only for its quota
-            )
+        # This broker has checked the permissions, so the controller needs the client only for its quota or its audit.
+        if mutation_rate(self._metadata.image, client) is None and not self._config.get_bool(audit.CHANGES):
+            client = ITSELF
         body = CreateTopicsRequest(topics, TIMEOUT_MS)
         created = partial(self._created, then, wanted)
         self._channel.send(*CREATE_TOPICS, body, created, timeout_ms=TIMEOUT_MS, client=client)
@@ -117,6 +129,8 @@ class TopicCreation:
         reason = (result.error_message or error.name).removesuffix(".")
         lacks_brokers = error is ErrorCode.INVALID_REPLICATION_FACTOR
         if name in INTERNAL_FACTORS:
+            if lacks_brokers:
+                self._waiting_until_ms[name] = self._runtime.now.monotonic_ms + WAITING_MS
             if error and self._reported.get(name) != error:
                 self._reported[name] = error
                 text = f"{name} cannot be created, so clients will find no coordinator: {reason}"
@@ -127,6 +141,20 @@ class TopicCreation:
             self._has_reported_factor = True
             advice = f"start more brokers, or check {DEFAULT_FACTOR}"
             self._runtime.report("warning", f"topic {name} cannot be created automatically: {reason}; {advice}")
+
+    def _problems(self) -> Iterator[OwnProblem]:
+        """Only a topic that a client has needed counts, because a small cluster may never use transactions."""
+        image = self._metadata.image
+        for name, until_ms in self._waiting_until_ms.items():
+            if name in image.topics or self._runtime.now.monotonic_ms > until_ms:
+                continue
+            needed = self._internal_factor(INTERNAL_FACTORS[name])
+            brokers = sum(not is_cordoned(image, node_id) for node_id in image.brokers)
+            if brokers < needed:
+                text = f"cannot create {name}, so no {_USERS[name]} can work: "
+                text += f"it needs {needed} brokers that take replicas, and the cluster has {brokers}"
+                advice = f"start more brokers, or restart each broker with {INTERNAL_FACTORS[name]}={max(brokers, 1)}"
+                yield OwnProblem("internal-topic-waits", text, advice)
 
     def _topic(self, name: str) -> CreatableTopic:
         """Return the request for one topic, with the defaults of this broker. Internal topics have Kafka's configs, but the states of share groups are compacted."""

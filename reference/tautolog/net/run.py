@@ -62,6 +62,7 @@ from tautolog.net.disk.storage import FileStorage
 from tautolog.net.monitor.meter import Meter
 from tautolog.net.security.login import connections_of
 from tautolog.net.security.policy import Security
+from tautolog.net.security.self_test import SelfTest
 from tautolog.net.security.settings import SettingsError
 from tautolog.net.server.calls import Secured
 from tautolog.net.server.client_limits import ClientLimits
@@ -88,6 +89,8 @@ WAITING = (
     "from this node; with thousands of partitions, opening their logs also takes time"
 )
 """The warning of a node of a cluster that is not ready after `LATE_S`."""
+CERTIFICATES_S = 5.0
+"""The time between two looks at the keystores and truststores."""
 SEARCH_CONNECTIONS = 256
 STOP_ON_BUG = "TAUTOLOG_STOP_ON_BUG"
 """With this environment variable at 1, a contained exception stops the node. Tests set it, so that no bug hides in a log."""
@@ -285,6 +288,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             server.driver.stops_on_bugs = os.environ.get(STOP_ON_BUG) == "1"
             disk = DiskProbe(broker, server, storage, options.data)
             _observe(options, broker, server, web, disk, listeners.security)
+            _watch_certificates(listeners.security)
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, server.stop)
             allocator.start()  # before the recovery, whose scan needs a large buffer for each piece
@@ -384,6 +388,15 @@ def _follow_configs(broker: Broker, security: Security) -> None:
         _say("info", line)  # no warning, because one file may serve all nodes
     security.attach(broker.config, lambda: broker.image.users)
     broker.metadata.subscribe(changed)
+    security.self_test = SelfTest(broker.node_endpoint[0], broker.may_act_as_node)
+    broker.problems.watch(security.problems)
+
+
+def _watch_certificates(security: Security) -> None:
+    """Look at the files regularly, because the connections between nodes stay open for months."""
+    if any(policy.protocol.tls for policy in security.policies.values()):
+        asyncio.get_running_loop().call_later(CERTIFICATES_S, _watch_certificates, security)
+        security.look()
 
 
 def _watch_credentials(broker: Broker, root: Path) -> None:
@@ -416,7 +429,7 @@ def _observe(
     if web is not None:
         from tautolog.net.monitor.monitor import Monitor  # noqa: PLC0415  # a broker without metrics starts faster
 
-        web.set_app(Monitor(broker, server, meter, disk))
+        web.set_app(Monitor(broker, server, meter, disk, security))
 
 
 def _serve_http(options: Options, stack: contextlib.ExitStack) -> WebServer | None:
@@ -470,6 +483,7 @@ async def _search(options: Options, listeners: _Listeners) -> Found | BaseExcept
         new_id=fresh_id(),
     )
     gc.enable()  # the wait has no limit
+    _watch_certificates(listeners.security)
     try:
         return await search(make, listeners.while_searching(), _say, listeners.secured())
     finally:

@@ -37,6 +37,12 @@ CASES = [
     ({problem("voter-disk-replaced"): "1x70", "tautolog_quorum_spare_voters": "0x70"}, ["NoSpareVoter", "Unhealthy"]),
     ({"tautolog_disk_free_bytes": "0x70", "tautolog_disk_writable": "0x70"}, ["DiskAlmostFull", "DiskNotWritable"]),
     ({problem("throttle-left", "warning"): "2x70"}, ["ThrottleLeft"]),
+    ({problem("certificate-expires", "warning"): "1x70"}, ["CertificateExpires"]),
+    ({problem("certificate-not-loaded", "warning"): "1x70"}, ["CertificateNotLoaded"]),
+    ({problem("certificate-not-loaded", "warning"): "0x60 1x9"}, []),  # a renewal
+    ({problem("certificate-unusable"): "1x70"}, ["CertificateRefused"]),
+    ({problem("certificate-expired"): "1x70"}, ["CertificateRefused"]),
+    ({problem("internal-topic-waits"): "1x70"}, ["Unhealthy"]),
     ({"tautolog_contained_exceptions_total": "0x65 1x4"}, ["Bug"]),
 ]
 

@@ -89,6 +89,16 @@ def test_share_groups_have_a_lag(serve):
     assert (found[lag], found[f"{TOPICS}messagesout_total", "jobs"]) == (2, 2)
 
 
+@pytest.mark.slow
+def test_option_writes_the_changes_of_all_brokers_into_the_audit_log(tmp_path):
+    path = tmp_path / "audit.log"
+    with Served(tmp_path, brokers=2, arguments=("--audit-changes", f"--audit-log={path}")) as cluster:
+        for number in (1, 2):
+            with RawClient(cluster.address_of(number)) as client:
+                client.create(f"via-{number}")
+        wait_for(lambda: re.findall(r"changed .* resource=(\S+)", path.read_text()) == ["Topic:via-1", "Topic:via-2"])
+
+
 def test_health_checks_pass_beside_silent_and_invalid_peers(served, url):
     address = "127.0.0.1", int(url.rpartition(":")[2])
     with contextlib.ExitStack() as stack:
@@ -102,7 +112,7 @@ def test_health_checks_pass_beside_silent_and_invalid_peers(served, url):
 @pytest.mark.parametrize(("started", "expected"), [(False, ["200", "503"]), (True, ["503", "503"])])
 def test_blocked_event_loop_is_healthy_only_during_the_start(monkeypatch, started, expected):
     async def statuses():
-        application, found = monitor.Monitor(Mock(), Mock(started=started), Mock(), Mock()), []
+        application, found = monitor.Monitor(Mock(), Mock(started=started), Mock(), Mock(), Mock()), []
         for path in ("/health", "/ready"):
             application({"PATH_INFO": path}, lambda status, _: found.append(status[:3]))
         return found

@@ -62,7 +62,10 @@ def list_users(*, cluster: Cluster, as_json: bool) -> None:
 @click.argument("name")
 @cluster_options
 def delete(name: str, *, cluster: Cluster) -> None:
-    """Delete the user NAME. Existing connections stay open until they must re-authenticate."""
+    """Delete the user NAME.
+
+    Its ACLs and quotas remain. Existing connections stay open until they must re-authenticate.
+    """
     with connect(cluster, CHANGE_MS) as link:
         users.delete(link, name)
     printing.line(f"deleted user {name}")

@@ -21,6 +21,7 @@ from tautolog.cli import option_types, schemas
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
 from tautolog.core.runtime.node import Address
+from tautolog.core.security import audit
 from tautolog.local.python import TAUTOLOG
 
 FORMATS: Final = ("plain", "json")
@@ -43,6 +44,11 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
         metavar="FILE",
         type=option_types.Path(),
         help="Append authentication and authorization failures to this file instead of the log.",
+    )
+    @click.option(
+        "--audit-changes",
+        is_flag=True,
+        help="Also write an audit line for each change of topics, configs, ACLs, quotas and users.",
     )
     @click.option(
         "--slow-request-ms", type=option_types.Milliseconds(1), help="Log each request that takes at least this long."
@@ -95,6 +101,7 @@ class ObservingOptions:
     log_level: str
     log_format: str | None
     audit_log: str | None
+    audit_changes: bool
     slow_request_ms: int | None
     metrics: str | None
     console: str | None
@@ -115,6 +122,8 @@ class ObservingOptions:
         audit_log = settings.pop("audit.log", None)
         if audit_log := self.audit_log or audit_log:
             self.audit_log = _writable(audit_log)
+        if self.audit_changes:
+            settings[audit.CHANGES] = "true"
         self.log_format = self.log_format or log_format
         self.slow_request_ms = self.slow_request_ms or (int(slow) if slow else None)
         configured = settings.pop("metrics", None)

@@ -36,7 +36,7 @@ _PATTERNS: Final[Mapping[Role, str]] = {
     Role.BOTH: f"""
         process.roles node.id broker.id broker.heartbeat.interval.ms broker.session.timeout.ms clock.* controller.*
         listeners advertised.listeners listener.security.protocol.map ssl.* sasl.* connections.max.reauth.ms
-        connection.failed.authentication.delay.ms authorizer.class.name super.users allow.*
+        connection.failed.authentication.delay.ms authorizer.class.name super.users allow.* audit.changes
         log.dir log.dirs log.dirs.refuse.empty disk.* metadata.* queued.max.bytes config.file.overridden
         log.scrub.* log.initial.task.delay.ms min.insync.replicas {" ".join(TOPIC_DEFAULTS)}
         remote.storage.url remote.log.storage.system.enable remote.log.manager.task.interval.ms

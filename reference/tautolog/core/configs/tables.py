@@ -429,6 +429,7 @@ log.removals.paused|works|boolean|false||cluster|internal
 log.scrub.bytes.per.second|works|long|2097152|0..|cluster|internal
 log.scrub.interval.ms|works|long|21600000|1..|cluster|internal
 config.file.overridden|works|string|||static|internal
+audit.changes|works|boolean|false||static|internal
 allow.anonymous.listeners|works|list|||static|internal
 remote.read.cache.bytes|works|long|67108864|1..|cluster|internal
 remote.upload.backlog.bytes|works|long|67108864|0..|cluster|internal

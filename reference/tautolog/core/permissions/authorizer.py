@@ -14,6 +14,7 @@ from typing import Final
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.acls import (
     ALL_USERS,
+    CLUSTER_NAME,
     EVERYTHING,
     Filter,
     Operation,
@@ -51,6 +52,10 @@ class Authorizer:
     def allows(self, peer: Peer, operation: Operation, kind: ResourceType, name: str) -> bool:
         """Whether this operation is permitted."""
         return bool(self.operations(peer, kind, name) >> operation & 1)
+
+    def allows_node(self, peer: Peer) -> bool:
+        """Whether this peer may act as a node."""
+        return self.allows(peer, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, CLUSTER_NAME)
 
     def allows_some_topic(self, peer: Peer, operation: Operation) -> bool:
         """Whether this operation, which no other one includes, is permitted on some topic. It need not exist (KIP-679)."""

@@ -13,11 +13,7 @@ from typing import Final, NoReturn
 
 from tautolog.core import api
 from tautolog.core.errors import NodeRefused
-from tautolog.core.metadata.acls import (
-    CLUSTER_NAME,
-    Operation,
-    ResourceType,
-)
+from tautolog.core.metadata.acls import Operation, ResourceType
 from tautolog.core.permissions.authorizer import Authorizer
 from tautolog.core.permissions.check import Check, Denied
 from tautolog.core.permissions.rules import OPEN, RULES
@@ -67,7 +63,7 @@ def _handle(
     authorizer = guard.authorizer
     if peer.listener == CONTROLLERS:
         node = peer.forwarder or peer
-        if not authorizer.allows(node, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, CLUSTER_NAME):
+        if not authorizer.allows_node(node):
             guard.refuse_node(Check(broker, authorizer, name, node, request))
         if node is peer:
             return handle(broker, peer, request)

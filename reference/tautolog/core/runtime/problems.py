@@ -41,6 +41,11 @@ SEVERITIES: Final = {
     "metadata-conflict": "error",
     SPLIT: "error",
     "metadata-lost": "error",
+    "certificate-not-loaded": "warning",
+    "certificate-unusable": "error",
+    "certificate-expires": "warning",
+    "certificate-expired": "error",
+    "internal-topic-waits": "error",
     "removals-wait": "warning",
     "removals-paused": "warning",
     "remote-storage-down": "error",
@@ -52,6 +57,7 @@ SEVERITIES: Final = {
     "remote-backlog-full": "error",
 }
 """Each kind is an "error" or a "warning". `docs/how-to/runbook.md` has their remedies."""
+OF_CERTIFICATES: Final = frozenset(kind for kind in SEVERITIES if kind.startswith("certificate-"))
 SET_ASIDE: Final = {True: "records-set-aside", False: "unacknowledged-set-aside"}
 """The kinds for records that are set aside, by whether they may have been acknowledged."""
 LOST: Final = {True: "records-lost", False: "records-maybe-lost"}

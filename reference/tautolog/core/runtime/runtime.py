@@ -121,7 +121,7 @@ class Runtime:
 
     def reply(self, token: Token, message: Message | ErrorCode | None, after: Durable = Durable.DATA) -> None:
         """Answer a request that is still open. None ends the request without an answer (`acks=0`)."""
-        if type(token) is EditingToken:
+        while type(token) is EditingToken:
             if isinstance(message, Message):
                 token.edit(message)
             token = token.token

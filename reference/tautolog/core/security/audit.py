@@ -1,4 +1,4 @@
-"""The lines of the audit log: one for each refused login or request.
+"""The lines of the audit log: one for each refused login or request, and with `audit.changes` for each change.
 
 A line has the event, and then `name=value` pairs. Clients choose most values, so unusual values are quoted as in JSON, and long ones
 are cut. A client cannot forge a line or a field.
@@ -19,6 +19,8 @@ from tautolog.core.runtime.node import Peer
 
 AUDIT: Final = "audit"
 """The log level of the audit lines."""
+
+CHANGES: Final = "audit.changes"
 
 _LONGEST: Final = 300
 

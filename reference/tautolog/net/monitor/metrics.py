@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from itertools import accumulate
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import datetime
+from itertools import accumulate, groupby
+from operator import itemgetter
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.broker import Broker
 from tautolog.core.disk_state import DiskProblem
@@ -30,6 +32,9 @@ from tautolog.protocol.topic_partition import TopicIdPartition
 
 LEADERS_S: Final = 1.5
 """How long the lag waits for the end offsets from other brokers."""
+SHARE_PARTITIONS_AT_ONCE: Final = 32
+_Lag: TypeAlias = tuple[str, str, int, int]
+"""The group, the topic, the partition and the number of records."""
 _REPLICAS: Final = "kafka_server_replicamanager_"
 _CONTROLLER: Final = "kafka_controller_kafkacontroller_"
 
@@ -56,6 +61,13 @@ def of_disk(disk: Space, problem: DiskProblem | None) -> Iterator[Family]:
     if disk.size_bytes:
         yield _single("tautolog_disk_size_bytes", "The size of the file system with the data.", disk.size_bytes)
         yield _single("tautolog_disk_free_bytes", "The free bytes of the file system with the data.", disk.free_bytes)
+
+
+def of_certificates(ends: Mapping[str, datetime]) -> Family:
+    """The metric of the listeners with TLS."""
+    text = "The time at which the certificate of a listener expires, or one of its CAs."
+    rows = [(listener, end.timestamp()) for listener, end in ends.items()]
+    return Family("tautolog_certificate_expiration_timestamp_seconds", text, ["listener"], rows)
 
 
 class Metrics:
@@ -269,6 +281,7 @@ class Metrics:
         for _, topic, index, _ in offsets:
             by_leader[topics[topic].partitions[index].leader].add((ids[topic], index))
         ends: dict[TopicIdPartition, int] = {}
+        share_lags = asyncio.create_task(self._all_share_lags())
         for found in await asyncio.gather(*map(self._ends, by_leader.values())):
             ends |= found
         lags = [
@@ -276,9 +289,7 @@ class Metrics:
             for group, topic, index, offset in offsets
             if (ids[topic], index) in ends
         ]
-        shared = [group for group in self._broker.groups.groups.values() if isinstance(group, ShareGroup)]
-        for rows in await asyncio.gather(*map(self._share_lags, shared)):
-            lags += rows
+        lags += await share_lags
         labels = ["consumergroup", "topic", "partition"]
         return [
             Family("kafka_consumergroup_current_offset", "The committed offset of a group.", labels, offsets),
@@ -290,15 +301,35 @@ class Metrics:
         ends = await self._ask(self._broker.groups.share_offsets.find_ends, list(partitions))
         return {partition: end for partition, end in ends.items() if not isinstance(end, ErrorCode)}
 
-    async def _share_lags(self, group: ShareGroup) -> list[tuple[str, str, int, int]]:
-        """The unfinished records of a share group, in each partition."""
-        names, partitions = dict(group.partitions.names), list(group.partitions.initialized)
-        starts = (
-            await self._ask(self._broker.groups.share_offsets.describe, group.group_id, partitions)
-            if partitions
-            else {}
-        )
-        return [(group.group_id, names[at[0]], at[1], start.lag) for at, start in starts.items() if start.lag >= 0]
+    async def _all_share_lags(self) -> list[_Lag]:
+        """Each share-partition costs a request, so they are asked for in slices, and clients are served in between.
+
+        A slice waits for the one before it only briefly, because a silent coordinator must not hide the other lags.
+        """
+        wanted = [
+            (group.group_id, partition)
+            for group in self._broker.groups.groups.values()
+            if isinstance(group, ShareGroup)
+            for partition in group.partitions.initialized
+        ]
+        starts = range(0, len(wanted), SHARE_PARTITIONS_AT_ONCE)
+        tasks: list[asyncio.Task[list[_Lag]]] = []
+        for start in starts:
+            groups = groupby(wanted[start : start + SHARE_PARTITIONS_AT_ONCE], key=itemgetter(0))
+            begun = [asyncio.create_task(self._share_lags(name, [*map(itemgetter(1), rows)])) for name, rows in groups]
+            tasks += begun
+            await asyncio.wait(begun, timeout=LEADERS_S / len(starts))
+        return [lag for task in tasks for lag in await task]
+
+    async def _share_lags(self, group_id: str, partitions: list[TopicIdPartition]) -> list[_Lag]:
+        """The unfinished records of a share group in these partitions."""
+        starts = await self._ask(self._broker.groups.share_offsets.describe, group_id, partitions)
+        topics = self._broker.image.by_id
+        return [
+            (group_id, topics[topic_id].name, index, start.lag)
+            for (topic_id, index), start in starts.items()
+            if start.lag >= 0 and topic_id in topics
+        ]
 
     async def _ask(self, question: Callable[..., None], *arguments: Any) -> dict[TopicIdPartition, Any]:
         """Call a function of the core whose last argument gets the answer. The answer is empty after `LEADERS_S`."""

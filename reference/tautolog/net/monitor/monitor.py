@@ -29,7 +29,8 @@ from tautolog.core.broker import Broker
 from tautolog.net.disk.disk_probe import DiskProbe
 from tautolog.net.monitor import health as broker_health
 from tautolog.net.monitor.meter import BUCKETS_MS, Meter
-from tautolog.net.monitor.metrics import Family, Metrics, of_disk
+from tautolog.net.monitor.metrics import Family, Metrics, of_certificates, of_disk
+from tautolog.net.security.policy import Security
 from tautolog.net.server.server import Server
 
 ANSWER_S: Final = 5.0
@@ -58,7 +59,8 @@ def _not_found(start_response: StartResponse) -> list[bytes]:
 class Monitor:
     """The WSGI application. Create it on the event loop of the broker, before the server runs."""
 
-    def __init__(self, broker: Broker, server: Server, meter: Meter, disk: DiskProbe) -> None:
+    def __init__(self, broker: Broker, server: Server, meter: Meter, disk: DiskProbe, security: Security) -> None:
+        self._security = security
         self._disk = disk
         self._broker = broker
         self._server = server
@@ -85,6 +87,7 @@ class Monitor:
                 registry.register(_Copied(self._on_loop(read)))
                 if path == "/metrics":
                     registry.register(_Copied(list(of_disk(self._disk.space, self._broker.disk.problem))))
+                    registry.register(_Copied([of_certificates(self._security.certificate_ends())]))
                     ProcessCollector(registry=registry)
                 return list(make_wsgi_app(registry)(environ, start_response))
         except (TimeoutError, CancelledError):

@@ -1,7 +1,9 @@
 """The security of the listeners of one node, from its configs.
 
-Wrong configs raise `SettingsError` at the start. Later, each new connection checks whether a config or a PEM file has changed. So
-certificates are renewed without a restart. What cannot be used keeps its old state, and the log has one warning for it.
+Wrong configs raise `SettingsError` at the start. Later, each new connection and each `look` checks whether a config or
+a PEM file has changed. So certificates are renewed without a restart. What cannot be used keeps its old state, and the
+log has one warning for it. The listener for nodes also keeps a certificate that passes its `self_test`, if the new one
+fails. It always takes a new truststore, because an operator must be able to withdraw the trust in a CA.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ import os
 import secrets
 import ssl
 from collections.abc import Collection, Iterator, Sequence
+from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -19,11 +22,13 @@ from tautolog.core.configs import support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source, base_name
 from tautolog.core.runtime.node import CONTROLLERS
-from tautolog.net.security import renewal, tls
+from tautolog.core.runtime.problems import SEVERITIES, OwnProblem
+from tautolog.net.security import findings, lifetimes, renewal, tls
 from tautolog.net.security.client import MECHANISMS, ClientSecurity
 from tautolog.net.security.mechanisms import Mechanism, Users, with_plain, with_scram, with_token
 from tautolog.net.security.names import MappingRules
 from tautolog.net.security.renewal import Views
+from tautolog.net.security.self_test import NodeRefusal, RefusedCertificateError, SelfTest
 from tautolog.net.security.settings import OAUTHBEARER, PLAIN, SecurityProtocol, Settings, SettingsError, jaas_options
 from tautolog.net.server.node import Say
 from tautolog.protocol import scram
@@ -50,6 +55,10 @@ class Security:
         self.say = say
         self._nodes = nodes
         self.users: Users = dict
+        self.replicates = replicates
+        self.self_test: SelfTest | None = None
+        """The test for the listener for nodes. It needs the address and the ACLs of a running node."""
+        self._logged: list[OwnProblem] = []
         for name, text in dict(config.all_layers())[Source.STATIC_BROKER].items():
             if base_name(name).startswith(support.SECURITY) and (problem := support.problem(name, text, running=False)):
                 raise SettingsError(problem)
@@ -100,6 +109,26 @@ class Security:
             if (name, reason) not in self._said:
                 self.say("warning", f"{name} has no effect: {reason}")
         self._said = set(found)
+
+    def look(self) -> None:
+        """Take changed files without a new connection, test the certificates again, and log their new problems."""
+        for policy in self.policies.values():
+            policy.look()
+        problems = [problem for problem in self.problems() if problem.kind != findings.NOT_LOADED]  # logged already
+        for problem in problems:
+            if problem not in self._logged:
+                self.say(SEVERITIES[problem.kind], f"this node {problem.text}; {problem.advice}")
+        self._logged = problems
+
+    def problems(self) -> Iterator[OwnProblem]:
+        """The certificates that need an operator."""
+        states = {name: policy.certificates() for name, policy in self.policies.items() if policy.protocol.tls}
+        return findings.problems(states, datetime.now(UTC))
+
+    def certificate_ends(self) -> dict[str, datetime]:
+        """The time at which the certificate of each listener with TLS expires, or a CA. Threads may call this."""
+        chains = {name: policy.chain for name, policy in self.policies.items()}
+        return {name: min(lifetime.end for lifetime in chain) for name, chain in chains.items() if chain}
 
     def _try(self, config: BrokerConfig, written: Collection[str]) -> str | None:
         problems = (policy.problem_with(config, written) for policy in self.policies.values())
@@ -157,7 +186,11 @@ class Policy:
         self._tokens: Tokens | None = None
         self._started = False
         self._loaded = Loaded(None, None, {}, None)
-        self._errors: dict[str, str] = {}
+        self._errors: dict[str, SettingsError] = {}
+        self.chain: list[lifetimes.Lifetime] = []
+        """The certificate that is in use, and then its CAs."""
+        self._has_passed = False
+        self._refusal = ""
         self.has_users = False
         if self.protocol is not SecurityProtocol.PLAINTEXT:
             self._version = self._present_version()
@@ -202,11 +235,37 @@ class Policy:
 
     def current(self) -> Loaded:
         """Return the state for a new connection."""
-        if self.protocol is not SecurityProtocol.PLAINTEXT:
-            before, self._version = self._version, self._present_version()
-            if before != self._version:
-                self._renew()
+        if self._has_changed():
+            self._renew()
+            self._security.look()  # other listeners may use the same files, and health must not see half a renewal
         return self._loaded
+
+    def look(self) -> None:
+        """Take what has changed. Try again what has failed, because a certificate may have become valid since."""
+        if self._has_changed() or renewal.KEYSTORE in self._errors:
+            self._renew()
+        if self._is_tested:
+            refusal = self._test(self._loaded)
+            self._has_passed |= refusal is None
+            self._refusal = ""
+            if refusal is not None and (self._has_passed or (refusal.is_certain and self._security.replicates)):
+                self._refusal = refusal.reason
+
+    def certificates(self) -> findings.CertificateState:
+        """The state of the certificates, without a look at the files."""
+        parts = [renewal.KEYSTORE]
+        context = self._loaded.tls
+        if self._for_nodes or (context is not None and context.verify_mode is not ssl.CERT_NONE):
+            parts.append(renewal.TRUSTSTORE)
+        errors = [self._errors[part] for part in parts if part in self._errors]
+        return findings.CertificateState(self.chain, errors, self._refusal)
+
+    def _has_changed(self) -> bool:
+        """Whether a config or a file has changed since the last call."""
+        if self.protocol is SecurityProtocol.PLAINTEXT:
+            return False
+        before, self._version = self._version, self._present_version()
+        return before != self._version
 
     def problem_with(self, config: BrokerConfig, written: Collection[str]) -> str | None:
         """Return why this listener could not use `config`, in which a change has set the names `written`. This changes nothing.
@@ -219,17 +278,17 @@ class Policy:
         prefix = f"listener.name.{self.name.lower()}."
         own = (name for name in written if name.startswith(prefix) or name == base_name(name))
         parts = {renewal.part_of(base_name(name)) for name in own}
-        _, _, errors = renewal.renewed(self._used, self._views(config), self._load)
+        _, _, errors = renewal.renewed(self._used, self._views(config), self._reload)
         new = (error for part, error in errors.items() if part in parts or part not in self._errors)
         return next((f"listener {self.name}: {error}" for error in new), None)
 
     def _renew(self) -> None:
-        used, loaded, errors = renewal.renewed(self._used, self._views(self._security.config), self._load)
+        used, loaded, errors = renewal.renewed(self._used, self._views(self._security.config), self._reload)
         if loaded is not None:
             self._use(used, loaded)
             self._security.say("info", f"listener {self.name}: reloaded its configs and certificates")
         for part, error in errors.items():
-            if self._errors.get(part) != error:
+            if str(self._errors.get(part)) != str(error):
                 self._security.say(
                     "warning", f"listener {self.name}: {error}; it keeps its old configuration of {part}"
                 )
@@ -237,6 +296,8 @@ class Policy:
 
     def _use(self, used: Views, loaded: Loaded) -> None:
         self._used, self._loaded = used, loaded
+        own = tls.certificates(used[""].get("ssl.keystore.key", ""))
+        self.chain = lifetimes.of_chain(own, tls.certificates(used[""].get("ssl.truststore.certificates", "")))
         self.has_users |= not self._for_nodes and PLAIN in loaded.mechanisms and bool(_passwords(used[PLAIN]))
 
     def _views(self, config: BrokerConfig) -> Views:
@@ -260,6 +321,28 @@ class Policy:
             *map(self.settings, MECHANISMS),
             *(_stamp(settings[name]) for name in _FILES if name in settings),
         ]
+
+    @property
+    def _is_tested(self) -> bool:
+        return self._for_nodes and self.protocol.tls and self._security.self_test is not None
+
+    def _test(self, loaded: Loaded) -> NodeRefusal | None:
+        test = self._security.self_test
+        client = loaded.client
+        assert test is not None
+        assert loaded.tls is not None
+        assert client is not None
+        assert client.tls is not None
+        return test.refusal(loaded.tls, client.tls, None if self.protocol.sasl else loaded.rules)
+
+    def _reload(self, views: Views) -> Loaded:
+        """Load changed configs, unless their keystore fails the test that the old keystore passes with them."""
+        loaded = self._load(views)
+        if self._is_tested and (refusal := self._test(loaded)):
+            with_old_keystore = renewal.replaced(views, self._used, renewal.KEYSTORE)
+            if self._test(self._load(with_old_keystore)) is None:
+                raise RefusedCertificateError(f"the other nodes would refuse the new certificate: {refusal.reason}")
+        return loaded
 
     def _load(self, views: Views) -> Loaded:
         settings = views[""]

@@ -33,32 +33,35 @@ def with_contents(views: Views, part: str) -> Views:
     if part not in {KEYSTORE, TRUSTSTORE}:
         return views
     contents = tls.keystore(views[""]) if part == KEYSTORE else tls.truststore(views[""])
-    return _replaced(views, dict.fromkeys(views, contents), part)
+    return replaced(views, dict.fromkeys(views, contents), part)
 
 
-def renewed(used: Views, wanted: Views, load: Callable[[Views], T]) -> tuple[Views, T | None, dict[str, str]]:
+def renewed(used: Views, wanted: Views, load: Callable[[Views], T]) -> tuple[Views, T | None, dict[str, SettingsError]]:
     """Return the configs with each part of `wanted` that can be loaded, what `load` made of them, and the error of each other part.
 
     The second value is None if nothing has changed.
     """
     names = sorted({name for views in (used, wanted) for settings in views.values() for name in settings})
-    errors = dict.fromkeys(map(part_of, names), "")
+    # The keystore comes last, because `load` may judge it by the other configs.
+    parts = sorted(dict.fromkeys(map(part_of, names)), key=KEYSTORE.__eq__)
     loaded = None
     while True:  # a part may need another one: `ssl.client.auth` needs a truststore
-        before, errors = errors, {}
-        for part in before:
+        errors = {}
+        for part in parts:
             try:
-                candidate = with_contents(_replaced(used, wanted, part), part)
+                candidate = with_contents(replaced(used, wanted, part), part)
                 if candidate != used:
                     loaded = load(candidate)
                     used = candidate
             except SettingsError as error:
-                errors[part] = str(error)
-        if len(errors) in {0, len(before)}:
+                errors[part] = error
+        if len(errors) in {0, len(parts)}:
             return used, loaded, errors
+        parts = list(errors)
 
 
-def _replaced(views: Views, source: Views, part: str) -> Views:
+def replaced(views: Views, source: Views, part: str) -> Views:
+    """Return `views` with the configs that `source` has for this part."""
     return {
         key: {name: text for name, text in settings.items() if part_of(name) != part}
         | {name: text for name, text in source[key].items() if part_of(name) == part}

@@ -5,12 +5,13 @@ Keys and certificates are PEM, in files or in the configs themselves (KIP-651). 
 
 from __future__ import annotations
 
+import base64
 import os
 import re
 import ssl
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -61,6 +62,16 @@ def truststore(settings: Settings) -> Settings:
     """Return configs that have the trusted certificates themselves, and not their file."""
     trusted = _load_trusted(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), settings)
     return {"ssl.truststore.certificates": trusted} if trusted else {}
+
+
+def certificates(pem: str) -> list[bytes]:
+    """Return the certificates of a result of `keystore` or `truststore` in DER."""
+    decoded = []
+    for kind, _, body in _BLOCK.findall(pem):
+        if kind.endswith("CERTIFICATE"):
+            with suppress(ValueError):  # OpenSSL has not needed this block
+                decoded.append(base64.b64decode(body))
+    return decoded
 
 
 def explain(error: ssl.SSLError) -> str:

@@ -39,6 +39,7 @@ OF_THE_LOG = {
 }
 ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "allow.everyone.if.no.acl.found": "unit/core/api/test_permissions.py::test_everyone_may_use_only_resources_without_any_acl",
+    "audit.changes": "unit/core/api/test_audit_of_changes.py::test_changes_have_no_lines_by_default",
     "authorizer.class.name": "interop/net/test_permissions_and_quotas.py::test_produce_names_the_missing_permission",
     "config.file.overridden": "unit/core/test_forgotten_configs.py::test_line_of_the_file_that_was_overridden_is_no_choice",
     "auto.create.topics.enable": "unit/core/api/test_metadata.py::test_auto_creation_can_be_disabled",
