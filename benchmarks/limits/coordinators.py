@@ -39,7 +39,7 @@ def rows(folder: Path, scale: float) -> Iterator[list[str]]:
     yield ["history", "not compacted", "compacted"]
     for title, write, commits in (
         ("one commit", _commit, 1),
-        ("8 hours of commits", _commit, 8 * HOUR),
+        ("6 hours of commits", _commit, 6 * HOUR),
         ("a day of commits", _commit, 24 * HOUR),
         ("a week of commits", _commit, 7 * 24 * HOUR),
         ("a day of transactions", _commit_in_transactions, 24 * HOUR),
