@@ -9,19 +9,26 @@ import ast
 import runpy
 import sys
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Final
 
 import attrs
 
-from tautolog_spec.language import Action, Invariant, LanguageError, Liveness, Model, Relation
+from tautolog_modelcheck.slips.inert import disabled_actions, empty_relations
+from tautolog_modelcheck.slips.syntax import slips_in
+from tautolog_modelcheck.slips.unlisted import CreatedParts, name_of, why_left_out
+from tautolog_spec.language import LanguageError, Model, Relation
 from tautolog_spec.language.formulas import without_truth_values
 from tautolog_spec.language.models import Facts, InvalidPartError, Sizes
+from tautolog_spec.language.origins import Part, observed_by
 from tautolog_spec.language.relations import Kind
 
 DEFAULT_VARIABLE: Final = "MODEL"
+
+_Neighbours = dict[str, Mapping[str, object]]
+"""The variables of each module that a file has imported from its folder, by path. It is filled after the run."""
 
 
 def names_a_file(name: str) -> bool:
@@ -37,7 +44,7 @@ def names_a_file(name: str) -> bool:
 def load_file(name: str, warn: Callable[[str], None]) -> Model:
     """Run the file, and return the model in the variable NAME, or else in `MODEL`, or else the only one.
 
-    `warn` gets a line for each action and guarantee that the file defines, but that none of its models lists.
+    `warn` gets a line for each likely slip, such as an action that none of the file's models lists (see `slips`).
 
     Raises:
         LanguageError: the file cannot be read, raises any exception, or has no such model.
@@ -51,12 +58,16 @@ def load_file(name: str, warn: Callable[[str], None]) -> Model:
         source = path.read_bytes()
     except OSError as error:
         raise LanguageError(f"{file}: {error.strerror}") from error
-    with _mistakes_of(path, source):
+    created = CreatedParts(str(path))
+    with _mistakes_of(path, source) as neighbours, observed_by(created):
         variables = runpy.run_path(str(path))
     model = _chosen(file, variables, variable)
-    _refuse_dropped_parts(file, source, variables)
-    for line, part in _unlisted_parts(source, variables):
-        warn(f"{file}: line {line}: warning: {part} is left out, because no model lists it")
+    _check_syntax(file, source, variables, warn)
+    for neighbour, its_variables in neighbours.items():
+        _check_syntax(neighbour, Path(neighbour).read_bytes(), its_variables, warn)
+    models = [value for value in variables.values() if isinstance(value, Model)]
+    for warning in _warnings(file, source, model, created.unlisted(models)):
+        warn(warning)
     rigid = {relation.name: relation for relation in model.relations if relation.kind is Kind.RIGID}
     if model.frame is None and not rigid:
         return model
@@ -84,38 +95,25 @@ def _check_facts(facts: Mapping[str, frozenset[object]], rigid: Mapping[str, Rel
                 raise LanguageError(f"`frame` gives {rigid[name]} the row {row!r}: expected a tuple of its elements")
 
 
-def _refuse_dropped_parts(file: str, source: bytes, variables: Mapping[str, object]) -> None:
-    """The statement `r.insert(x)` looks like a change of the state, but only builds an update and drops it."""
-    for statement in ast.walk(ast.parse(source)):
-        match statement:
-            case ast.Expr(value=value) if isinstance(variables.get(_leftmost_name(value)), Relation):
-                raise LanguageError(
-                    f"{file}: line {statement.lineno}: `{ast.unparse(value)}` has no effect here; "
-                    "put it into the `requires` or `updates` of a Step"
-                )
-
-
-def _leftmost_name(expression: ast.expr) -> str:
-    match expression:
-        case ast.Name(id=name):
-            return name
-        case ast.Call(func=inner) | ast.Attribute(value=inner) | ast.UnaryOp(operand=inner) | ast.BinOp(left=inner):
-            return _leftmost_name(inner)
-    return ""
-
-
-def _unlisted_parts(source: bytes, variables: Mapping[str, object]) -> list[tuple[int, str]]:
-    """The line and the description of each. Imported parts are left out, because a model may want only some of them."""
-    models = [value for value in variables.values() if isinstance(value, Model)]
-    listed = {action.name for model in models for action in model.actions}
-    listed |= {invariant.name for model in models for invariant in model.invariants}
-    listed |= {guarantee.name for model in models for guarantee in model.liveness}
+def _warnings(file: str, source: bytes, model: Model, unlisted: Iterable[tuple[Part, int]]) -> Iterator[str]:
+    """The parts that are left out, or that can have no effect."""
     lines = _definitions(source)
-    return [
-        (lines[part.name], f"the {type(part).__name__.lower()} {part.name}")
-        for part in variables.values()
-        if isinstance(part, Action | Invariant | Liveness) and part.name in lines and part.name not in listed
-    ]
+    for part, line in unlisted:
+        yield f"{file}: line {lines.get(name_of(part), line)}: warning: {why_left_out(part)}"
+    empty = {name: f"the relation {name} is always empty, because nothing fills it" for name in empty_relations(model)}
+    disabled = {
+        name: f"the action {name} never happens, because its guard is FALSE" for name in disabled_actions(model)
+    }
+    for name, problem in (*empty.items(), *disabled.items()):
+        place = f"{file}: line {lines[name]}" if name in lines else file
+        yield f"{place}: warning: {problem}"
+
+
+def _check_syntax(file: str, source: bytes, variables: Mapping[str, object], warn: Callable[[str], None]) -> None:
+    for slip in slips_in(source, variables):
+        if slip.is_certain:
+            raise LanguageError(f"{file}: line {slip.line}: {slip.problem}")
+        warn(f"{file}: line {slip.line}: warning: {slip.problem}")
 
 
 def _chosen(file: str, variables: Mapping[str, object], wanted: str | None) -> Model:
@@ -132,11 +130,11 @@ def _chosen(file: str, variables: Mapping[str, object], wanted: str | None) -> M
 
 
 @contextmanager
-def _mistakes_of(path: Path, source: bytes) -> Iterator[None]:
+def _mistakes_of(path: Path, source: bytes) -> Iterator[_Neighbours]:
     """Run the user's code, and name the place of its exception. Its output must not get into that of `--json`."""
     try:
-        with _importing_from(path.resolve().parent), redirect_stdout(sys.stderr), without_truth_values():
-            yield
+        with _importing_from(path.resolve().parent) as neighbours, redirect_stdout(sys.stderr), without_truth_values():
+            yield neighbours
     except SyntaxError as error:
         place = f"{error.filename or path}: line {error.lineno or 1}"
         raise LanguageError(f"{place}: {type(error).__name__}: {error.msg}") from error
@@ -146,17 +144,21 @@ def _mistakes_of(path: Path, source: bytes) -> Iterator[None]:
 
 
 @contextmanager
-def _importing_from(folder: Path) -> Iterator[None]:
+def _importing_from(folder: Path) -> Iterator[_Neighbours]:
     """Let the file import its neighbours. They are forgotten afterwards, because another file may have namesakes."""
     known = set(sys.modules)
     sys.path.insert(0, str(folder))
+    neighbours: _Neighbours = {}
     try:
-        yield
+        yield neighbours
     finally:
         sys.path.remove(str(folder))
-        for module in sys.modules.keys() - known:
-            if _is_neighbour(module, folder):
-                del sys.modules[module]
+        for name in sorted(sys.modules.keys() - known):
+            if _is_neighbour(name, folder):
+                module = sys.modules.pop(name)
+                file = Path(getattr(module, "__file__", None) or "")
+                if file.suffix == ".py" and file.is_relative_to(folder):
+                    neighbours[str(file)] = vars(module)
 
 
 def _is_neighbour(module: str, folder: Path) -> bool:

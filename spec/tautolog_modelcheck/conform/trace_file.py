@@ -5,7 +5,7 @@
     {"action": "append", "values": {"replica": 1}, "state": {"log": [[1, 0, 0]], "has": [[1, 0]]}}
     {"hidden": 2}
 
-- Elements are numbers from 0 in the order of their sort.
+- Elements are numbers from 0 in the order of their sort. A real log may have strings instead, which `ids` numbers.
 - `values` contains the logged parameters. The validator tries all values for the others, and also for the choice relations of an
   action, unless `chosen` contains them: `{"chosen": {"kept": [[0], [1]]}}`.
 - `action` may be a list of names if the recorder cannot distinguish them.
@@ -21,7 +21,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import Any, TypeVar
@@ -33,6 +33,8 @@ from tautolog_modelcheck.traces import Event, Trace
 
 Rows = frozenset[tuple[int, ...]]
 T = TypeVar("T")
+_Element = Callable[[Any, str], Any]
+"""Checks the type of an element. It also gets the name for the error."""
 
 
 class TraceError(Exception):
@@ -89,8 +91,10 @@ class Recording:
     shortened: str = ""
 
 
-def read_trace(path: Path) -> Recording:
+def read_trace(path: Path, *, with_ids: bool = False) -> Recording:
     """Read a trace file or a pipe.
+
+    With `with_ids`, elements may be strings, and the first line may lack `bounds`. Pass the result to `ids.numbered`.
 
     Raises:
         TraceError: the content is not a trace.
@@ -99,7 +103,7 @@ def read_trace(path: Path) -> Recording:
     """
     try:
         with closing(tautolog_files.lines(path)) as lines:
-            return _recording(tautolog_files.json_objects(lines, str(path)))
+            return _recording(tautolog_files.json_objects(lines, str(path)), with_ids=with_ids)
     except tautolog_files.UnreadableError as error:
         raise error.os_error or TraceError(f"line {error.line}: {error.cause}" if error.line else error.cause) from None
 
@@ -119,14 +123,15 @@ def recording_of(lines: Iterable[dict[str, Any]]) -> Recording:
     return _recording(enumerate(lines, 1))
 
 
-def _recording(lines: Iterable[tuple[int, str | dict[str, Any]]]) -> Recording:
+def _recording(lines: Iterable[tuple[int, str | dict[str, Any]]], *, with_ids: bool = False) -> Recording:
+    element = _id if with_ids else _number
     found: Recording | None = None
     events: list[Logged] = []
     for number, line in lines:
         try:
             document = _object(line) if isinstance(line, str) else line
             if found is None:
-                found = _header(document)
+                found = _header({"bounds": {}} | document if with_ids else document)
             elif found.shortened:
                 raise TraceError("a line with shortened must be the last one")  # noqa: TRY301  # it gets the line number
             elif "shortened" in document:
@@ -135,7 +140,7 @@ def _recording(lines: Iterable[tuple[int, str | dict[str, Any]]]) -> Recording:
                 _alone(document, "part", int, "a number from 1")
                 events.append(Logged(number, begins_part=True))
             else:
-                events.append(_logged(number, document))
+                events.append(_logged(number, document, element))
         except TraceError as error:
             raise TraceError(f"line {number}: {error}") from error
     if found is None:
@@ -173,7 +178,7 @@ def _alone(document: dict[str, Any], key: str, kind: type[T], wanted: str) -> T:
 KEYS = ("action", "values", "chosen", "state", "hidden", "node", "time")
 
 
-def _logged(number: int, document: dict[str, Any]) -> Logged:
+def _logged(number: int, document: dict[str, Any], element: _Element) -> Logged:
     unknown = sorted(set(document) - set(KEYS))
     if unknown:
         raise TraceError(f"unknown key {', '.join(unknown)}; the keys are {', '.join(KEYS)}")
@@ -191,9 +196,9 @@ def _logged(number: int, document: dict[str, Any]) -> Logged:
     return Logged(
         line=number,
         actions=_names(document["action"]) if "action" in document else (),
-        values={key: _typed(value, int, key, "a number") for key, value in values.items()},
-        chosen={key: _rows(key, rows) for key, rows in chosen.items()},
-        seen=tuple(_seen(key, value) for key, value in state.items()),
+        values={key: element(value, key) for key, value in values.items()},
+        chosen={key: _rows(key, rows, element) for key, rows in chosen.items()},
+        seen=tuple(_seen(key, value, element) for key, value in state.items()),
         hidden=hidden,
         node=_typed(document.get("node", ""), str, "node", "a name"),
         time=document.get("time"),
@@ -206,6 +211,14 @@ def _typed(value: Any, kind: type[T], what: str, wanted: str) -> T:
     return value
 
 
+def _number(value: Any, what: str) -> int:
+    return _typed(value, int, what, "a number")
+
+
+def _id(value: Any, what: str) -> int | str:
+    return value if type(value) is str else _typed(value, int, what, "a number or a string")
+
+
 def _names(given: Any) -> tuple[str, ...]:
     names = given if isinstance(given, list) else [given]
     if not names:
@@ -213,22 +226,22 @@ def _names(given: Any) -> tuple[str, ...]:
     return tuple(_typed(name, str, "action", "a name or a list of names") for name in names)
 
 
-def _rows(what: str, rows: Any) -> Rows:
-    return frozenset(_row(what, row) for row in _typed(rows, list, what, "a list of rows"))
+def _rows(what: str, rows: Any, element: _Element) -> Rows:
+    return frozenset(_row(what, row, element) for row in _typed(rows, list, what, "a list of rows"))
 
 
-def _row(what: str, row: Any) -> tuple[int, ...]:
+def _row(what: str, row: Any, element: _Element) -> tuple[int, ...]:
     numbers = _typed(row, list, f"a row of {what}", "a list of numbers")
-    return tuple(_typed(one, int, f"an element of {what}", "a number") for one in numbers)
+    return tuple(element(number, f"an element of {what}") for number in numbers)
 
 
-def _seen(relation: str, value: Any) -> Seen:
+def _seen(relation: str, value: Any, element: _Element) -> Seen:
     if not isinstance(value, dict):
-        return Seen(relation, (), _rows(relation, value))
+        return Seen(relation, (), _rows(relation, value, element))
     if set(value) != {"of", "rows"}:
         raise TraceError(f'{relation} is {json.dumps(value)}, expected rows or {{"of": […], "rows": […]}}')
-    seen = Seen(relation, _row(relation, value["of"]), _rows(relation, value["rows"]))
-    for row in sorted(seen.rows):
+    seen = Seen(relation, _row(relation, value["of"], element), _rows(relation, value["rows"], element))
+    for row in sorted(seen.rows, key=repr):
         if row[: len(seen.of)] != seen.of:
             raise TraceError(f"{relation}: {list(row)} does not begin with {list(seen.of)}")
     return seen

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import attrs
 
+from tautolog_modelcheck.conform.ids import Ids, id_of
 from tautolog_modelcheck.conform.program import program_of
 from tautolog_modelcheck.conform.trace_file import Rows
 from tautolog_modelcheck.explore.ground import broken_axiom, count_places, subsets, too_large
@@ -102,7 +103,12 @@ class Transitions:
         return itertools.product(*numbers, *choices)
 
     def why_not(
-        self, states: Iterable[Stored], action: str, values: Mapping[str, int], chosen: Mapping[str, Rows]
+        self,
+        states: Iterable[Stored],
+        action: str,
+        values: Mapping[str, int],
+        chosen: Mapping[str, Rows],
+        ids: Ids | None = None,
     ) -> Blocked:
         """Explain a step that is enabled in none of the states.
 
@@ -110,7 +116,9 @@ class Transitions:
         """
         act = self._program.actions[action]
         picked = [relation.name for relation in self._program.picks[action]]
-        call = f"{action}({', '.join(f'{name}={number}' for name, number in values.items())})"
+        sorts = {parameter.name: parameter.sort for parameter in act.parameters}
+        logged = (f"{name}={id_of(ids or {}, sorts[name], number)!r}" for name, number in values.items())
+        call = f"{action}({', '.join(logged)})"
         best: tuple[int, State, Values] | None = None
         for state in map(self.decode, states):
             for arguments in self._arguments(action, values, chosen):

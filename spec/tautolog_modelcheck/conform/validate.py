@@ -9,15 +9,17 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Mapping
+from functools import partial
 
 import attrs
 
+from tautolog_modelcheck.conform.ids import Ids, id_of
 from tautolog_modelcheck.conform.program import program_of
 from tautolog_modelcheck.conform.trace_file import Logged, Recording, Seen
 from tautolog_modelcheck.conform.transitions import Blocked, Stored, Transitions
 from tautolog_modelcheck.old_names import with_new_names
-from tautolog_spec.language.formulas import LanguageError
-from tautolog_spec.language.models import Model
+from tautolog_spec.language.formulas import LanguageError, Sort
+from tautolog_spec.language.models import Action, Model
 from tautolog_spec.language.relations import Kind
 
 MOST_STATES = 100_000
@@ -77,9 +79,9 @@ class Validator:
         self._relations = {relation.name: relation for relation in self.model.relations}
         self._program = program_of(model, ghosts=False)
 
-    def run(self, recording: Recording) -> Conformance:
-        """Validate all events, starting with the initial state."""
-        recording = with_new_names(recording, self.model.name)
+    def run(self, recording: Recording, ids: Mapping[int, Ids] | None = None) -> Conformance:
+        """Validate all events, starting with the initial state. `ids` has the ids for the message about each line."""
+        recording = with_new_names(recording, self.model)
         for one in recording.events:
             try:
                 self._understood(one)
@@ -99,7 +101,7 @@ class Validator:
                 return Conformance("unknown", accepted, reason=f"more than {MOST_STATES} states are possible")
             furthest = max(reached, key=sum)
             if sum(furthest) < len(batch):
-                return self._rejected(batch, furthest, reached[furthest], accepted)
+                return self._rejected(batch, furthest, reached[furthest], accepted, ids or {})
             self.states = reached[furthest]
             accepted += len(batch)
         if recording.shortened:
@@ -207,7 +209,12 @@ class Validator:
         return {row for row in rows if row[: len(seen.of)] == seen.of} == seen.rows
 
     def _rejected(
-        self, batch: tuple[Logged, ...], place: tuple[int, ...], states: set[Stored], accepted: int
+        self,
+        batch: tuple[Logged, ...],
+        place: tuple[int, ...],
+        states: set[Stored],
+        accepted: int,
+        ids: Mapping[int, Ids],
     ) -> Conformance:
         """Find the line, and the conjunct or the observation that fails in every possible state.
 
@@ -216,31 +223,38 @@ class Validator:
         lanes = _lanes(batch)
         waiting = [events[done] for events, done in zip(lanes, place, strict=True) if done < len(events)]
         one = min(waiting, key=lambda event: event.line)
-        reason, detail = self._why(one, states)
+        reason, detail = self._why(one, states, ids.get(one.line, {}))
         if len(lanes) > 1:
             reason += f", in every order of the lines with time {one.time}"
         return Conformance("violated", accepted + sum(place), one.line, reason, len(states), detail)
 
-    def _why(self, event: Logged, states: set[Stored]) -> Blocked:
+    def _why(self, event: Logged, states: set[Stored], ids: Ids) -> Blocked:
         reached = self._reached(event, states)
         if reached:
-            return self._not_observed(event, reached)
+            return self._not_observed(event, reached, ids)
         asked = sorted(states, key=_sorted_rows)[:ASKED]
-        blocked = [self._transitions.why_not(asked, name, event.values, event.chosen) for name in self._possible(event)]
+        blocked = [
+            self._transitions.why_not(asked, name, event.values, event.chosen, ids) for name in self._possible(event)
+        ]
         reasons = [f"{name} is impossible: {self.absent[name]}" for name in event.actions if name in self.absent]
         reasons += [reason for reason, _ in blocked]
         return Blocked("; ".join(reasons), "; ".join(detail for _, detail in blocked if detail))
 
-    def _not_observed(self, event: Logged, reached: set[Stored]) -> Blocked:
+    def _not_observed(self, event: Logged, reached: set[Stored], ids: Ids) -> Blocked:
         actions = " or ".join(event.actions)
         for seen in event.seen:
             if not any(self._sees(seen, state) for state in reached):
-                where = f" of {list(seen.of)}" if seen.of else ""
+                as_logged = partial(_row_as_logged, ids, self._relations[seen.relation].sorts)
+                where = f" of {list(as_logged(seen.of))}" if seen.of else ""
                 rows = self._transitions.rows(min(reached, key=_sorted_rows), seen.relation)
                 expected = sorted(row for row in rows if row[: len(seen.of)] == seen.of)
-                reason = f"after {actions}, {seen.relation}{where} cannot be {sorted(seen.rows)}"
-                return Blocked(reason, f"the model has {expected}")
+                reason = f"after {actions}, {seen.relation}{where} cannot be {list(map(as_logged, sorted(seen.rows)))}"
+                return Blocked(reason, f"the model has {list(map(as_logged, expected))}")
         return Blocked(f"the observations after {actions} contradict each other", "")
+
+
+def _row_as_logged(ids: Ids, sorts: tuple[Sort, ...], row: tuple[int, ...]) -> tuple[int | str, ...]:
+    return tuple(id_of(ids, sort, number) for sort, number in zip(sorts, row, strict=False))
 
 
 def _sorted_rows(state: Stored) -> list[list[tuple[int, ...]]]:
@@ -269,8 +283,10 @@ def _lanes(batch: tuple[Logged, ...]) -> list[tuple[Logged, ...]]:
 def absent_actions(whole: Model, model: Model) -> dict[str, str]:
     """The actions that a model does not have with this choice of fixes, each with the reason."""
     there = {act.name for act in model.actions}
-    return {
-        act.name: f"the model has this action only {'with' if act.with_fix else 'without'} {act.fix}"
-        for act in whole.actions
-        if act.fix is not None and act.name not in there
-    }
+    return {act.name: _why_absent(act) for act in whole.actions if act.name not in there}
+
+
+def _why_absent(act: Action) -> str:
+    if act.fix is None:
+        return "its guard is FALSE"
+    return f"the model has this action only {'with' if act.with_fix else 'without'} {act.fix}"

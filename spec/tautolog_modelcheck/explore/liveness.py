@@ -4,6 +4,9 @@ The search uses the states that are reachable from a trigger without passing the
 strongly connected components. A run that stays in a component for ever is weakly fair if each fair action is taken
 infinitely often or is infinitely often not enabled. If a component allows such a run, the guarantee is violated. A run
 may also stay in one state for ever. It is fair if no fair action is enabled there.
+
+As in TLA+, only steps that change the state count: another step neither enables its action nor takes it. Otherwise a
+node that receives one message again and again would satisfy the fairness of `receive` for all other nodes.
 """
 
 from __future__ import annotations
@@ -114,6 +117,9 @@ class _Region:
     def _fair(self, label: int) -> int:
         return self.bits.get(self.compiled.instances[label].event.action, 0)
 
+    def _changing_steps(self, state: int) -> list[tuple[int, int]]:
+        return [(label, after) for label, after in self.compiled.successors(state) if after != state]
+
     def _visit(self, goal: Predicate) -> Edges:
         """Visit the states level by level, on the shortest path from a trigger that does not pass the goal.
 
@@ -138,7 +144,7 @@ class _Region:
                     self.states.append(state)
                     self.before.append(source)
                     self.distance.append(level)
-            steps += map(self.compiled.successors, self.states[fresh:])
+            steps += map(self._changing_steps, self.states[fresh:])
             reached = [
                 (after, number)
                 for number in range(fresh, len(self.states))

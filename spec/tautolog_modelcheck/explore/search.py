@@ -35,6 +35,7 @@ class Exploration:
         cycle: for a liveness guarantee: the steps that repeat forever.
         reached: the names of the reachability properties that were reached.
         unreached: the names of the others, if the search was complete.
+        false_auxiliary: with `watch_auxiliary`, a shortest trace for each auxiliary invariant that is false.
 
     """
 
@@ -49,6 +50,7 @@ class Exploration:
     cycle: Trace | None = None
     reached: tuple[str, ...] = ()
     unreached: tuple[str, ...] = ()
+    false_auxiliary: tuple[tuple[str, Trace], ...] = ()
 
 
 def explore(
@@ -59,6 +61,7 @@ def explore(
     limit: int = LIMIT,
     only_safety: bool = True,
     goals: Mapping[str, Formula] | None = None,
+    watch_auxiliary: bool = False,
 ) -> Exploration:
     """Search a finite instance for a state that violates an invariant.
 
@@ -69,6 +72,7 @@ def explore(
         limit: the maximum number of states.
         only_safety: whether to check only the guarantees, and not the auxiliary invariants.
         goals: other formulas to check instead of the invariants.
+        watch_auxiliary: whether to note the auxiliary invariants that are false. They change no verdict.
 
     """
     begun = time.perf_counter()
@@ -81,14 +85,23 @@ def explore(
     good = compiled.conjunction(wanted.values())
     waiting = {one.name: compiled.predicate(one.formula) for one in model.reachable}
     asked = tuple(waiting)
+    watched = {
+        invariant.name: compiled.predicate(invariant.formula)
+        for invariant in model.invariants
+        if watch_auxiliary and not invariant.is_safety
+    }
+    false_in: dict[str, int] = {}
 
     def look(state: int) -> None:
         for name in [name for name, happens in waiting.items() if happens(state)]:
             del waiting[name]
+        for name in [name for name, holds in watched.items() if not holds(state)]:
+            del watched[name]
+            false_in[name] = state
 
     search = BreadthFirstSearch(compiled, representative)
     ready = time.perf_counter()
-    verdict, state = search.run(good, look if waiting else None, limit)
+    verdict, state = search.run(good, look if waiting or watched else None, limit)
     found = Exploration(
         model=model.name,
         verdict=verdict,
@@ -98,6 +111,7 @@ def explore(
         compile_seconds=ready - begun,
         reached=tuple(name for name in asked if name not in waiting),
         unreached=tuple(waiting) if verdict == "holds" else (),
+        false_auxiliary=tuple((name, search.trace(false_state)) for name, false_state in false_in.items()),
     )
     if verdict != "violated":
         return found
@@ -116,6 +130,16 @@ def with_reachable_actions(model: Model) -> Model:
             guard = Quantified(every=False, variables=action.parameters, body=guard)
         properties.append(Reachable(f"action {action.name}", guard, "It never happens."))
     return attrs.evolve(model, reachable=tuple(properties))
+
+
+def with_reachable_triggers(model: Model) -> Model:
+    """Add a reachability property for each liveness guarantee, which holds easily if its goal is never awaited."""
+    meaning = "It never holds, or only when the goal already does."
+    triggers = [
+        Reachable(f"trigger of {guarantee.name}", guarantee.trigger & ~guarantee.goal, meaning)
+        for guarantee in model.liveness
+    ]
+    return attrs.evolve(model, reachable=(*model.reachable, *triggers))
 
 
 def with_liveness(

@@ -208,6 +208,13 @@ class Prover:
             return Result(obligation, answer, seconds, found, tuple(found.lines(translation)))
         return Result(obligation, answer, seconds)
 
+    def is_valid(self, obligation: Obligation) -> bool:
+        """Whether an obligation other than vacuity is proved. Unlike `check`, it builds no counterexample."""
+        assertions = self.assertions(obligation)
+        if obligation.kind == "consecution" and self._is_unaffected(obligation, negated=assertions[-1]):
+            return True
+        return self.solve(assertions)[0] == "unsat"
+
     def _is_unaffected(self, obligation: Obligation, negated: Any) -> bool:
         """Whether the invariant is the same term before and after the action. Most are, and z3 refutes "P and not P" without a search."""
         before = self._before[obligation.invariant]

@@ -29,7 +29,7 @@ from tautolog_spec.language.formulas import (
     Truth,
     Variable,
 )
-from tautolog_spec.language.models import Action, Model
+from tautolog_spec.language.models import Action, Model, sorts_of_proof
 from tautolog_spec.language.relations import Kind, Update
 
 Terms = dict[Variable, Any]
@@ -43,10 +43,10 @@ class Translation:
     def __init__(self, model: Model) -> None:
         self.model = model
         self.context = z3.Context()
-        self.sorts = {sort.name: z3.DeclareSort(sort.name, self.context) for sort in model.sorts}
+        self.sorts = {sort.name: z3.DeclareSort(sort.name, self.context) for sort in sorts_of_proof(model)}
         self.orders = {
             sort.name: z3.Function(f"{sort.name}.le", *[self.sorts[sort.name]] * 2, z3.BoolSort(self.context))
-            for sort in model.sorts
+            for sort in sorts_of_proof(model)
             if sort.ordered
         }
         self._relations: dict[tuple[str, int], Any] = {}

@@ -23,6 +23,7 @@ from tautolog_spec.language.formulas import either as either
 from tautolog_spec.language.formulas import exists as exists
 from tautolog_spec.language.formulas import forall as forall
 from tautolog_spec.language.formulas import when as when
+from tautolog_spec.language.models import BY_CONSTRUCTION as BY_CONSTRUCTION
 from tautolog_spec.language.models import Action as Action
 from tautolog_spec.language.models import Bound as Bound
 from tautolog_spec.language.models import Configuration as Configuration

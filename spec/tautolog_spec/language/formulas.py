@@ -120,6 +120,14 @@ class Formula:
         """Both formulas hold, or neither."""
         return Iff(_formula(self), _formula(other))
 
+    def __eq__(self, other: object) -> bool:
+        """Compare the objects. In a model file, `if free() == False:` would silently drop its branch."""
+        if isinstance(other, bool):
+            truth_of(f"the comparison of `{self}` with {other}", "write the formula itself, or negate it with ~")
+        return self is other
+
+    __hash__ = object.__hash__
+
     def __bool__(self) -> bool:
         raise LanguageError(
             f"`{self}` has no truth value in Python: write & | ~ for and, or, not, "

@@ -8,7 +8,7 @@ and read the old state.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property
 
@@ -31,6 +31,7 @@ from tautolog_spec.language.formulas import (
     truth_of,
     walk,
 )
+from tautolog_spec.language.origins import Part, deriving_from
 from tautolog_spec.language.relations import Effect, Kind, Relation, Update
 
 Sizes = Mapping[str, int]
@@ -40,6 +41,9 @@ Facts = Mapping[str, frozenset[tuple[int, ...]]]
 
 The elements of a sort are numbered from 0.
 """
+
+BY_CONSTRUCTION = "True by construction"
+"""Marks the meaning of a guarantee that holds without any guard, because the updates alone keep it."""
 
 
 class InvalidPartError(LanguageError):
@@ -69,9 +73,12 @@ class Step:
                 wanted = f"expected a tuple of {kind.__name__}s; write a single one as (…,)"
                 raise LanguageError(f"a step's {name} are {parts!r}: {wanted}")
 
+    def __bool__(self) -> bool:
+        return truth_of("a Step", "write one action for each alternative")
+
 
 @attrs.frozen(eq=False)
-class Action:
+class Action(Part):
     """One atomic step.
 
     Attributes:
@@ -165,7 +172,7 @@ def action(
 
 
 @attrs.frozen(eq=False)
-class Invariant:
+class Invariant(Part):
     """A formula that holds in every reachable state.
 
     Attributes:
@@ -205,7 +212,7 @@ def auxiliary(
 
 
 @attrs.frozen(eq=False)
-class Lemma:
+class Lemma(Part):
     """A formula that holds before each step of one action: it follows from the guard, the invariants and earlier lemmas.
 
     The prover shows it once, and then assumes it for the other obligations of this action.
@@ -244,7 +251,7 @@ def lemma(act: Action, *, only_for: tuple[str, ...] | None = None) -> Callable[[
 
 
 @attrs.frozen(eq=False)
-class Reachable:
+class Reachable(Part):
     """A state that must be reachable.
 
     A model that never reaches it is too strict, and its guarantees mean nothing.
@@ -256,7 +263,7 @@ class Reachable:
 
 
 @attrs.frozen(eq=False)
-class Liveness:
+class Liveness(Part):
     """From every reachable state with `trigger`, the system finally reaches a state with `goal`.
 
     Attributes:
@@ -363,13 +370,10 @@ class Model:
 
     @cached_property
     def sorts(self) -> tuple[Sort, ...]:
-        """All sorts, in order of appearance, including those that only quantifiers use."""
+        """All sorts, in order of appearance, including those that only quantifiers use, unless these are in lemmas."""
         found = [sort for one in self.relations for sort in one.sorts]
         found += [parameter.sort for act in self.actions for parameter in act.parameters]
-        for formula in self.formulas():
-            bound = (one.variables for one in walk(formula) if isinstance(one, Quantified))
-            found += [variable.sort for variables in bound for variable in variables]
-        return tuple(dict.fromkeys(found))
+        return tuple(dict.fromkeys([*found, *quantified_sorts(self.formulas())]))
 
     def formulas(self) -> Iterator[Formula]:
         """All formulas of the model."""
@@ -401,13 +405,16 @@ class Model:
             known = ", ".join(self.fixes) or "none"
             raise LanguageError(f"model {self.name} has no fix {', '.join(unknown)}; it has {known}")
         off = frozenset(map(str, fixes))
-        actions = tuple(act for act in (one.resolve(off) for one in self.actions) if act is not None)
-        left = {act.name for act in actions}  # fairness needs existing actions
-        liveness = [attrs.evolve(one, fair=tuple(name for name in one.fair if name in left)) for one in self.liveness]
-        lemmas = tuple(one for one in self.lemmas if one.action in left)
-        resolved = (update.resolve(off) for update in self.initial)
-        initial = tuple(update for update in resolved if update is not None)
-        return attrs.evolve(self, initial=initial, actions=actions, liveness=tuple(liveness), lemmas=lemmas)
+        with deriving_from(self):
+            actions = tuple(act for act in (one.resolve(off) for one in self.actions) if act is not None)
+            left = {act.name for act in actions}  # fairness needs existing actions
+            liveness = [
+                attrs.evolve(one, fair=tuple(name for name in one.fair if name in left)) for one in self.liveness
+            ]
+            lemmas = tuple(one for one in self.lemmas if one.action in left)
+            resolved = (update.resolve(off) for update in self.initial)
+            initial = tuple(update for update in resolved if update is not None)
+            return attrs.evolve(self, initial=initial, actions=actions, liveness=tuple(liveness), lemmas=lemmas)
 
     def without_history(self) -> Model:
         """The model without its history relations and the invariants that read them. It has the same behaviours."""
@@ -418,14 +425,15 @@ class Model:
         def kept(updates: tuple[Update, ...]) -> tuple[Update, ...]:
             return tuple(one for one in updates if one.relation.name not in left_out)
 
-        return attrs.evolve(
-            self,
-            relations=tuple(one for one in self.relations if one.name not in left_out),
-            initial=kept(self.initial),
-            actions=tuple(attrs.evolve(act, updates=kept(act.updates)) for act in self.actions),
-            invariants=tuple(one for one in self.invariants if left_out.isdisjoint(relations_in(one.formula))),
-            lemmas=(),
-        )
+        with deriving_from(self):
+            return attrs.evolve(
+                self,
+                relations=tuple(one for one in self.relations if one.name not in left_out),
+                initial=kept(self.initial),
+                actions=tuple(attrs.evolve(act, updates=kept(act.updates)) for act in self.actions),
+                invariants=tuple(one for one in self.invariants if left_out.isdisjoint(relations_in(one.formula))),
+                lemmas=(),
+            )
 
     def lemmas_of(self, action_name: str) -> tuple[Lemma, ...]:
         """The lemmas of an action, in order."""
@@ -482,6 +490,19 @@ class Model:
     def rigid_facts(self, sizes: Sizes) -> Facts:
         """The tuples of the rigid relations in a finite instance."""
         return self.frame(sizes)[1] if self.frame is not None else {}
+
+
+def quantified_sorts(formulas: Iterable[Formula]) -> Iterator[Sort]:
+    """The sorts over which these formulas quantify."""
+    for formula in formulas:
+        for part in walk(formula):
+            if isinstance(part, Quantified):
+                yield from (variable.sort for variable in part.variables)
+
+
+def sorts_of_proof(model: Model) -> tuple[Sort, ...]:
+    """The sorts of the model, and those that only its lemmas use. A finite instance needs no size for the latter."""
+    return tuple(dict.fromkeys([*model.sorts, *quantified_sorts(lemma.formula for lemma in model.lemmas)]))
 
 
 def check(model: Model) -> None:
@@ -605,7 +626,7 @@ def _check_names(model: Model) -> None:
 
 
 def _check_sorts(model: Model) -> None:
-    names = [sort.name for sort in model.sorts]
+    names = [sort.name for sort in sorts_of_proof(model)]
     twice = sorted({name for name in names if names.count(name) > 1})
     if twice:
         raise LanguageError(f"model {model.name} has the sort {', '.join(twice)} both ordered and unordered")

@@ -25,6 +25,7 @@ from tautolog_spec.language.formulas import (
     resolve,
     truth_of,
 )
+from tautolog_spec.language.origins import Part
 
 
 class Kind(Enum):
@@ -65,7 +66,7 @@ Pattern = Variable | EllipsisType
 
 
 @attrs.frozen(eq=False)
-class Update:
+class Update(Part):
     """The change of one relation in one step.
 
     Attributes:

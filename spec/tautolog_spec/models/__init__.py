@@ -5,6 +5,7 @@ Each module has a description, relations, actions, invariants and its `MODEL`. `
 
 from __future__ import annotations
 
+from difflib import get_close_matches
 from importlib import import_module
 
 from tautolog_spec.language import LanguageError, Model
@@ -45,6 +46,7 @@ def load(name: str) -> Model:
     None of its fixes is explicitly enabled or disabled yet.
     """
     if name not in MODULES:
-        raise LanguageError(f"there is no model {name}; the models are {', '.join(MODULES)}")
+        suggestion = "".join(f" (did you mean {similar}?)" for similar in get_close_matches(name.lower(), MODULES, 1))
+        raise LanguageError(f"there is no model {name}{suggestion}; the models are {', '.join(MODULES)}")
     model: Model = import_module(f"tautolog_spec.models.{MODULES[name]}").MODEL
     return model

@@ -10,38 +10,13 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from support.lock_model import LOCK
 from tautolog.cli.errors import USAGE
 from tautolog.cli.main import tautolog
 from tautolog_modelcheck.model_files import load_file
 from tautolog_spec import language
 from tautolog_spec.models import MODULES
 
-LOCK = '''\
-from tautolog_spec.language import *
-
-Node = Sort("Node")
-holds = relation("holds", Node, meaning="the node has the lock")
-free = relation("free", meaning="the server may grant the lock")
-
-@action(Node)
-def take(node):
-    """The node gets the lock."""
-    return Step(requires=(when("ASK", free()),), updates=(holds.insert(node), free.remove()))
-
-@action(Node)
-def give_back(node):
-    """The node returns the lock."""
-    return Step(requires=(holds(node),), updates=(holds.remove(node), free.insert()))
-
-one_holder = forall(Node, Node, lambda a, b: (holds(a) & holds(b)) >> (a == b))
-exclusive = safety("exclusive", one_holder, meaning="One node has the lock.", source="this test")
-taken = auxiliary("taken", forall(Node, lambda n: holds(n) >> ~free()), meaning="A held lock is not free.")
-
-MODEL = Model(
-    "lock", "A lock", "", (holds, free), (free.insert(),),
-    actions=(take, give_back), invariants=(exclusive, taken),
-)
-'''
 WEAK = "import attrs\nWEAK = attrs.evolve(MODEL, name='weak', invariants=(exclusive,))\n"
 PROVE = ("prove", "--jobs", "1")
 COMMANDS = [
@@ -142,6 +117,13 @@ def test_trace_never_runs_a_file(model, monkeypatch, tmp_path):
         ('returns the lock."""', 'returns the lock."""\n    free.remove()', 15, "`free.remove()` has no effect here"),
         ('returns the lock."""', 'returns the lock."""\n    ~free()', 15, "`~free()` has no effect here"),
         ("@action(Node)\ndef take", "@action(Node, only_with='A', only_without='B')\ndef take", 7, "@action(…) takes"),
+        ("free.insert()))\n\none", "free.insert())) or Step()\n\none", 15, "a Step has no truth value in Python"),
+        ("(holds(node),), up", "(holds(node),) or (free(),), up", 15, "Python drops a side of `(holds(node),) or"),
+        ("(take, give_back)", "(take,) and (give_back,)", 23, "Python drops a side of `(take,) and"),
+        ("(holds(node),), up", "() if free() == False else (), up", 15, "the comparison of `free` with False has no"),
+        ("(holds(node),), up", "() if True != free() else (), up", 15, "the comparison of `free` with True has no"),
+        ("(holds(node),), up", "() if free() is True else (), up", 15, "`free() is True` is decided by Python"),
+        ('returns the lock."""', 'returns the lock."""\n    free.remove(),', 15, "`(free.remove(),)` has no effect"),
         ('Node = Sort("Node")', "raise SystemExit(0)", 3, "SystemExit: 0"),
     ],
 )
@@ -279,7 +261,7 @@ def test_program_may_still_ask_whether_it_has_a_part():
 @pytest.mark.slow
 def test_each_shipped_model_is_a_valid_file():
     for name, module in MODULES.items():
-        model = load_file(importlib.util.find_spec(f"tautolog_spec.models.{module}").origin, print)
+        model = load_file(importlib.util.find_spec(f"tautolog_spec.models.{module}").origin, pytest.fail)
         assert model.name == name
         model.bound_names()  # it calls the frame
 

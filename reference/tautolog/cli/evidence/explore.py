@@ -14,7 +14,17 @@ import click
 
 from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.evidence.models import events, load_model, parse_bounds, refuse_empty, sentences, write
+from tautolog.cli.evidence.models import (
+    Warnings,
+    check_frame,
+    events,
+    load_model,
+    parse_bounds,
+    refuse_empty,
+    sentences,
+    strict_option,
+    write,
+)
 from tautolog.cli.printing import count, show, show_json
 
 if TYPE_CHECKING:
@@ -49,6 +59,7 @@ STEPS = 100
     "--trace", "out", metavar="OUT", type=option_types.Path(path_type=Path), help="Write the trace for `conform`."
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@strict_option
 def explore(
     model: str,
     more: tuple[str, ...],
@@ -63,33 +74,41 @@ def explore(
     page: Path | None,
     out: Path | None,
     as_json: bool,
+    strict: bool,
 ) -> int:
     """Explore a finite instance of MODEL and check its guarantees.
 
     MODEL is the name of one of Tautolog's models, or your own as FILE.py or FILE.py:NAME.
 
-    Exit codes: 0 all guarantees hold, 1 one is violated, 2 there are too many states.
+    Exit codes: 0 all guarantees hold, 1 one is violated, 2 there are too many states, or a warning with --strict.
     """
     from tautolog_modelcheck.explore import search
     from tautolog_modelcheck.model_files import names_a_file
 
-    text = load_model(model, without)
+    warnings = Warnings()
     with sentences():
+        text = load_model(model, warnings).without(*without)
         given = parse_bounds((*bounds, *more), text.bound_names())
     wanted = {**text.configurations[0].bounds, **given} if text.configurations else given
     if walk is not None:
         _check_walk_options(page, as_json=as_json, symmetric=symmetric, safety=safety)
-        return _walk(text, wanted, steps or STEPS, walk, out)
+        with sentences():
+            check_frame(model, text, wanted, warnings)
+        return warnings.exit_code(_walk(text, wanted, steps or STEPS, walk, out), strict=strict)
     if steps is not None:
         raise Usage("--steps needs --walk; for a search with limited depth use `tautolog prove --bounded`")
     if names_a_file(model):
         has_safety = any(invariant.is_safety for invariant in text.invariants)
         refuse_empty(model, text, "check", has_guarantee=has_safety or bool(text.liveness or text.reachable))
-        text = search.with_reachable_actions(text)
+    if names_a_file(model) or strict:
+        text = search.with_reachable_actions(text if safety else search.with_reachable_triggers(text))
 
     def searched(instance: dict[str, int]) -> Exploration:
         with sentences():
-            found = search.explore(text, instance, symmetric=symmetric, limit=limit)
+            check_frame(model, text, instance, warnings)
+            found = search.explore(
+                text, instance, symmetric=symmetric, limit=limit, watch_auxiliary=names_a_file(model)
+            )
             return found if safety else search.with_liveness(found, text, instance, limit=limit)
 
     found = searched(wanted)
@@ -107,7 +126,24 @@ def explore(
         show_json(document | old_names.of_exploration(document))
     else:
         _print(text, found, wanted)
-    return {"holds": DONE, "violated": VIOLATED}.get(found.verdict, UNKNOWN)
+    if found.verdict != "violated":
+        _warn_of_false_auxiliary(model, text, found, warnings)
+    warnings.count += len(found.unreached)  # they are a part of the result, so they are printed with it
+    code = {"holds": DONE, "violated": VIOLATED}.get(found.verdict, UNKNOWN)
+    return warnings.exit_code(code, strict=strict)
+
+
+def _warn_of_false_auxiliary(name: str, model: Model, found: Exploration, warnings: Warnings) -> None:
+    """In `prove`, such an invariant looks like a true one that only needs another invariant."""
+    from tautolog_modelcheck.traces import trace_lines
+
+    for invariant, trace in found.false_auxiliary:
+        warnings.warn(
+            f"{name}: warning: the auxiliary invariant {invariant} is false after {count(len(trace), 'step')}, "
+            "so no proof can use it"
+        )
+        for line in trace_lines(model, trace):
+            printing.line(line, err=True)
 
 
 def _catalogue_bounds(

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import click
+
 from tautolog.cli import printing
-from tautolog.cli.errors import Usage
+from tautolog.cli.errors import DONE, UNKNOWN, Usage
 
 if TYPE_CHECKING:
     from tautolog_modelcheck.traces import Trace
@@ -17,6 +19,27 @@ if TYPE_CHECKING:
 
 LONGEST = 18
 """The maximum number of digits of a bound."""
+
+strict_option = click.option("--strict", is_flag=True, help="Exit with 2 instead of 0 after a warning.")
+
+
+class Warnings:
+    """Prints the warnings of one command, and counts them for `--strict`."""
+
+    def __init__(self) -> None:
+        self.count = 0
+
+    def warn(self, line: str) -> None:
+        """Print a warning to standard error."""
+        self.count += 1
+        printing.line(line, err=True)
+
+    def exit_code(self, code: int, *, strict: bool) -> int:
+        """With `strict`, a success after a warning is unknown, because the check may have covered too little."""
+        if not (strict and self.count and code == DONE):
+            return code
+        printing.line(f"unknown, because of --strict and {printing.count(self.count, 'warning')}", err=True)
+        return UNKNOWN
 
 
 @contextmanager
@@ -30,19 +53,27 @@ def sentences() -> Iterator[None]:
         raise Usage(str(error)) from error
 
 
-def load_model(name: str, without: tuple[str, ...] | None) -> Model:
-    """The model that the user has named, without some fixes. With None, all its fixes are still undecided.
+def load_model(name: str, warnings: Warnings) -> Model:
+    """The model that the user has named. Its fixes are still undecided.
 
     This runs `FILE.py` or `FILE.py:NAME`, so the name must come from the command line.
     """
     from tautolog_modelcheck.model_files import load_file, names_a_file
 
+    if not names_a_file(name):
+        return shipped_model(name, "for your own, write FILE.py")
     with sentences():
-        if names_a_file(name):
-            model = load_file(name, warn=lambda warning: printing.line(warning, err=True))
-        else:
-            model = shipped_model(name, "for your own, write FILE.py")
-        return model if without is None else model.without(*without)
+        return load_file(name, warnings.warn)
+
+
+def check_frame(name: str, model: Model, bounds: Mapping[str, int], warnings: Warnings) -> None:
+    """Warn of the rows that the `frame` of a user's model puts outside of this instance."""
+    from tautolog_modelcheck.model_files import names_a_file
+    from tautolog_modelcheck.slips.inert import rows_outside
+
+    if names_a_file(name):
+        for problem in rows_outside(model, model.sizes(bounds)):
+            warnings.warn(f"{name}: warning: {problem}")
 
 
 def refuse_empty(name: str, model: Model, verb: str, *, has_guarantee: bool) -> None:

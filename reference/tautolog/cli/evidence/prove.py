@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -13,8 +14,8 @@ import click
 
 from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.evidence.models import events, load_model, refuse_empty, sentences
-from tautolog.cli.printing import show, show_json
+from tautolog.cli.evidence.models import Warnings, events, load_model, refuse_empty, sentences, strict_option
+from tautolog.cli.printing import count, show, show_json
 from tautolog.common.extras import how_to_install
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     help="Time limit per query, in seconds. Default: a limit on the solver's steps, which gives the same result on a busy machine.",
 )
 @click.option("--jobs", type=click.IntRange(1), metavar="N", help="Number of processes. Default: one per core.")
+@strict_option
 def prove(
     names: tuple[str, ...],
     *,
@@ -53,12 +55,13 @@ def prove(
     bounded: int | None,
     timeout: float | None,
     jobs: int | None,
+    strict: bool,
 ) -> int:
     """Prove the models. Without MODEL, prove all models that have a proof.
 
     MODEL is the name of one of Tautolog's models, or your own as FILE.py or FILE.py:NAME.
 
-    Exit codes: 0 proved, 1 there is a counterexample, 2 the solver could not decide.
+    Exit codes: 0 proved, 1 there is a counterexample, 2 the solver could not decide, or a warning with --strict.
     """
     try:
         from tautolog_modelcheck.prove import obligations
@@ -67,9 +70,11 @@ def prove(
     if smtlib is not None and bounded is not None:
         raise Usage("--smtlib writes the obligations of a proof by induction; it cannot be used with --bounded")
     timeout_ms = None if timeout is None else int(timeout * 1000)
+    warnings = Warnings()
+    load = partial(_provable, without=without, timeout_ms=timeout_ms, warnings=warnings)
     if bounded is not None:
-        return _bounded(names, without, bounded, timeout_ms, as_json=as_json)
-    models = _chosen(names, without)
+        return warnings.exit_code(_bounded(names, load, bounded, timeout_ms, as_json=as_json), strict=strict)
+    models = _chosen(names, without, load)
     if smtlib is not None:
         if len({model.name for model in models}) < len(models):
             raise Usage("two of these models have the same name, so --smtlib would overwrite the files of one")
@@ -92,7 +97,18 @@ def prove(
         _print(proofs)
     if any(proof.refuted for proof in proofs):
         return VIOLATED
-    return UNKNOWN if any(proof.failed for proof in proofs) else DONE
+    if any(proof.failed for proof in proofs):
+        return UNKNOWN
+    code = warnings.exit_code(DONE, strict=strict)
+    if code == DONE and not as_json and not sys.stdout.isatty():  # a pipe gets the rows without their header
+        printing.line(_summary(proofs, warnings), err=True)
+    return code
+
+
+def _summary(proofs: list[Proof], warnings: Warnings) -> str:
+    subject = proofs[0].model if len(proofs) == 1 else count(len(proofs), "model")
+    summary = f"proved: all {sum(len(proof.results) for proof in proofs)} obligations of {subject}"
+    return f"{summary}, but with {count(warnings.count, 'warning')}" if warnings.count else summary
 
 
 def _cores() -> int:
@@ -134,7 +150,7 @@ def _write(models: list[Model], proofs: list[Proof], folder: Path) -> None:
 
 
 def _bounded(
-    names: tuple[str, ...], without: tuple[str, ...], steps: int, timeout_ms: int | None, *, as_json: bool
+    names: tuple[str, ...], load: Callable[[str], Model], steps: int, timeout_ms: int | None, *, as_json: bool
 ) -> int:
     """Check every guarantee in the first steps from the initial state, for any number of elements of every sort."""
     from tautolog_modelcheck.model_files import names_a_file
@@ -147,7 +163,7 @@ def _bounded(
     documents: list[dict[str, Any]] = []
     lines: list[str] = []
     for name in names:
-        model = _provable(name, without)
+        model = load(name)
         if names_a_file(name) and has_contradictory_axioms(model, timeout_ms):
             raise Usage(f"the axioms of {name} contradict each other, so any guarantee would hold")
         for one in model.invariants:
@@ -171,7 +187,7 @@ def _bounded(
     return VIOLATED if "violated" in verdicts else UNKNOWN if "unknown" in verdicts else DONE
 
 
-def _chosen(names: tuple[str, ...], without: tuple[str, ...]) -> list[Model]:
+def _chosen(names: tuple[str, ...], without: tuple[str, ...], load_provable: Callable[[str], Model]) -> list[Model]:
     """The models to prove: the named ones, or all proved models that have the removed fixes."""
     from tautolog_modelcheck.model_files import names_a_file
     from tautolog_spec.models import MODULES, load
@@ -183,7 +199,7 @@ def _chosen(names: tuple[str, ...], without: tuple[str, ...]) -> list[Model]:
             known = sorted({fix for model in proved.values() for fix in model.fixes})
             raise Usage(f"no proved model has the fix {', '.join(without)}; the fixes are {', '.join(known)}")
         names = tuple(meant)
-    models = {name: _provable(name, without) for name in dict.fromkeys(names)}
+    models = {name: load_provable(name) for name in dict.fromkeys(names)}
     for given, model in models.items():
         if not model.proved and not names_a_file(given):  # its author wants to see what the proof still lacks
             proved_names = ", ".join(name for name in MODULES if load(name).proved)
@@ -191,15 +207,23 @@ def _chosen(names: tuple[str, ...], without: tuple[str, ...]) -> list[Model]:
     return list(models.values())
 
 
-def _provable(name: str, without: tuple[str, ...]) -> Model:
+def _provable(name: str, *, without: tuple[str, ...], timeout_ms: int | None, warnings: Warnings) -> Model:
     """Load a model. For a user's model, say what a proof would not cover."""
     from tautolog_modelcheck.model_files import names_a_file
+    from tautolog_modelcheck.prove.empty import empty_guarantees
 
-    model = load_model(name, without)
+    whole = load_model(name, warnings)
+    with sentences():
+        model = whole.without(*without)
     if not names_a_file(name):
         return model
     refuse_empty(name, model, "prove", has_guarantee=any(invariant.is_safety for invariant in model.invariants))
-    for guarantee in model.liveness:
+    for empty in empty_guarantees(whole, without, timeout_ms):
+        warnings.warn(
+            f"{name}: warning: the guarantee {empty.name} is proved even without any guard, so check its formula and "
+            "the updates of its relations; if the updates alone keep it, add BY_CONSTRUCTION to its meaning"
+        )
+    for guarantee in model.liveness:  # this is no slip, so --strict does not count it
         warning = f"only `tautolog explore` checks the liveness guarantee {guarantee.name}"
         printing.line(f"{name}: warning: {warning}", err=True)
     return model

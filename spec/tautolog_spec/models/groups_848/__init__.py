@@ -129,6 +129,10 @@ MODEL = Model(
     redundant={
         "apply_assignment requires ∀ p: Partition. owns(learning, p) → response_partitions(learning, p)": "revoking and taking partitions in "
         "one step is the same as `revoke_partition` and then this action",
+        "advance_member_epoch requires ¬member_epoch(known, now) ∨ (∃ p: Partition. target(known, p) ∧ "
+        "(given(known, p) ∨ ¬in_use(p)) ∧ ¬(target(known, p) ∧ given(known, p) ∧ ¬revoking(known, p)))": "the action "
+        "could happen for a member that has nothing new to get, but it would reach no new state",
+        "revoke_partition requires owns(owner, lost)": TWICE,
         "process requires ¬done(owner, partition, offset)": TWICE,
         "commit_offset updates once_committed": REACHED,
         "stabilize_membership requires ¬membership_stable": TWICE,
