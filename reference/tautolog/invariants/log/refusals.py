@@ -42,7 +42,7 @@ class Refusals(Rule):
         batches = asked.notes[self] = list(_batches(asked.body))
         for key, batch in batches:
             refused = self._refused.get((node, batch.producer_id), {}) if batch else {}
-            if batch and key in refused and (batch.base_sequence <= refused[key][0] or _may_know(node, key, batch)):
+            if batch and key in refused and (_is_at_or_before(batch, refused[key][0]) or _may_know(node, key, batch)):
                 del refused[key]
 
     def answered(self, node: Node, asked: Asked, answer: ProduceResponse) -> None:
@@ -73,6 +73,11 @@ class Refusals(Rule):
                 if node.now_ms - at_ms < KEEP_MS:
                     text = f"producer {batch.producer_id} appends sequence {batch.base_sequence} before {sequence}, which was refused"
                     replica.fail(text, Guarantee.IDEMPOTENCE)
+
+
+def _is_at_or_before(batch: Batch, sequence: int) -> bool:
+    """Sequence numbers wrap around, so the shorter way from one to the other decides."""
+    return (sequence - batch.base_sequence) % 2**31 < 2**30
 
 
 def _may_know(node: Node, key: _Key, batch: Batch) -> bool:

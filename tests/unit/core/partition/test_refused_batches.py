@@ -5,6 +5,7 @@ import pytest
 from support.broker.whole_broker import WholeBroker
 from tautolog.core.partition.produce import refused
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.batch import MAX_SEQUENCE
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
@@ -28,6 +29,14 @@ def test_later_batches_are_refused_until_the_first_one_comes_again(world):
     assert produce(world, 2) == produce(world, 1) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
     assert [produce(world, sequence) for sequence in range(3)] == [0, 0, 0]
     assert not world.broker.refused_batches.first
+
+
+def test_order_of_the_refused_batches_holds_when_their_numbers_wrap_around():
+    world = WholeBroker()
+    assert produce(world, MAX_SEQUENCE) == produce(world, 0) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    world.controller.create_topic("orders", 1, {})
+    assert produce(world, 0) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert [produce(world, sequence) for sequence in (MAX_SEQUENCE, 0)] == [0, 0]
 
 
 def test_other_producers_and_epochs_can_begin_with_any_sequence_number(world):

@@ -14,7 +14,7 @@ from tautolog.core.metadata.names import MAX_LENGTH
 from tautolog.core.partition.partition import Partition
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.produce import PartitionProduceData, TopicProduceData
-from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.batch import MAX_SEQUENCE, parse
 from tautolog.protocol.records.errors import RecordsError
 
 MOST_BATCHES: Final = 10_000
@@ -34,7 +34,10 @@ _Key: TypeAlias = tuple[int, int, str | bytes, int]
 
 
 class RefusedBatches:
-    """The batches that this broker has refused. `first` has the lowest sequence number and its time, the oldest first."""
+    """The batches that this broker has refused.
+
+    `first` has the earliest sequence number and its time, the oldest first.
+    """
 
     def __init__(self) -> None:
         self.first: OrderedDict[_Key, tuple[int, int]] = OrderedDict()
@@ -46,7 +49,7 @@ class RefusedBatches:
             return
         key, sequence = found
         self._expire(now_ms)
-        if key not in self.first or sequence <= self.first[key][0]:
+        if key not in self.first or not _follows(sequence, self.first[key][0]):
             self.first[key] = sequence, now_ms
             self.first.move_to_end(key)
 
@@ -57,7 +60,7 @@ class RefusedBatches:
         if found is None or found[0] not in self.first:
             return True
         key, sequence = found
-        if sequence > self.first[key][0] and not partition.log.local.producers.knows_sequence(key[0]):
+        if _follows(sequence, self.first[key][0]) and not partition.log.local.producers.knows_sequence(key[0]):
             return False
         del self.first[key]
         return True
@@ -66,6 +69,11 @@ class RefusedBatches:
         first = self.first
         while len(first) > MOST_BATCHES or (first and next(iter(first.values()))[1] + KEEP_MS < now_ms):
             first.popitem(last=False)
+
+
+def _follows(sequence: int, other: int) -> bool:
+    """Whether a sequence number is later than another one. After `MAX_SEQUENCE` comes 0."""
+    return 0 < (sequence - other) & MAX_SEQUENCE <= MAX_SEQUENCE // 2
 
 
 def _identify(topic: TopicProduceData, data: PartitionProduceData) -> tuple[_Key, int] | None:
