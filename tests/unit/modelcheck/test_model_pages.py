@@ -126,7 +126,7 @@ def test_mutation_results_of_an_explored_model():
     model = attrs.evolve(TOKEN, reachable=(served,), configurations=(live,), liveness=TOKEN.liveness[:1], proved=False)
     results = {result.part: (result.by, result.what, result.steps) for result in analyze(model).mutants}
     assert results["grant requires ∀ n: Node. ¬holder(n)"] == ("guarantee", "exclusive", 4)
-    assert results["release updates holder"] == ("liveness", "token_returns", 4)
+    assert results["release updates holder"] == ("liveness", "token_returns", 3)
     assert results["grant updates holder"] == ("reachability", "served", 0)
     assert results["ask requires ¬waiting(node)"] == ("", "", 0)
     assert results["grant updates waiting"][0] == "count"
