@@ -58,6 +58,8 @@ from tautolog.worker.store import open_store
 PARTITIONS, KEYS, ID_BYTES = 4, 1000, 36
 TENTH, WITH_IDS, WITH_COPIES = "bench-tenth", "bench-ids", "bench-duplicates"
 """Single handlers with the inbox or with `id=` get a tenth of the messages. In topics of their own, they pay for fetching no others."""
+JSON_COPIES = "bench-json-duplicates"
+PAYMENT = b'{"id": "%036d", "item": "tea", "count": 5, "note": "xxxxxxxxxxxxxxx"}'
 EFFECTS, INSERT = "CREATE TABLE effects (key bytea, value bytea)", "INSERT INTO effects VALUES (%s, %s)"
 ORDER = b'{"item": "tea", "count": 5, "note": "%s"}' % (b"x" * 61)
 Speed = tuple[float, float]
@@ -206,10 +208,32 @@ def with_ids(
     return measure
 
 
+class Payment(BaseModel):
+    id: str
+    item: str
+    count: int
+
+
+async def guide_with_ids(url: str, bootstrap: str, _: str, group: str, messages: int) -> Speed:
+    """The handler of "Write a worker" with `id=`. Each message has a header, as those of a traced producer do."""
+    worker = Worker(group, bootstrap=bootstrap, store=url, lifespan=lifespan)
+    ids = Deduplicated(messages)
+
+    @worker.on(JSON_COPIES, retries=5, timeout=30, id=lambda payment: payment.data.id)
+    async def bill(payment: Message[Payment]) -> None:
+        assert payment.data.item in payment.state.prices
+        if ids.handle(payment.data.id.encode()):
+            worker.stop()
+
+    await worker.run(lambda _: None)
+    return ids.speed()
+
+
 def rows_with_ids(stores: dict[str, Callable[[], str]]) -> list[Row]:
     loads = {(name.lower(), f"id=, {name}"): with_ids(store) for name, store in stores.items()}
     if store := stores.get("Redis"):
         loads["set-nx", "SET NX, aiokafka and redis-py alone"] = partial(bare_set_nx, store())
+        loads["guide", "id=, handler of the guide, Redis"] = partial(guide_with_ids, store())
         loads["serial", "id=, concurrency=1, Redis"] = with_ids(store, concurrency=1)
         loads["lease", "id=, lease, Redis"] = with_ids(store, guarantee="lease")
         loads["batches", "id=, batches of 500, Redis"] = with_ids(store, 500)
@@ -516,7 +540,7 @@ def fill(bootstrap: str, messages: int) -> None:
     """Write the messages."""
     from confluent_kafka import Producer
 
-    for name in ("bench", TENTH, WITH_IDS, WITH_COPIES, "copies", "idle"):
+    for name in ("bench", TENTH, WITH_IDS, WITH_COPIES, JSON_COPIES, "copies", "idle"):
         create(bootstrap, name, PARTITIONS)
     producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 20, "queue.buffering.max.messages": messages})
     for number in range(messages):
@@ -525,6 +549,7 @@ def fill(bootstrap: str, messages: int) -> None:
     for number in range(messages // 10):
         producer.produce(TENTH, b"x" * 100, b"%d" % (number % KEYS))
         producer.produce(WITH_COPIES, (b"%0*d" % (ID_BYTES, id_of(number))).ljust(100, b"x"), b"%d" % (number % KEYS))
+        producer.produce(JSON_COPIES, PAYMENT % id_of(number), b"%d" % (number % KEYS), headers=[("source", b"shop")])
         headers = [("tautolog.id", b"%032x-1" % number), ("tautolog.id.topic", WITH_IDS.encode())]
         producer.produce(WITH_IDS, b"x" * 100, b"%d" % (number % KEYS), headers=headers)
     producer.flush()
