@@ -152,3 +152,13 @@ def test_worker_status_expires_without_new_reports(stores, store, run):
     assert run(store.workers()) == [first, WorkerStatus("host:2")]
     stores.after(6)
     assert run(store.workers()) == [WorkerStatus("host:2")]
+
+
+def test_exchange_saves_ids_under_its_leases_and_looks_others_up(store, run):
+    held = run(store.lease(["partition"], "me", 60))
+    assert run(store.exchange_ids(["a", "b"], held, ["c", "b"])) == {"b"}
+    assert run(store.exchange_ids(["c"], {}, [])) == set()
+    run(store.lease(["partition"], "you", 60, force=True))
+    with pytest.raises(LeaseLost):
+        run(store.exchange_ids(["d"], held, ["a"]))
+    assert run(store.exchange_ids([], {}, list("abcd"))) == set("abc")

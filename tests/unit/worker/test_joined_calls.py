@@ -1,6 +1,7 @@
 """Concurrent messages share their calls to the store, and each gets what a call of its own would have given it."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -136,3 +137,25 @@ def test_release_after_a_failed_attempt_does_not_end_the_lease_of_its_copy():
     ids = Ids(retrying, Leases(retrying, "me"))
     failed, copy = run(attempt(ids, "a", int), attempt(ids, "a", str))
     assert (type(failed), copy) == (ValueError, None)
+
+
+@pytest.mark.parametrize("exchanges_ids", [False, True])
+def test_lookup_shares_a_call_with_a_save_only_if_the_store_needs_no_sync(exchanges_ids):
+    store = DistantStore()
+    store.exchanges_ids = exchanges_ids
+    store.exchange_ids = Mock(wraps=store.exchange_ids)
+    retrying = RetryingStore(store)
+    assert run(retrying.save_ids(["a"], {}, join=True), retrying.seen(["b"], join=True)) == [None, set()]
+    assert store.exchange_ids.call_count == (1 if exchanges_ids else 2)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_lost_lease_of_a_save_does_not_fail_the_lookup_beside_it(order):
+    store = DistantStore()
+    store.exchanges_ids = True
+    retrying = RetryingStore(store)
+    old, _ = run(*(store.lease(["a"], owner, 600, force=True) for owner in ("me", "you")))
+    run(store.save(Progress(ids=["known"])))
+    calls = [retrying.save_ids(["fenced"], old, join=True), retrying.seen(["known", "fenced"], join=True)]
+    lost, seen = run(*calls[::order])[::order]
+    assert (type(lost), seen) == (LeaseLost, {"known"})

@@ -15,9 +15,10 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import Executor
 from contextvars import Context
+from functools import partial
 
 from tautolog.worker.errors import Reject, SendError
 from tautolog.worker.group.assigned import Assigned, Job
@@ -97,17 +98,19 @@ class Effects:
         self._cleanups = UndoneCleanups(store)
         self._tokens = FencingTokens(store)
 
-    async def run(self, job: Job, messages: list[Message], found: Mapping[Message, Identity] | None) -> None:
-        """Call the handler for the messages that are no copies of finished ones. `found` has the messages with an id."""
+    def run(self, job: Job, messages: list[Message], found: Mapping[Message, Identity] | None) -> Awaitable[None]:
+        """Call the handler for the messages that are no copies of finished ones. `found` has the messages with an id.
+
+        This and `_run_with_ids` are no coroutines, because each wait for the store resumes every coroutine above it.
+        """
         if found:
             job.runner.waits_for = "the store, or another attempt that has the same id"
             if job.partition.subscription.rate_limit and self._ids.is_reserved(found.values()):
                 # It is probably a duplicate. A wait here would keep its reservation of the rate for a whole attempt.
                 raise NotNow("another attempt has the same id", BUSY_SECONDS)
-            await self._run_with_ids(job, messages, found)
-        else:
-            job.runner.waits_for = "the store"
-            await self._run_claimed(job, Claim(messages), 0)
+            return self._run_with_ids(job, messages, found)
+        job.runner.waits_for = "the store"
+        return self._run_claimed(job, messages, Claim(messages))
 
     async def write_dead_letter(self, partition: Assigned, message: Message, letter: DeadLetter) -> None:  # noqa: ARG002  # for subclasses
         """Write a dead letter. Raises `KafkaError`."""
@@ -174,20 +177,22 @@ class Effects:
         except SendError as error:
             raise AttemptFailed(error) from None
 
-    async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
-        await self._ids.run(
-            found, messages, lambda claim: self._run_claimed(job, claim, len(messages) - len(claim.messages))
-        )
+    def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> Awaitable[None]:
+        return self._ids.run(found, messages, partial(self._run_claimed, job, messages))
 
-    async def _run_claimed(self, job: Job, claim: Claim, skipped: int) -> None:
+    async def _run_claimed(self, job: Job, messages: list[Message], claim: Claim) -> None:
+        """The `messages` that `claim` lacks are copies of finished ones."""
+        skipped = len(messages) - len(claim.messages)
         if claim.messages:
-            await self._tokens.assign(job.partition, claim)
+            if job.partition.token is not None:
+                await self._tokens.assign(job.partition, claim)
             await self._call_and_commit(job, claim)
         self._counters.finished += len(claim.messages)
         self._counters.skipped += skipped
 
     async def _call_and_commit(self, job: Job, claim: Claim) -> None:
-        await self.deliver(job, await self.call(job, claim.messages), claim.messages)
+        if records := await self.call(job, claim.messages):
+            await self.deliver(job, records, claim.messages)
         if claim.keys:
             await self._ids.save(claim, job.partition.held)
 
@@ -213,13 +218,9 @@ class Effects:
 class EffectsInStore(Effects):
     """Commits the effects of an attempt in one transaction of the store."""
 
-    async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
-        if self._store.claims_ids:
-            await self._ids.run_claiming(
-                found, messages, lambda claim: self._run_claimed(job, claim, len(messages) - len(claim.messages))
-            )
-        else:
-            await super()._run_with_ids(job, messages, found)
+    def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> Awaitable[None]:
+        run = self._ids.run_claiming if self._store.claims_ids else self._ids.run
+        return run(found, messages, partial(self._run_claimed, job, messages))
 
     async def _call_and_commit(self, job: Job, claim: Claim) -> None:
         """Call the handler in a transaction. Raises `RolledBack` or `NotCommitted` if the attempt must be repeated."""
@@ -308,7 +309,7 @@ class EffectsInKafka(Effects):
 
     async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
         first = await self._ids.first_copies(found, messages)
-        await self._run_claimed(job, Claim(first), len(messages) - len(first))
+        await self._run_claimed(job, messages, Claim(first))
 
     async def _call_and_commit(self, job: Job, claim: Claim) -> None:
         partition, messages = job.partition, claim.messages

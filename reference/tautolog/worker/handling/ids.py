@@ -73,7 +73,7 @@ class Identity(NamedTuple):
         return not finished.isdisjoint((*self.ids, *self.keys, *self.timestamped))
 
 
-@attrs.frozen
+@attrs.define
 class Claim:
     """The messages of one attempt of a handler.
 
@@ -95,17 +95,23 @@ class Ids:
     def __init__(self, store: RetryingStore, leases: Leases | None) -> None:
         self._store = store
         self._leases = leases
-        self._reserved: dict[str, asyncio.Event] = {}
+        self._reserved: dict[str, asyncio.Event | None] = {}  # a key gets its event when a copy waits for it
 
     async def run(
         self, found: Mapping[Message, Identity], messages: Sequence[Message], run: Callable[[Claim], Awaitable[None]]
     ) -> None:
         """Reserve the ids, and run the messages that are not finished. `found` is the result of `identify`."""
-        keys = {key: None for identity in found.values() for key in identity.keys}
-        finished = await self._reserve(keys)
+        keys: dict[str, None] = {}
+        ids: list[str] = []
+        for identity in found.values():
+            for key in identity.keys:
+                keys[key] = None
+            ids += identity.ids
+            ids += identity.timestamped
+        while busy := self._try_to_reserve(keys):
+            await busy.wait()
         try:
             held = await self._lease(self._leases, keys) if self._leases else {}
-            ids = [text for identity in found.values() for text in (*identity.ids, *identity.timestamped)]
             seen = await self._store.seen([*keys, *ids], join=self._joins(keys))
             await run(_unfinished(found, messages, seen, held))
         finally:
@@ -115,7 +121,7 @@ class Ids:
                     cancelled = task is not None and task.cancelling() > 0  # then its thread may still be running
                     await self._leases.release(keys, at_once=not cancelled, join=self._joins(keys))
             finally:
-                self._free(keys, finished)  # only now, or the release could end the lease of a waiting copy
+                self._free(keys)  # only now, or the release could end the lease of a waiting copy
 
     def is_reserved(self, identities: Iterable[Identity]) -> bool:
         """Whether another attempt of this worker has one of these ids, so that `run` would wait for its end."""
@@ -134,7 +140,9 @@ class Ids:
     ) -> None:
         """For a store with `claims_ids`: `run` begins a transaction, which finds the finished ids. It needs no other call."""
         keys = dict.fromkeys(key for one in found.values() for key in one.keys)
-        finished, seen = await self._reserve(keys), set[str]()
+        seen = set[str]()
+        while busy := self._try_to_reserve(keys):
+            await busy.wait()
         try:
             while True:
                 try:
@@ -142,19 +150,21 @@ class Ids:
                 except IdsTaken as taken:
                     seen.update(taken.ids)
         finally:
-            self._free(keys, finished)
+            self._free(keys)
 
-    async def _reserve(self, keys: Collection[str]) -> asyncio.Event:
-        while busy := [self._reserved[key] for key in keys if key in self._reserved]:
-            await busy[0].wait()
-        finished = asyncio.Event()
-        self._reserved.update(dict.fromkeys(keys, finished))
-        return finished
-
-    def _free(self, keys: Collection[str], finished: asyncio.Event) -> None:
+    def _try_to_reserve(self, keys: Mapping[str, None]) -> asyncio.Event | None:
+        """Reserve all keys, or else return the event that is set when one of those in the way is free."""
         for key in keys:
-            del self._reserved[key]
-        finished.set()
+            if key in self._reserved:
+                freed = self._reserved[key] = self._reserved[key] or asyncio.Event()
+                return freed
+        self._reserved |= keys
+        return None
+
+    def _free(self, keys: Collection[str]) -> None:
+        for key in keys:
+            if freed := self._reserved.pop(key):
+                freed.set()
 
     async def first_copies(self, found: Mapping[Message, Identity], messages: Sequence[Message]) -> list[Message]:
         """For the guarantee "transactional": leave out the messages whose id belongs to another offset.
@@ -197,9 +207,10 @@ def _unfinished(
         if one := found.get(message):
             if one.is_among(seen):
                 continue
-            keys = [key for key in (*one.keys, *one.timestamped) if key not in seen]
-            seen.update(keys)
-            new += keys
+            for key in (*one.keys, *one.timestamped):
+                if key not in seen:
+                    seen.add(key)
+                    new.append(key)
             message.token = held.get(one.keys[-1], message.token)
         left.append(message)
     return Claim(left, new, held)
@@ -276,6 +287,8 @@ def _id_from_user(partition: Assigned, message: Message) -> str | None:
 
 
 def _as_text(given: object) -> str | None:
+    if type(given) is str:  # the checks below cost as much as the hash of the id
+        return given or None
     if given is None or (isinstance(given, Sized) and len(given) == 0):
         return None
     text = str(given)

@@ -9,7 +9,7 @@ import asyncio
 import logging
 import random
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -389,12 +389,11 @@ class Processor:
             message.attempt = attempt
             message.token = partition.token
         self._times.check(partition.subscription, messages)
+        call = self._call_unfinished if self._history is None else self._call_and_record
         while True:  # a repeat includes the outer steps, because the handler may have changed the decoded value
             job.runner.waits_for = IN_OUTER_STEPS
             try:
-                return await through(
-                    partition.subscription.outer, messages, partial(self._call_unfinished, job, messages)
-                )
+                return await through(partition.subscription.outer, messages, partial(call, job, messages))
             except NotNow as not_now:
                 not_now.repeats = repeats  # each repeat waits for `rate=`, and they must still come to an end
                 raise
@@ -409,12 +408,15 @@ class Processor:
                 log.log(level, "%s runs again: %s", names(messages), reason(rolled_back.error))
                 await asyncio.sleep(random.random() * REPEAT_SECONDS * 2**repeats)  # noqa: S311  # jitter
 
-    async def _call_unfinished(self, job: Job, messages: list[Message]) -> None:
+    def _call_unfinished(self, job: Job, messages: list[Message]) -> Awaitable[None]:
         """Call the handler for the messages that are not finished."""
         partition = job.partition
-        with recorded(self._history, partition, messages):
-            found = identify(partition, messages) if _may_have_ids(partition, messages) else None
-            await self._effects.run(job, messages, found)
+        found = identify(partition, messages) if _may_have_ids(partition, messages) else None
+        return self._effects.run(job, messages, found)
+
+    async def _call_and_record(self, job: Job, messages: list[Message]) -> None:
+        with recorded(self._history, job.partition, messages):
+            await self._call_unfinished(job, messages)
 
     async def _save_letters(self, partition: Assigned, letters: dict[int, DeadLetter]) -> None:
         """Concurrent dead letters share a save, because each save rewrites the pending letters of the partition."""

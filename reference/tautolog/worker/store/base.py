@@ -375,12 +375,14 @@ class Store(ABC):
     Attributes:
         outbox: The outbox of an open store, or None if it has none.
         claims_ids: Whether `transaction` itself raises `IdsTaken`, so that its ids need neither `seen` nor leases.
+        exchanges_ids: Whether `exchange_ids` needs only one round trip, and no sync.
         connections: The number of calls that can run at the same time, or None if there is no limit.
 
     """
 
     outbox: StoredOutbox | None = None
     claims_ids = False
+    exchanges_ids = False
     connections: int | None = None
 
     def __init__(self, group: str) -> None:
@@ -409,6 +411,12 @@ class Store(ABC):
     @abstractmethod
     async def seen(self, ids: Collection[str]) -> set[str]:
         """Return the ids whose messages are finished."""
+
+    async def exchange_ids(self, finished: list[str], held: Mapping[str, int], wanted: list[str]) -> set[str]:
+        """`save` the `finished` ids under these leases, and return what `seen` then says of the `wanted` ones."""
+        if finished:
+            await self.save(Progress(ids=finished), held)
+        return await self.seen(wanted) if wanted else set()
 
     @abstractmethod
     async def save(self, progress: Progress, held: Mapping[str, int] | None = None) -> None:

@@ -2,14 +2,18 @@
 
 There is no timer and no cache. Each caller waits for a call that began after its own request, so it learns what a call of its own would have
 told it, and a crash repeats no more messages.
+
+With Redis, the lookups and the saves of ids are one kind of call (`Store.exchange_ids`), so they share a round trip.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import Final, Generic, TypeVar
+
+from tautolog.worker.store.base import StoreError
 
 Request = TypeVar("Request")
 Result = TypeVar("Result")
@@ -49,28 +53,29 @@ class JoinedCall(Generic[Request, Result]):
         self._call = call
         self._joined: dict[asyncio.Future[tuple[Result] | None], Request] | None = None
 
-    async def __call__(self, request: Request) -> Result:
-        """Return the result of a call that included `request`.
+    def __call__(self, request: Request) -> Awaitable[tuple[Result] | None]:
+        """Await this at once. It gives the result of a call that included `request`, in a tuple.
 
-        If the first caller fails or is cancelled, each other caller makes a call of its own, because the reason may not concern it.
+        It gives None if the store has refused that call, or its first caller has failed or is cancelled. Then make a
+        call of your own, because the reason may not concern this request.
         """
         if self._joined is None:
-            return await self._lead(request)
-        response = asyncio.get_running_loop().create_future()
+            return self._lead(request)
+        response: asyncio.Future[tuple[Result] | None] = asyncio.Future()
         self._joined[response] = request
-        outcome: tuple[Result] | None = await response
-        return outcome[0] if outcome else await self._call([request])
+        return response
 
-    async def _lead(self, request: Request) -> Result:
+    async def _lead(self, request: Request) -> tuple[Result] | None:
         def begin() -> Awaitable[Result]:
             self._joined = None
-            return self._call([request, *(other for response, other in joined.items() if not response.cancelled())])
+            return self._call([request, *[other for response, other in joined.items() if not response.cancelled()]])
 
         self._joined = {}
         joined, outcome = self._joined, None
         try:
-            outcome = (await self._connections.run(begin),)
-            return outcome[0]
+            with suppress(StoreError):
+                outcome = (await self._connections.run(begin),)
+            return outcome
         finally:
             if self._joined is joined:
                 self._joined = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import cache, partial
 from itertools import chain
@@ -19,6 +19,9 @@ log = logging.getLogger("tautolog.worker")
 Result = TypeVar("Result")
 FIRST_DELAY, LONGEST_DELAY = 0.1, 5.0
 PROBE, PROBE_SECONDS = "probe", 0.001
+NO_LEASES: Mapping[str, int] = {}
+IdRequest = tuple[Collection[str], Collection[str], Mapping[str, int]]
+"""The ids to look up, the ids to save, and the leases for that save."""
 
 
 class RetryingStore:
@@ -35,7 +38,9 @@ class RetryingStore:
         self.has_lost = store.has_lost
         self._store = store
         connections = Connections(store.connections)
-        self._joined_seen = JoinedCall(connections, self._seen_all)
+        self._joined_seen = JoinedCall(connections, self._exchange_all)
+        # Elsewhere a lookup would wait for the sync of the ids that others save.
+        self._joined_ids = self._joined_seen if store.exchanges_ids else JoinedCall(connections, self._exchange_all)
         self._joined_save = JoinedCall(connections, self._save_all)
         self._joined_release = JoinedCall(connections, self._release_all)
         self._joined_lease = cache(lambda *terms: JoinedCall(connections, partial(self._lease_all, *terms)))
@@ -54,19 +59,18 @@ class RetryingStore:
 
     async def seen(self, ids: Collection[str], *, join: bool = False) -> set[str]:
         """Return the ids whose messages are finished."""
-        seen = self._joined_seen if join else self._store.seen
-        return (await self._repeat(lambda: seen(ids))).intersection(ids)
+        if join and (outcome := await self._joined_seen((ids, (), NO_LEASES))):
+            return outcome[0].intersection(ids)
+        return await self._repeat(partial(self._store.seen, ids))
 
     async def save_ids(self, ids: Collection[str], held: Mapping[str, int], *, join: bool) -> None:
         """Save the ids of finished messages, as `save` does."""
-        save = self.save_joined if join else self.save
-        await save(Progress(ids=list(ids)), held)
+        if not (join and await self._joined_ids(((), ids, held))):
+            await self.save(Progress(ids=list(ids)), held)
 
     async def save_joined(self, progress: Progress, held: Mapping[str, int]) -> None:
         """Like `save` with `join`, for progress that neither finishes nor deletes offsets."""
-        try:
-            await self._repeat(lambda: self._joined_save((progress, held)))
-        except LeaseLost:  # it may be the lease of another caller
+        if not await self._joined_save((progress, held)):
             await self.save(progress, held)
 
     async def save(self, progress: Progress, held: Mapping[str, int]) -> None:
@@ -85,11 +89,11 @@ class RetryingStore:
 
         async def call() -> tuple[dict[str, int], float]:
             began = asyncio.get_running_loop().time()
-            if join and not force:
-                granted = await self._joined_lease(owner, seconds)(names)
-                return {name: granted[name] for name in names if name in granted}, began
             return await self._store.lease(names, owner, seconds, force=force), began
 
+        began = asyncio.get_running_loop().time()
+        if join and not force and (outcome := await self._joined_lease(owner, seconds)(names)):
+            return {name: outcome[0][name] for name in names if name in outcome[0]}, began
         return await self._repeat(call)
 
     async def reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
@@ -97,8 +101,8 @@ class RetryingStore:
         return await self._repeat(lambda: self._store.reserve(owners, seconds))
 
     async def release(self, held: Mapping[str, int], *, join: bool = False) -> None:
-        release = self._joined_release if join else self._store.release
-        await self._repeat(lambda: release(held))
+        if not (join and await self._joined_release(held)):
+            await self._repeat(partial(self._store.release, held))
 
     def transaction(self, progress: Progress, held: Mapping[str, int]) -> AbstractAsyncContextManager[Any]:
         """Begin a transaction. It is not repeated: call `wait` after `StoreUnavailable`."""
@@ -119,12 +123,14 @@ class RetryingStore:
             self.available.clear()
         await asyncio.sleep(delay)
 
-    async def _seen_all(self, requests: list[Collection[str]]) -> set[str]:
-        return await self._store.seen([*chain(*requests)])
+    async def _exchange_all(self, requests: list[IdRequest]) -> set[str]:
+        wanted, finished, leases = zip(*requests, strict=True)
+        return await self._store.exchange_ids([*chain(*finished)], _all_leases(leases), [*chain(*wanted)])
 
     async def _save_all(self, requests: list[tuple[Progress, Mapping[str, int]]]) -> None:
-        progress, tokens = Progress(), dict[str, int]()
-        for part, held in requests:
+        progress = Progress()
+        tokens = _all_leases(held for _, held in requests)
+        for part, _ in requests:
             progress.ids += part.ids
             for partition, letters in part.dead.items():
                 progress.dead.setdefault(partition, {}).update(letters)
@@ -137,9 +143,6 @@ class RetryingStore:
             progress.open |= part.open
             for partition, epoch in part.epochs.items():
                 progress.epochs[partition] = max(epoch, progress.epochs.get(partition, -1))
-            for name, token in held.items():
-                if tokens.setdefault(name, token) != token:
-                    raise LeaseLost(f"the lease on {name} was lost and acquired again")
         for part in split(progress):
             await self._store.save(part, tokens)
 
@@ -162,3 +165,12 @@ class RetryingStore:
                     log.warning("the store is responding again")
                     self.available.set()
                 return result
+
+
+def _all_leases(of_requests: Iterable[Mapping[str, int]]) -> dict[str, int]:
+    tokens: dict[str, int] = {}
+    for held in filter(None, of_requests):
+        for name, token in held.items():
+            if tokens.setdefault(name, token) != token:
+                raise LeaseLost(f"the lease on {name} was lost and acquired again")
+    return tokens

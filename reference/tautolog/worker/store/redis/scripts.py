@@ -27,3 +27,7 @@ SAVE, SEEN, LEASE, RESERVE, RELEASE, OUTBOX = (
     compact(Path(__file__).with_name(f"{name}.lua").read_text(encoding="utf-8"))
     for name in ("save", "seen", "lease", "reserve", "release", "outbox")
 )
+EXCHANGE = f"""local function save(ARGV) {SAVE} end
+local function seen(ARGV) {SEEN} end
+return {{save(ARGV), seen({{ARGV[3]}})}}"""
+"""Both scripts in one call. It takes the arguments of both, and returns both results."""

@@ -47,7 +47,7 @@ from tautolog.worker.store.redis.commands import Commands, Queue, RawPipeline
 from tautolog.worker.store.redis.errors import BROKEN, ELSEWHERE, PASSING, code_of, described, is_about_another_slot
 from tautolog.worker.store.redis.outbox import RedisOutbox, member
 from tautolog.worker.store.redis.primary import primary_of
-from tautolog.worker.store.redis.scripts import LEASE, OUTBOX, RELEASE, RESERVE, SAVE, SEEN
+from tautolog.worker.store.redis.scripts import EXCHANGE, LEASE, OUTBOX, RELEASE, RESERVE, SAVE, SEEN
 from tautolog.worker.store.redis.writes import EMPTIED, Writes
 
 log = logging.getLogger("tautolog.worker")
@@ -66,6 +66,8 @@ HOLD_SECONDS = 5.0
 class RedisStore(Store):
     """A store in one Redis server, which Sentinel or a cluster may replace."""
 
+    exchanges_ids = True
+
     def __init__(self, group: str, url: str) -> None:
         super().__init__(group)
         self._prefix = f"tautolog:{{{group}}}:"
@@ -77,6 +79,7 @@ class RedisStore(Store):
         self._save, self._seen, self._lease, self._reserve, self._release, self._outbox = map(
             self._primary.latest.register_script, (SAVE, SEEN, LEASE, RESERVE, RELEASE, OUTBOX)
         )
+        self._exchange = self._primary.latest.register_script(EXCHANGE)
         self.outbox = RedisOutbox(partial(self._run, self._outbox), self._topics)
 
     async def open(self) -> None:
@@ -123,8 +126,19 @@ class RedisStore(Store):
         if not ids:
             return set()
         ids = list(ids)
-        places = await self._run(self._seen, json.dumps(list(map(_member, ids))))
+        places = await self._run(self._seen, json.dumps(_members(ids)))
         return {ids[place - 1] for place in places}
+
+    async def exchange_ids(self, finished: list[str], held: Mapping[str, int], wanted: list[str]) -> set[str]:
+        """Do both in one script."""
+        if not (finished and wanted):
+            return await super().exchange_ids(finished, held, wanted)
+        progress = Progress(ids=finished)
+        expected = self._expected(held)
+        arguments = _arguments(progress, held, expected)
+        response, places = await self._run(self._exchange, *arguments, json.dumps(_members(wanted)))
+        await self._check_saved(response, expected, progress)
+        return {wanted[place - 1] for place in places}
 
     async def save(self, progress: Progress, held: Mapping[str, int] | None = None) -> None:
         """Check the leases and save the progress in one script. Also raises `LeaseLost` if Redis has lost writes."""
@@ -133,11 +147,14 @@ class RedisStore(Store):
     async def _save_with(self, progress: Progress, held: Mapping[str, int], **options: object) -> None:
         expected = self._expected(held)
         response = await self._run(self._save, *_arguments(progress, held, expected, tidies=True, **options))
+        await self._check_saved(response, expected, progress)
+
+    async def _check_saved(self, response: str | list[int], expected: Mapping[str, int], progress: Progress) -> None:
         if isinstance(response, str):
             # The lease may be gone with other data, which the operator must know.
             await self._with_lost_writes(expected)
             raise LeaseLost(f"the lease on {response} is held by another worker")
-        if older := self._compare(expected, response, progress):
+        if expected and (older := self._compare(expected, response, progress)):
             raise LeaseLost(f"{self._name} has lost writes of {older[0]}")
 
     @asynccontextmanager
@@ -501,7 +518,7 @@ def _arguments(
         }
         for partition in progress.partitions()
     }
-    document: dict[str, object] = {"held": held, "partitions": partitions, "ids": list(map(_member, progress.ids))}
+    document: dict[str, object] = {"held": held, "partitions": partitions, "ids": _members(progress.ids)}
     document |= {name: value for name, value in options.items() if value}
     if writes:
         document["writes"] = list(writes.items())
@@ -510,9 +527,9 @@ def _arguments(
     return json.dumps(document), KEEP_IDS_SECONDS
 
 
-def _member(one: str) -> str:
-    """The hash of an id as a signed number, which Redis stores in 8 bytes."""
-    return str(hash_of(one) - (1 << 63))
+def _members(ids: Iterable[str]) -> list[str]:
+    """The hashes of ids as signed numbers, which Redis stores in 8 bytes."""
+    return [f"{number - (1 << 63)}" for number in map(hash_of, ids)]
 
 
 def _known(fields: Mapping[str, str]) -> Known:
