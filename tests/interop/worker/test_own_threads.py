@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -143,9 +144,11 @@ async def own_lookup():
 def test_mock_of_the_application_holds_only_within_its_block(new_loop, target, is_wrapped_before):
     async def scenario():
         loop = asyncio.get_running_loop()
+        # `mock` must see that our wrapper is async. It cannot see that of the method of an old uvloop.
+        kind = None if inspect.iscoroutinefunction(loop.getaddrinfo) else mock.AsyncMock
         if is_wrapped_before:
             await own_lookup()
-        with mock.patch.object(target(loop), "getaddrinfo", return_value=["mocked"]):
+        with mock.patch.object(target(loop), "getaddrinfo", new_callable=kind, return_value=["mocked"]):
             await own_lookup()
             assert await loop.getaddrinfo("127.0.0.1", 80) == ["mocked"]
         assert await loop.getaddrinfo("127.0.0.1", 80) != ["mocked"]

@@ -23,6 +23,9 @@ from tautolog.worker.sending.relay import Relay
 from tautolog.worker.store import LeaseLost, Progress, RolledBack, StoreUnavailable, open_store
 from tautolog.worker.store.postgresql import store as module
 
+KEEPS_EACH_ERROR = psycopg.__version__ != "3.2.1"
+"""The oldest version that we allow drops the errors of all hosts but the last, and that of a session's end."""
+
 
 @pytest.fixture
 def stack(run):
@@ -114,7 +117,7 @@ def test_worker_notices_the_transactions_that_a_new_primary_lacks(postgresql, ru
     shop.handle(lambda connection: connection.execute(INSERT, [1]), 1)
     run(shop.store.save(Progress({ORDERS: [range(2)]}), shop.held))
     old.kill()
-    with pytest.raises(StoreUnavailable, match="read-only"):
+    with pytest.raises(StoreUnavailable, match="read-only" if KEEPS_EACH_ERROR else None):
         run(shop.store.load([ORDERS]))
     assert new.ask("SELECT pg_promote()") == [(True,)]
 
@@ -177,6 +180,8 @@ def test_commit_that_waits_for_a_lock_ends_in_the_server(postgresql, run, stack,
 @pytest.mark.parametrize(("ended_by", "runs"), [("a timeout", 1), ("somebody", 2)])
 @pytest.mark.parametrize("goes_on", [False, True])
 def test_slow_handler_that_loses_its_session_each_time_fails(postgresql, monkeypatch, ended_by, runs, goes_on):
+    if goes_on and not KEEPS_EACH_ERROR:  # the worker cannot know of the timeout, and repeats the attempt once
+        runs = 2
     monkeypatch.setattr(module, "SLOW_SECONDS", 0)
     schema, worker, sessions = postgresql.schema(), Worker("shop", guarantee="inbox"), []
 
@@ -195,7 +200,7 @@ def test_slow_handler_that_loses_its_session_each_time_fails(postgresql, monkeyp
     with TestClient(worker, store=schema.url) as client:
         client.send("mails", 1)
     assert (len(sessions), len(client.dead_letters)) == (runs, 1)
-    assert ("idle-in-transaction" in client.dead_letters[0].reason) == (ended_by == "a timeout")
+    assert ("idle-in-transaction" in client.dead_letters[0].reason) == (runs == 1)
 
 
 @pytest.mark.slow
