@@ -279,6 +279,21 @@ def test_lost_connection_during_exec_gives_a_definite_result(empty_redis, client
     assert (executed, finished) == ((True, [range(1)]) if breaks == "after" else (False, []))
 
 
+def test_failed_save_is_repeated_if_its_response_is_lost_too(empty_redis, client, run):
+    async def scenario():
+        async with Proxy(empty_redis.port) as proxy, open_store(proxy.url, "shop") as store:
+
+            def handler(pipe):
+                broken = "tautolog:{shop}:outbox:mails"
+                pipe.decr("apples").set(broken, "of another program", px=50)
+                proxy.breaks = "after"
+
+            await bill(store, handler)
+            return (await store.load([ORDERS]))[ORDERS].finished
+
+    assert (run(scenario()), client.get("apples"), records(client)) == ([range(1)], "9", [2, 1])
+
+
 def test_redis_with_key_eviction_is_refused(client, empty_redis, run):
     client.config_set("maxmemory-policy", "allkeys-lru")
     try:

@@ -10,6 +10,7 @@ from aiokafka import AIOKafkaProducer
 from redis.asyncio import Redis
 
 from support.sizes import seeds
+from support.workers import running
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 
@@ -174,3 +175,25 @@ async def test_older_states_under_traffic_lose_and_repeat_nothing(world):
         await asyncio.sleep(1)
     await asyncio.sleep(40)
     assert await ledger.booked() == list(range(31))
+
+
+@pytest.mark.parametrize("guarantee", ["at-least-once", "lease"])
+@simulated(seeds=1, faults=())
+async def test_concurrent_copies_run_once_across_a_restart(world, guarantee):
+    """The lookups and the saves of ids share their calls, also those that the restart breaks."""
+    cluster, redis = await world.kafka(1, {"payments": 1}), await world.redis()
+    worker = Worker("ledger", bootstrap=cluster.bootstrap, store=redis.url, guarantee=guarantee)
+    booked = []
+
+    @worker.on("payments", id=lambda payment: payment.data)
+    async def book(payment):
+        await asyncio.sleep(0.01 * (payment.data % 3))
+        booked.append(payment.data)
+
+    await asyncio.gather(*(worker.send("payments", number * 2 // 3) for number in range(90)))
+    async with running(worker):
+        await world.until(lambda: len(booked) >= 20)
+        redis.restart()
+        await world.until(lambda: len(set(booked)) == 60)
+        await asyncio.sleep(1)
+    assert sorted(booked) == list(range(60))

@@ -198,7 +198,7 @@ class RedisStore(Store):
             for command in queue.commands:
                 pipe.execute_command(*command.arguments)
             hold = ticket if progress.sent and queue.commands else None
-            counter = f"{ticket}:records" if progress.sent else None
+            counter = _counter_of(ticket)
             expected = self._expected(held)
             arguments = _arguments(progress, {}, expected, hold=hold and (hold, HOLD_SECONDS), counter=counter)
             pipe.eval(SAVE, 1, self._prefix, *arguments)
@@ -220,9 +220,7 @@ class RedisStore(Store):
         if refusal:
             raise refusal
 
-    async def _repeat_save(
-        self, progress: Progress, held: Mapping[str, int], counter: str | None, error: Exception
-    ) -> None:
+    async def _repeat_save(self, progress: Progress, held: Mapping[str, int], counter: str, error: Exception) -> None:
         """Save the progress of a transaction whose other commands are executed, however long Redis refuses it."""
         messages = _names(progress)
         text = "%s has executed the handler's commands for %s, but refuses to save them as finished, so they wait: %s"
@@ -230,7 +228,7 @@ class RedisStore(Store):
         try:
             while True:
                 try:
-                    await self._save_with(progress, held, counter=counter, is_repeat=counter is not None)
+                    await self._save_with(progress, held, counter=counter, is_repeat=True)
                     break
                 except LeaseLost:
                     raise
@@ -248,25 +246,28 @@ class RedisStore(Store):
     async def _execute(
         self, client: Redis, pipe: Pipeline, ticket: str, progress: Progress, held: Mapping[str, int]
     ) -> list[Any]:
-        """Return the replies to a transaction that Redis has executed, or none if they are lost."""
+        """Return the replies to a transaction that Redis has executed.
+
+        If they are lost, the list has only the error of the save, or is empty if that has succeeded.
+        """
+        replies: list[Any] | None
         try:
             async with self._server(client):
-                replies: list[Any] = await pipe.execute(raise_on_error=False)
-                return replies
+                replies = await pipe.execute(raise_on_error=False)
         except (StoreUnavailable, exceptions.WatchError):
-            if not await self._was_executed(ticket, progress, held):
+            if (replies := await self._find_result(ticket, progress, held)) is None:
                 await self._check(held)
                 raise StoreUnavailable(f"{self._name} did not execute a transaction") from None
         except StoreError:  # Redis has responded, so the transaction is no longer under way
             raise
         except Exception as error:
-            if not await self._was_executed(ticket, progress, held):
+            if (replies := await self._find_result(ticket, progress, held)) is None:
                 raise
             log.warning("%s has executed a transaction, but its response cannot be read: %r", self._name, error)
-        return []
+        return replies or []
 
-    async def _was_executed(self, ticket: str, progress: Progress, held: Mapping[str, int]) -> bool:
-        """Find out the result of a transaction without a response.
+    async def _find_result(self, ticket: str, progress: Progress, held: Mapping[str, int]) -> list[Any] | None:
+        """Find out what `_execute` returns for a transaction without a response. None says that it was not executed.
 
         Redis may still receive the transaction later. The transaction watches the ticket, so it does nothing after the ticket is
         written here.
@@ -275,8 +276,11 @@ class RedisStore(Store):
             try:
                 async with self._server() as client:
                     await client.set(ticket, "void", ex=3600)
+                    has_failed = await client.exists(_counter_of(ticket))
                 await self._with_lost_writes(held)  # it learns the count, which may include this transaction
-                return await self._has_transaction(progress)
+                if has_failed:
+                    return [StoreError("the response with the reason was lost")]
+                return [] if await self._has_transaction(progress) else None
             except StoreUnavailable:
                 await _pause()
 
@@ -462,6 +466,11 @@ class RedisStore(Store):
             raise StoreError(f"{self._name} refused {what}: {error}") from error
         if task and task.cancelling() > cancellations:  # redis-py has swallowed it, so the worker would never stop
             raise asyncio.CancelledError
+
+
+def _counter_of(ticket: str) -> str:
+    """The key that `save.lua` writes if the save of this transaction fails."""
+    return f"{ticket}:records"
 
 
 async def _pause() -> None:
