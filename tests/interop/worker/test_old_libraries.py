@@ -17,6 +17,7 @@ TESTS = [
     "test_postgresql_store.py::test_result_can_be_read_after_its_attempt",
     "test_postgresql_store.py::test_result_may_arrive_after_the_end_of_its_attempt",
     "test_redis_store.py::test_no_call_gets_a_connection_that_is_being_closed",
+    "test_redis_store.py::test_long_handler_commits_after_redis_has_closed_its_idle_connections",
 ]
 
 

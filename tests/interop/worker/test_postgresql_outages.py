@@ -24,7 +24,7 @@ from tautolog.worker.store import LeaseLost, Progress, RolledBack, StoreUnavaila
 from tautolog.worker.store.postgresql import store as module
 
 KEEPS_EACH_ERROR = psycopg.__version__ != "3.2.1"
-"""The oldest version that we allow drops the errors of all hosts but the last, and that of a session's end."""
+"""The oldest version that we allow drops the errors of all hosts but the last, and the code of a session's end."""
 
 
 @pytest.fixture
@@ -200,7 +200,7 @@ def test_slow_handler_that_loses_its_session_each_time_fails(postgresql, monkeyp
     with TestClient(worker, store=schema.url) as client:
         client.send("mails", 1)
     assert (len(sessions), len(client.dead_letters)) == (runs, 1)
-    assert ("idle-in-transaction" in client.dead_letters[0].reason) == (runs == 1)
+    assert ("idle-in-transaction" in client.dead_letters[0].reason) == (ended_by == "a timeout")
 
 
 @pytest.mark.slow

@@ -174,6 +174,7 @@ class RedisStore(Store):
         now = asyncio.get_running_loop().time
 
         async def watch() -> None:
+            await _unwatch(pipe)
             async with self._server(client):
                 await pipe.watch(ticket, *(self._key("holder", name) for name in held))
             await self._check(held)
@@ -184,8 +185,10 @@ class RedisStore(Store):
             yield Commands(client, queue)
             queue.open = False
             if now() - watched > IDLE_SECONDS:  # no token returns, so a new `WATCH` proves as much as the old one
-                await _unwatch(pipe)
-                await watch()
+                try:
+                    await watch()
+                except StoreUnavailable:  # redis-py 5.0 takes closed connections from its pool, which is empty now
+                    await watch()
             if client is not self._primary.latest:
                 raise StoreUnavailable(
                     f"{self._name} failed over to another primary during a transaction, which was not executed"
