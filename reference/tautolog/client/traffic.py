@@ -29,6 +29,9 @@ HEARTBEATS: Final = frozenset(
     {api_keys.CONSUMER_GROUP_HEARTBEAT, api_keys.SHARE_GROUP_HEARTBEAT, api_keys.STREAMS_GROUP_HEARTBEAT}
 )
 """The requests with which a member joins a group that is not a classic one."""
+LATEST: Final = -1
+EARLIEST: Final = -2
+"""The timestamps with which a client asks for the end and for the beginning of a partition."""
 FETCHES: Final = frozenset({api_keys.FETCH, api_keys.SHARE_FETCH})
 COMMITS: Final = frozenset({api_keys.OFFSET_COMMIT, api_keys.TXN_OFFSET_COMMIT, api_keys.END_TXN})
 DECODED: Final = (
@@ -233,6 +236,10 @@ class Conversation:
                         shared = exchange.key == api_keys.SHARE_FETCH
                         traffic.backlog.delivered(self._actor, place, first, end, shared=shared)
                         exchange.places.append(place)
+            case api_keys.LIST_OFFSETS:
+                asked = {place for place, part in self._partitions(request.topics) if part.timestamp == LATEST}
+                served = {place for place, part in self._partitions(answer.topics) if not part.error_code}
+                traffic.backlog.polled(self._actor, asked & served)
             case api_keys.PRODUCE:
                 self._stored(exchange)
             case api_keys.OFFSET_COMMIT:

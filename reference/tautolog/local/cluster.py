@@ -245,7 +245,8 @@ class Cluster:
         def is_own(actor: str) -> bool:
             return actor.startswith(tuple(actors) or "")
 
-        ends = dict.fromkeys(traffic.backlog.places(topics, is_own), UNKNOWN_END)
+        polled = traffic.backlog.polled_places(topics, is_own)
+        ends = dict.fromkeys(sorted(polled.union(traffic.backlog.places(topics, is_own))), UNKNOWN_END)
         wanted: dict[str, list[ListOffsetsPartition]] = {}
         for topic, number in ends:
             wanted.setdefault(topic, []).append(ListOffsetsPartition(number, -1, LATEST))
@@ -256,7 +257,7 @@ class Cluster:
                     ends |= {
                         (one.name, part.partition_index): part.offset for part in one.partitions if not part.error_code
                     }
-        return traffic.backlog.standings(ends, traffic.committed, is_own)
+        return traffic.backlog.standings(ends, traffic.committed, is_own, polled)
 
     async def fetch(self, topic: str, partition: int, start: int, end: int, committed: bool) -> list[Any] | None:  # noqa: FBT001  # same
         """Return the offset for the next call, and some records between `start` and `end`. None means: ask again."""

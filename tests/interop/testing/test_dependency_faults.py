@@ -116,7 +116,8 @@ def test_consumer_whose_retries_run_out_at_its_start_hangs(billing, check):
 def test_correct_service_holds_under_a_pair_however_often_it_exits(billing, kafka, monkeypatch, mode):
     monkeypatch.setattr("tautolog.testing.application.giving_up.EXITS", 2)
     struck = billing(mode, faults="stop-during-outage", timeout=10, outage=3)
-    assert struck == {("stop_during_outage", "after_fetch"): 1, ("stop_during_outage", "from_request"): 1}
+    pairs = {("stop_during_outage", "after_fetch"): 1, ("stop_during_outage", "from_request"): 1}
+    assert struck == pairs | {("outage", "after_fetch"): 1}
     assert (kafka.programs[0].output.count("has ended") > 2) == (mode == "crashes")
 
 

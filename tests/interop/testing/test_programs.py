@@ -75,7 +75,7 @@ def test_commit_after_the_work_survives_each_fault(billing, tmp_path):
     (tmp_path / "charged").write_text("1\n1\nfrom an earlier run\n")
     program = billing("commit-last", CLASSIC, *FOREVER, instances=2)
     struck = program.assert_survives("orders", tmp_path / "charged", allow="duplicates", seeds=1, outage=3)
-    kinds = {"kill", "stop", "pause", "cut_off", "fail_commit", "restart_broker", "stop_during_outage"}
+    kinds = {"kill", "stop", "pause", "cut_off", "fail_commit", "restart_broker", "stop_during_outage", "outage"}
     assert {fault for fault, _ in struck} == kinds
     assert {moment for _, moment in struck} == {"after_fetch", "before_commit", "after_commit", "in_rebalance"}
     assert "closed in order" in program.output

@@ -52,11 +52,12 @@ def test_hang_after_a_pause_and_a_refused_commit_violates_recovery(survive, kafk
 
 
 @pytest.mark.parametrize("check", size([{}], [{}, COMPARE]))
-def test_consumer_that_exits_at_its_start_meets_an_outage_while_it_runs(survive, check):
+@pytest.mark.parametrize("mode", size(["waits-and-hangs-in-outage"], ["waits-and-hangs-in-outage", "hangs-in-outage"]))
+def test_consumer_meets_an_outage_while_it_runs_whatever_it_does_at_its_start(survive, mode, check):
     with pytest.raises(
         NotRecovered, match=r"(?s)hung after outage at after_fetch of Kafka.*cannot reach Kafka for 5 s"
     ):
-        survive("hangs-in-outage", **OUTAGE, **check)
+        survive(mode, **OUTAGE, **check)
 
 
 @pytest.mark.parametrize("check", size([COMPARE], [{}, COMPARE]))

@@ -4,6 +4,7 @@
 * `abandons` then replaces its consumer, but leaves a member in the group that sends nothing more.
 * `hangs-in-outage` exits if Kafka is away at its start, and lives on without its loop if Kafka is away later.
 * `exits-in-outage` exits in both cases.
+* `waits-and-hangs-in-outage` waits for Kafka at its start, and otherwise acts as `hangs-in-outage`.
 """
 
 import os
@@ -54,12 +55,14 @@ def abandon_a_member():
 
 
 consumer = subscribe()
-if mode.endswith("-in-outage") and not reaches_kafka(consumer, 2):
-    os._exit(1)
+while mode.endswith("-in-outage") and not reaches_kafka(consumer, 2):
+    if not mode.startswith("waits"):
+        os._exit(1)
 while True:
     if (order := consumer.poll(0.1)) is None or order.error():
         if mode.endswith("-in-outage") and not reaches_kafka(consumer, 3):
-            if mode == "hangs-in-outage":
+            if mode.endswith("hangs-in-outage"):
+                print("the consumer gives up", flush=True)  # noqa: T201  # a test looks for it in the report
                 signal.pause()
             os._exit(1)
         continue

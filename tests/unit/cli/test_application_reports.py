@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from support.command import command
 from tautolog.cli.testing.application import command as application
+from tautolog.cli.testing.application.reports import Verdict
 from tautolog.local.supervised import ENDED
 from tautolog.testing.application.passwords import Passwords
 
@@ -45,6 +46,16 @@ def test_password_is_hidden_in_its_place_and_wherever_it_is_printed(text):
 def test_parts_of_a_password_are_hidden_where_pytest_has_shortened_a_value():
     hide = Passwords([], {"DB_PASSWORD": "s3cret-and-long"}).hide
     assert hide("'login s3cret-a...nd-long fails' waits...") == "'login ***...*** fails' waits..."
+
+
+def test_verdicts_line_and_the_report_say_that_recovery_was_not_tested(capsys, tmp_path):
+    untested = "recovery was not tested"
+    verdict = Verdict("billing", moments=["after_commit"], untested_recovery=untested, not_tried=[untested, "more"])
+    verdict.show()
+    line = f"holds, with faults at these moments: after_commit; but {untested}"
+    assert capsys.readouterr().out.splitlines() == [line, "not tried:", "  more"]
+    verdict.write_junit(tmp_path / "junit.xml")
+    assert [case.get("message") for case in ET.parse(tmp_path / "junit.xml").iter("skipped")] == [untested]
 
 
 def test_password_of_the_environment_is_hidden():

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Literal
 
-from tautolog.client.traffic import FETCHES, HEARTBEATS, Exchange, Place
+from tautolog.client.traffic import EARLIEST, FETCHES, HEARTBEATS, LATEST, Exchange, Place
 from tautolog.local.programs import moments
 from tautolog.local.programs.pace import Pace
 from tautolog.local.programs.state import Skip
@@ -14,10 +14,6 @@ from tautolog.protocol.messages import api_keys
 
 if TYPE_CHECKING:
     from tautolog.local.programs.run import Run
-
-LATEST: Final = -1
-EARLIEST: Final = -2
-"""The timestamps with which a client asks for the end and for the beginning of a partition."""
 
 
 class Activity:
@@ -42,6 +38,8 @@ class Activity:
         self._asked_for_end: set[tuple[Run, Place]] = set()
         self._listed: set[tuple[Place, int, int]] = set()
         """The partition, the timestamp and the offset of each response to ListOffsets, until the first commit."""
+        self._with_records: set[Place] = set()
+        """The partitions in which such a response has shown records."""
         self._began_at: set[Literal["end", "both ends", "earlier"]] = set()
         """Where it has begun to fetch without a commit, after it had asked for the end."""
 
@@ -119,6 +117,8 @@ class Activity:
                     self._listed.add((place, timestamps[place], part.offset))
                     if timestamps[place] == LATEST:
                         self._asked_for_end.add((run, place))
+                    if timestamps[place] == LATEST and part.offset > 0:
+                        self._with_records.add(place)
 
     def _note_start(self, place: Place, offset: int) -> None:
         if (place, LATEST, offset) not in self._listed:
@@ -132,7 +132,9 @@ class Activity:
         is_new = self.readers.get(place) is not run
         jumps = offset > (first if is_new else self._positions.get(place, offset))
         knows_end = (run, place) in self._asked_for_end and not run.has_commit(place)
-        if knows_end and (is_new or offset == self.starts[place]):
+        if knows_end and is_new and offset == 0 and place in self._with_records:
+            self._began_at.add("earlier")  # a batch reader has also seen the end at 0, while it waited for records
+        elif knows_end and (is_new or offset == self.starts[place]):
             self._note_start(place, offset)
         if knows_end and jumps:
             self.skips.append(Skip(run.name, *place, first, offset, self.may_commit or self._asks_for_commits))

@@ -167,8 +167,8 @@ class Arguments:
             "or a database: send them to a topic, and name it with --dead-letters": has_other_letters,
             **dict.fromkeys(self._pairs_left_out(struck, dependencies), True),
             f"outages of more than {self.outage_length_s:g} s: --outage SECONDS": "outage" in seen or has_kafka_pair,
-            "a long outage of Kafka without a restart, in which a running consumer may give up: the test adds one "
-            "only if a new process exits during stop-during-outage, and outage is not excluded": (
+            "a long outage of Kafka without a restart, in which a running consumer may give up: it follows "
+            "stop-during-outage of Kafka, unless outage is excluded": (
                 has_kafka_pair and not any(fault.is_outage_of_kafka for fault in struck)
             ),
             "the other moments: leave out --moments": self.moments is not None,

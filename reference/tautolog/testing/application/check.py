@@ -55,6 +55,11 @@ class Blocked(Circling):
 class NotRecovered(NotProcessed):
     """After a fault, the application hangs or gives up healthy inputs."""
 
+    def __init__(self, text: str, story: Story | None = None, killed: str = "") -> None:
+        super().__init__(text, story)
+        self._killed = killed
+        """The process that the test had to kill."""
+
 
 class Different(NotProcessed):
     """The results with faults are not those without faults."""

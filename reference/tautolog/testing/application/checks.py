@@ -217,7 +217,7 @@ def _start(programs: Sequence[Restartable]) -> None:
 
 
 def _last_outage(driver: Driver, arguments: Arguments) -> list[Fault]:
-    return schedule.last_outage(driver.progress.pairs_with_exit, arguments.outage_length_s, arguments.exclude_faults)
+    return schedule.last_outage(driver.progress.kafka_pairs, arguments.outage_length_s, arguments.exclude_faults)
 
 
 def by_ids(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:

@@ -5,6 +5,7 @@ Both checks use it. They only say which input comes while a fault waits, and rea
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from itertools import count
@@ -36,6 +37,8 @@ from tautolog.testing.application.story import named
 
 FIRST_RETRY_S: Final = 2.0
 """The time until a failed reset, or the input for a new process, comes again. It doubles."""
+POLLED_S: Final = 5.0
+"""How long a program must only ask for the ends of its partitions, until it is taken for a batch reader."""
 START: Final = "each command of the program to start and open a socket"
 Feed = Iterator[None]
 """Each step sends some input, or waits a little. It ends when more input is of no use."""
@@ -113,6 +116,8 @@ class Driver(Monitor):
         self._may_start_at_end: set[str] = set()
         """The commands whose fetches leave that open. The input waits for them too, unless that was once in vain."""
         self._fetched_at_begin: set[str] = set()
+        self._is_batch_reader = False
+        """Whether the program fetches only if records wait, so that the input cannot wait for its fetches."""
         self._used: set[str] = set()
         """The dependencies that have got a request."""
         self._written: set[str] = set()
@@ -133,13 +138,7 @@ class Driver(Monitor):
         self.control("hurry")
         self.expect_change()
         self.topics_after_error.clear()
-        while True:
-            self.look()
-            has_consumers = self._awaited | self._may_start_at_end <= self._consumers
-            is_up = has_consumers and self._starts.may_begin(self.now() - self.began)
-            if not giving_up.unread(self.progress) and (is_up or giving_up.is_start_overdue(self.progress, self.now())):
-                break
-            self.pause()
+        self._until_ready()
         self._has_begun, self._fetched_at_begin = True, self._consumers
         self._may_start_at_end &= self._consumers
         self._starts.begin()
@@ -148,6 +147,26 @@ class Driver(Monitor):
         self.record(Awaited(self.now()))
         self.record(Excused(self.now(), "the service has started"))
         self.stopwatch.wait_for("results without a fault")
+
+    def _until_ready(self) -> None:
+        """A program that only asks for the ends may also be a slow consumer whose other thread measures its lag.
+
+        So it first gets some time to fetch, and all of the start timeout if it has once begun at an end.
+        """
+        __tracebackhide__ = True
+        read_since = math.inf
+        while True:
+            self.look()
+            now = self.now()
+            read_since = math.inf if giving_up.unread(self.progress) else min(now, read_since)
+            has_consumers = self._awaited | self._may_start_at_end <= self._consumers
+            is_up = has_consumers and self._starts.may_begin(now - self.began)
+            if any(standing.is_only_polled for standing in self.progress.backlog):
+                self._is_batch_reader |= now >= read_since + POLLED_S
+                is_up &= self._is_batch_reader and not (self._awaited or self._may_start_at_end)
+            if read_since <= now and (is_up or giving_up.is_start_overdue(self.progress, now)):
+                return
+            self.pause()
 
     def _restart(self, restart: Callable[[], None]) -> None:
         """The first reset may need tables that the program creates. So it comes again after the program has run.
@@ -204,8 +223,10 @@ class Driver(Monitor):
         """A consumer may fetch from one partition before it has asked for the end of the next."""
         limit = self.now() + giving_up.MOMENT_S
         while self.now() < limit:
-            read = {standing.topic for standing in self.progress.backlog if standing.is_read}
-            if all(standing.is_read for standing in self.progress.backlog if standing.topic in read):
+            backlog = self.progress.backlog
+            read = [standing for standing in backlog if standing.is_read and not standing.is_only_polled]
+            topics = {standing.topic for standing in read}
+            if all(standing in read for standing in backlog if standing.topic in topics):
                 break
             self.pause()
             self.look()

@@ -8,6 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.local.programs.faults import variable_of
+from tautolog.local.programs.names import ERRORS
+from tautolog.testing.application.check import RECOVERY
 from tautolog.testing.application.history import (
     Bypassed,
     FaultArmed,
@@ -84,6 +86,21 @@ def _of_end(history: History) -> str:
     if settings.view is None and Started in last and last.get(Sent, -1) > last.get(SeedEnded, -1):
         return "the history ends before its last seed is over"
     return ""
+
+
+def untested_recovery(history: History) -> str:
+    """Say what a test that requires recovery has not tried. Its other guarantees were tested, so it still holds."""
+    if RECOVERY not in history.settings.require:
+        return ""
+    struck = [entry.fault for entry in history.entries if isinstance(entry, FaultEnded) and entry.has_struck]
+    if any(fault.is_outage_of_kafka for fault in struck):
+        return ""
+    supervised = [entry for entry in history.entries if isinstance(entry, Supervised)]
+    has_refusal = any(consumer.refusals for entry in supervised for consumer in entry.consumers)
+    advice = "the outage of Kafka needs the fault stop-during-outage, and outage must not be excluded"
+    if has_refusal or any(fault.kind in ERRORS and not fault.is_pair for fault in struck):
+        return f"recovery from an outage of Kafka was not tested: {advice}"
+    return f"recovery was not tested, because no error has come without a restart: {advice}"
 
 
 RULES: Final = [of_dependencies, _of_bypasses, _of_faults, of_results, _of_end]

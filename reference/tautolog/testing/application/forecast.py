@@ -10,7 +10,7 @@ from tautolog.common.text import count
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS, OUTAGE_S
 from tautolog.local.programs.state import ProgramState
-from tautolog.testing.application.schedule import COMMITS, command_of, possible, runs_of
+from tautolog.testing.application.schedule import COMMITS, command_of, last_outage, possible, runs_of
 
 FAULT_S: Final = {
     "kill": 0.3,
@@ -50,6 +50,7 @@ class Forecast(NamedTuple):
     outages: Sequence[Fault] = ()
     deadline_s: float = math.inf
     outage_s: float = OUTAGE_S
+    excluded: Sequence[str] = ()
 
     def words(self, state: ProgramState, speed: Speed) -> str:
         """Return the estimate. `state` has the requests of one input."""
@@ -58,7 +59,10 @@ class Forecast(NamedTuple):
         )
         first, later = _costs([[], [], *runs], state, speed), _costs(later_runs, state, speed)  # two have no faults
         costs = {cause: first[cause] + (len(self.seeds) - 1) * later[cause] for cause in first}
-        outages_s = sum(self._length_s(fault, speed) for fault in possible(self.outages, state))
+        outages = possible(self.outages, state)
+        kafka_pairs = [fault for fault in outages if fault.is_pair and not fault.dependency]
+        outages += last_outage(kafka_pairs, self.outage_s, self.excluded)
+        outages_s = sum(self._length_s(fault, speed) for fault in outages)
         total_s = sum(costs.values()) + outages_s
         text = (
             f"The test will take about {_rounded(total_s)} for {count(len(self.seeds), 'seed')}, unless it finds a bug."

@@ -119,6 +119,8 @@ class Program:
         self._folder = folder
         self._dependencies = read_dependencies(dependencies or {})
         self._is_open = False
+        self._untested_recovery = ""
+        """The entry of `not_tried` that says what `require="recovery"` has not tested."""
         self._times: list[str] = []
         """Where the time of the last `assert_survives` went."""
         self.report_to(lambda *_: None, options.repeat)
@@ -333,7 +335,7 @@ class Program:
         limit = Deadline(deadline, self._progress or _logging(), lambda text: say(hide(text)))
         outage_s = arguments.outage_length_s
         planned_outages = outages(kinds, times, self._dependencies, outage_s) + planned_pairs
-        forecast = Forecast(options.seeds(numbers), kinds, times, planned_outages, deadline, outage_s)
+        forecast = Forecast(options.seeds(numbers), kinds, times, planned_outages, deadline, outage_s, excluded)
         setting = checks.Setting(
             self._kafka,
             self,
@@ -375,7 +377,9 @@ class Program:
         check.conclude()
         for text in coverage.warnings(driver.state):
             warnings.warn(hide(text), stacklevel=2)
-        self.not_tried = [server.not_tried for server in self._servers_without_faults()]
+        self._untested_recovery = evidence.untested_recovery(driver.check.history)
+        self.not_tried = [self._untested_recovery] if self._untested_recovery else []
+        self.not_tried += [server.not_tried for server in self._servers_without_faults()]
         self.not_tried += map(hide, driver.check.idle_kills)
         self.not_tried += arguments.not_tried(
             coverage.faults,

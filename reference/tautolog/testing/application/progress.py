@@ -1,7 +1,8 @@
 """The one meaning of ready, done and lost, for each check in both worlds. It knows only the history.
 
 * A service is *ready* if its processes are up, and a living one has fetched from each of its partitions. Until then the timeout does
-  not run, because the time for a start says nothing about a record.
+  not run, because the time for a start says nothing about a record. `backlog` says what stands for the fetches of a
+  batch reader.
 * It is *done* if it has also fetched each partition to the end, and has committed what it got.
 * It *rests* if it is ready, and has no work left but the input itself. It may have put a record into another topic, to come back to it.
 * A missing result is *lost* if the service is past its record, and has rested without any progress for the whole timeout.
@@ -85,8 +86,8 @@ class Progress:
         """The faults that the service has seen as errors. A later refused commit moves the end of its fault."""
         self.is_after_error = False
         """Whether the last fault is among them."""
-        self.pairs_with_exit: list[Fault] = earlier.pairs_with_exit if earlier else []
-        """The pairs with Kafka during which the new process has exited."""
+        self.kafka_pairs: list[Fault] = earlier.kafka_pairs if earlier else []
+        """The pairs with Kafka that have struck, also in earlier runs."""
         self.abandoned: list[AbandonedMember] = []
         """The members whose groups wait for them, if that wait excuses the service."""
         self.rebalances_until = -math.inf
@@ -198,17 +199,11 @@ class Progress:
                 self._note_error(period)
         if entry.has_struck:
             self.struck.append(period)
-            if fault.is_pair and not fault.dependency and self._has_successor_exited(armed_at):
-                self.pairs_with_exit.append(fault)
+            if fault.is_pair and not fault.dependency:
+                self.kafka_pairs.append(fault)
         self.last_fault = self.struck[-1].fault if self.struck else None
         self._is_held_up = False
         self._changelogs.wait_again()
-
-    def _has_successor_exited(self, armed_at: float) -> bool:
-        """A pair notes an `outage` for the new process when that process first tries to reach the party."""
-        events = [event for event in self.events if event.seconds >= armed_at]
-        successors = {event.actor for event in events if event.kind == "outage"}
-        return any(event.kind == "ended" and event.actor in successors for event in events)
 
     def _note_position(self, position: Position) -> None:
         now, backlog = position.seconds, self._changelogs.work(position, self.events, is_calm=self.is_calm)

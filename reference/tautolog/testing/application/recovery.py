@@ -28,6 +28,7 @@ from tautolog.testing.application.story import named, tell_run
 
 SLACK_SHARE: Final = 0.25
 """The share of the timeout after an error within which input must have begun to wait, if a later kill is to count as a hang."""
+SEE_OUTPUT: Final = "Look in the program's output for an error before that kill: often only its consumer has crashed."
 ONLY_SLOW: Final = "If the service is only slow, or backs off for so long, raise --timeout."
 STARTS_SLOWLY: Final = "If the service only starts slowly, raise --start-timeout."
 
@@ -46,7 +47,7 @@ class Setback(NamedTuple):
         """Return it as a violation."""
         events = [event for event in self.events if event.seconds >= self.struck.armed_at]
         story = tell_run(self.text, "the test requires recovery", events)
-        return NotRecovered(f"{story}\n{self.advice}", story)
+        return NotRecovered(f"{story}\n{self.advice}", story, self.killed)
 
 
 def sentences(setbacks: Sequence[Setback]) -> list[str]:
@@ -238,7 +239,7 @@ class Hangs:
         cause = named(error.fault) if error.fault.kind in ERRORS else f"{named(error.fault)} and a refused commit"
         text = f"the service hung after {cause}: the test had to kill {kill.actor}, which {kill.text}"
         advice = STARTS_SLOWLY if is_unread else ONLY_SLOW
-        self.setbacks.append(Setback(text, f"{advice}\n{fixes.HANG}", error, progress.events, kill.actor))
+        self.setbacks.append(Setback(text, f"{SEE_OUTPUT}\n{fixes.HANG}\n{advice}", error, progress.events, kill.actor))
 
     def _has_unread_input(self, now: float) -> bool:
         progress = self._progress

@@ -22,7 +22,7 @@ with a kill after the next commit, to find a service that keeps a failed record 
 
 The pair with Kafka stops each command that produces more than dead letters at `before_produce`, and each other consumer
 at `after_fetch`. The pair with a dependency stops each command that uses it after its start, at `from_request`.
-A new process that exits during a pair with Kafka cuts that outage short, so the `last_outage` then ends the seed.
+The restart in a pair with Kafka replaces a consumer that has given up, so the `last_outage` ends the seed.
 
 The next error may crash a service, too. So after each error, both checks wait until its records are *settled*: they
 have their results, or are committed. An error that has caused a dead letter comes again; see `repeats`.
@@ -115,15 +115,15 @@ def pairs(
     ]
 
 
-def last_outage(pairs_with_exit: Sequence[Fault], lasts_s: float, excluded: Iterable[str] = ()) -> list[Fault]:
-    """Return an outage of Kafka without a restart, if a new process has exited during a pair, at that pair's moment.
+def last_outage(kafka_pairs: Sequence[Fault], lasts_s: float, excluded: Iterable[str] = ()) -> list[Fault]:
+    """Return an outage of Kafka without a restart, at the moment of the first pair. All commands meet it.
 
     >>> list(map(str, last_outage([Fault(PAIR, "after_fetch"), Fault(PAIR, "before_produce")], 30)))
     ['outage@after_fetch for 30 s']
     """
     if "outage" in map(NAMES.key, excluded):
         return []
-    return [Fault("outage", pair.moment, command=pair.command, lasts_s=lasts_s) for pair in pairs_with_exit[:1]]
+    return [Fault("outage", pair.moment, command=pair.command, lasts_s=lasts_s) for pair in kafka_pairs[:1]]
 
 
 def possible(faults: Iterable[Fault], state: ProgramState) -> list[Fault]:

@@ -196,6 +196,13 @@ def test_results_of_earlier_runs_are_named_and_excuse_a_loss_before_any_fault(ev
     fails(expected, "7 results of earlier runs", SAME_KEY, ["c"], [EARLIER, GOT, commit(3), *events])
 
 
+@pytest.mark.parametrize("events", [[], [ENDED]])
+def test_results_of_earlier_runs_are_not_blamed_if_the_partition_has_begun_with_a_result(events):
+    failure, _ = follow(SAME_KEY, ["a", "c"], [EARLIER, GOT, commit(3), *events])
+    assert "'b'" in str(failure)
+    assert "earlier runs" not in str(failure)
+
+
 @pytest.mark.parametrize("letter", ['{"id":2}', '{"error": "x", "record": {"id": 2}}', '{"was": "eyJpZCI6IDJ9"}'])
 def test_places_have_no_common_order_and_a_dead_letter_is_a_result(letter):
     records = topic(b"k", b"k", b"k", values=['{"id": 1}', '{"id": 2}', '{"id": 3}'])
@@ -221,6 +228,23 @@ def test_backlog_counts_what_living_runs_have_fetched_of_the_partitions_of_their
     backlog.ended("run 1")
     backlog.fetches("run 1", {orders: 4})  # it was under way
     assert stands(4) == (False, False, False)
+
+
+def test_repeated_question_for_the_end_counts_as_a_fetch_while_no_record_waits():
+    backlog = Backlog()
+    orders = ("orders", 0)
+
+    def is_read(end, committed=-1):
+        polled = backlog.polled_places(["orders"], bool)
+        assert polled <= {orders}
+        return backlog.standings({orders: end}, {("billing", orders): committed}, bool, polled)[0].is_read
+
+    backlog.polled("run 1", [orders, ("changelog", 0)])
+    assert not is_read(0)
+    backlog.polled("run 1", [orders, ("changelog", 0)])
+    assert (is_read(0), is_read(4), is_read(4, committed=4)) == (True, False, True)
+    backlog.ended("run 1")
+    assert not is_read(0)
 
 
 def test_backlog_of_a_share_group_ends_with_the_last_acknowledgement():

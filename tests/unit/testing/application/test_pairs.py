@@ -190,19 +190,19 @@ def test_service_may_back_off_for_as_long_as_the_pair_has_lasted():
     [
         (OF_SINK, True, [], ["outage@after_fetch for 30 s"]),
         (OF_KAFKA._replace(command="billing", is_late=True), True, [], ["outage@before_produce of billing for 30 s"]),
-        (OF_SINK, False, [], []),
+        (OF_SINK, False, [], ["outage@after_fetch for 30 s"]),
         (OF_SINK, True, ["outage"], []),
         (OF_LEDGER, True, [], []),  # a dependency has an outage of its own
     ],
     ids=str,
 )
-def test_exit_of_the_new_process_calls_for_an_outage_without_a_restart(fault, exits, excluded, expected):
+def test_pair_with_kafka_calls_for_an_outage_without_a_restart(fault, exits, excluded, expected):
     script = Compared(str(fault)).add(FaultArmed, fault).add(FaultBegan).restart()
     script.event("outage", f"has started, and cannot reach {fault.party}")
     if exits:
         script.restart()
     script.add(FaultEnded, fault).restart().start()
-    chosen = last_outage(script.check.progress.pairs_with_exit, 30, excluded)
+    chosen = last_outage(script.check.progress.kafka_pairs, 30, excluded)
     assert chosen == list(map(Fault.parse, expected))
 
 

@@ -9,6 +9,7 @@ import pytest
 from support.application_histories import SETTLE, TIMEOUT, ById, Compared, standing
 from tautolog.testing.application.blocked import is_in_crash_loop
 from tautolog.testing.application.check import Blocked, Lost, NotRecovered, Unfinished
+from tautolog.testing.application.evidence import untested_recovery
 from tautolog.testing.application.history import Position, Sent
 from tautolog.testing.application.recovery import sentences
 
@@ -52,6 +53,26 @@ def test_service_that_does_not_recover_is_named_and_fails_if_recovery_is_require
     failure = steps(after(RESET, require=["recovery"])).failure()
     assert isinstance(failure, NotRecovered)
     assert re.search(f"(?s){words}.*has its connection reset.*gets offsets 2 to 7.*Usual fix", str(failure))
+
+
+def test_advice_for_a_hang_begins_with_the_output_and_ends_with_the_timeout(after):
+    *_, first, fix, last = str(hang(after(RESET, require=["recovery"])).failure()).splitlines()
+    assert ("program's output" in first, fix.startswith("Usual fix"), "--timeout" in last) == (True, True, True)
+
+
+@pytest.mark.parametrize(
+    ("fault", "require", "words"),
+    [
+        (KILL, ["recovery"], "recovery was not tested"),
+        ("stop_during_outage@after_fetch", ["recovery"], "recovery was not tested"),
+        (RESET, ["recovery"], "recovery from an outage of Kafka was not tested"),
+        ("outage@after_fetch for 30 s", ["recovery"], ""),
+        (KILL, [], ""),
+    ],
+)
+def test_required_recovery_that_no_fault_has_tested_is_named(after, fault, require, words):
+    history = after(fault, require=require).check.history
+    assert re.split("[,:]", untested_recovery(history))[0] == words
 
 
 def test_kill_of_a_process_without_work_is_no_hang(after):

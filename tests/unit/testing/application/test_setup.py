@@ -158,7 +158,8 @@ def test_input_is_known_by_what_the_sample_does_in_each_topic(writes, expected, 
 
     class Scripted(Surveyor):
         def _started(self, _service):
-            return nullcontext(Mock(reads=list(writes), written=[], contacts=Contacts(), fixed_partitions=lambda: 0))
+            usual = {"fixed_partitions": lambda: 0, "has_missed_input": lambda: False}
+            return nullcontext(Mock(reads=list(writes), written=[], contacts=Contacts(), **usual))
 
         def _send(self, sample, watch):
             watch.written = writes[sample.topics[0]]

@@ -59,6 +59,21 @@ class World:
         return [row for at, number, row in self.sent if self.reads_at <= at <= flushed and number < self.partitions]
 
 
+class Polling(World):
+    """Before its first fetch, the program asks for the ends of its partitions again and again."""
+
+    def ask(self, command, *arguments):
+        if command == "backlog" and arguments[0] and not self.sent and self.now < self.reads_at:
+            return [Standing("orders", number, 0, *[True] * 3, -1, is_only_polled=True) for number in range(3)]
+        return super().ask(command, *arguments)
+
+
+class BatchReader(Polling):
+    def produce(self, ask, records):
+        self.reads_at = min(self.reads_at, self.now)
+        return super().produce(ask, records)
+
+
 @pytest.fixture
 def surveyed(monkeypatch, tmp_path):
     def run(world, **sample):
@@ -84,6 +99,16 @@ def rows(found):
 
 def test_sleeping_program_gets_the_whole_start_timeout(surveyed):
     assert rows(surveyed(World(start_s=40), start_timeout_s=50, **ORDERS)) == RECORDS
+
+
+@pytest.mark.parametrize("sample", [ORDERS, {"value": "{n}"}], ids=["named topic", "guessed topic"])
+def test_reader_that_fetches_only_if_records_wait_gets_the_sample(surveyed, sample):
+    assert rows(surveyed(BatchReader(start_s=math.inf, groups=()), **sample)) == RECORDS
+
+
+@pytest.mark.parametrize("start_s", [20, 100])
+def test_slow_consumer_that_only_seemed_to_be_such_a_reader_gets_the_sample_again(surveyed, start_s):
+    assert rows(surveyed(Polling(start_s=start_s, groups=()), **ORDERS)) == RECORDS
 
 
 def test_member_that_never_fetches_may_have_an_old_client(surveyed):

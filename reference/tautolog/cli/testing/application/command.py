@@ -525,7 +525,8 @@ def _run(
     options: dict[str, Any],
     why_not_served: Callable[[], list[str]],
 ) -> Verdict:
-    from tautolog.testing.application.check import NotProcessed, Unfinished
+    from tautolog.testing.application.check import NotProcessed, NotRecovered, Unfinished
+    from tautolog.testing.application.setup.diagnosis import last_lines
     from tautolog.testing.application.shell import CommandFailed
 
     verdict, began = Verdict(program.name), time.monotonic()
@@ -565,6 +566,9 @@ def _run(
     except NotProcessed as error:
         verdict.code, verdict.failure = UNKNOWN if isinstance(error, Unfinished) else VIOLATED, str(error)
         verdict.log, verdict.history = str(program.log), error.history_path
+        if isinstance(error, NotRecovered) and (killed := error._killed):  # noqa: SLF001  # same
+            first, *rest = last_lines(program.output, killed)
+            verdict.before_kill = [f"The test has killed {killed}. {first}", *rest]
         if verdict.code == UNKNOWN and not verdict.faults:
             first, *rest = verdict.failure.split("\n")
             verdict.failure = "\n".join([first, *why_not_served(), *rest])
@@ -575,6 +579,7 @@ def _run(
         printing.lines("\n".join(["The test has waited for:", *program._times]), err=True)  # noqa: SLF001  # same
     verdict.warnings = [str(one.message) for one in caught]
     verdict.not_recovered = program.not_recovered
+    verdict.untested_recovery = program._untested_recovery  # noqa: SLF001  # same
     verdict.not_tried, verdict.output, verdict.total_s = program.not_tried, program.output, time.monotonic() - began
     return verdict
 

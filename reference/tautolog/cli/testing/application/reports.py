@@ -38,6 +38,10 @@ class Verdict:
     warnings: list[str] = attrs.field(factory=list)
     not_recovered: list[str] = attrs.field(factory=list)
     not_tried: list[str] = attrs.field(factory=list)
+    untested_recovery: str = ""
+    """The entry of `not_tried` that belongs in the verdict's line."""
+    before_kill: list[str] = attrs.field(factory=list)
+    """The last output of a process that hung."""
     servers: dict[str, tuple[str, str]] = attrs.field(factory=dict)
     """The addresses of the program's servers without a proxy, each with its description and with what to add."""
     output: str = ""
@@ -51,6 +55,7 @@ class Verdict:
             name=passwords.hide(self.name),
             failure=self.failure and passwords.hide(self.failure),
             warnings=list(map(passwords.hide, self.warnings)),
+            before_kill=list(map(passwords.hide, self.before_kill)),
             output=passwords.hide("\n".join(self.last_output)),
         )
 
@@ -62,6 +67,10 @@ class Verdict:
     @property
     def _gaps(self) -> list[str]:
         return [f"no faults were injected at {server}: {advice}" for server, advice in self.servers.values()]
+
+    @property
+    def _untested(self) -> list[str]:
+        return [self.untested_recovery] if self.untested_recovery else []
 
     def document(self) -> dict[str, Any]:
         """Return what `--json` prints."""
@@ -87,17 +96,20 @@ class Verdict:
         if self.failure is not None:
             self._show_failure(self.failure)
             return
-        gaps = "".join(f"; but {'; '.join(texts)}" for texts in (self.not_recovered, self._gaps) if texts)
+        kinds = (self.not_recovered, self._untested, self._gaps)
+        gaps = "".join(f"; but {'; '.join(texts)}" for texts in kinds if texts)
         printing.line(f"holds, with faults at these moments: {', '.join(self.moments)}{gaps}")
         if self.not_recovered:
             printing.line("With --require recovery, that is a violation, and its report has a timeline and advice.")
-        printing.lines("\n  ".join(["not tried:", *self.not_tried]))
+        printing.lines("\n  ".join(["not tried:", *(text for text in self.not_tried if text not in self._untested)]))
 
     def _show_failure(self, failure: str) -> None:
         """The verdict comes first, and all else goes to standard error."""
         printing.lines(f"{OUTCOMES[self.code]}: {failure}")
         for text in (*(text for text in self.not_recovered if text not in failure), *self._gaps):
             printing.problem(text)
+        if self.before_kill:
+            printing.lines("\n".join(self.before_kill), err=True)
         end = self.last_output[-SHOWN_LINES:] if self.code == UNKNOWN else []
         printing.lines(
             "\n".join([f"The program's output is in {self.log}{'. It ends with:' * bool(end)}", *end]), err=True
@@ -116,9 +128,9 @@ class Verdict:
             problem.text = _text(lines)
         for address, text in zip(self.servers, self._gaps, strict=True):
             ET.SubElement(self._case(suite, escaped(f"faults at {address}"), 0), "skipped", message=escaped(text))
-        for text in self.not_recovered:
+        for text in (*self.not_recovered, *self._untested):
             ET.SubElement(self._case(suite, "recovery", 0), "skipped", message=escaped(text))
-        suite.set("skipped", str(len(self.servers) + len(self.not_recovered)))
+        suite.set("skipped", str(len(suite.findall("*/skipped"))))
         suite.set("tests", str(len(suite)))
         suite.set("failures", str(int(self.code == VIOLATED)))
         suite.set("errors", str(int(self.code == UNKNOWN)))

@@ -46,14 +46,13 @@ def anomaly(facts: Facts, kind: type[NotProcessed], name: str, others: Sequence[
         lines.append(f"The same happened to {len(others)} more: {named}{', …' * (len(others) > NAMED)}")
     is_early = kind is not Reordered and _is_before_faults(facts, facts.last_record(name))
     if is_early and facts.earlier_results and kind is Lost:
-        return _failure(
-            facts, Unfinished, name, "has no result", *lines, _of_new_groups(facts), _of_earlier_runs(facts)
-        )
+        advice = _of_earlier_runs(facts, name) or f"No fault had been injected yet. {OTHER_SHAPE}"
+        return _failure(facts, Unfinished, name, "has no result", *lines, _of_new_groups(facts), advice)
     if is_early and facts.settings.injects_faults:
         lines.append(f"No fault had been injected yet. {OTHER_SHAPE}")
     lines.append(_of_new_groups(facts))
     if kind is Lost:
-        return _loss_or_doubt(facts, name, [*lines, _of_earlier_runs(facts)])
+        return _loss_or_doubt(facts, name, [*lines, _of_earlier_runs(facts, name)])
     return _failure(facts, kind, name, what, *lines)
 
 
@@ -187,10 +186,23 @@ def _of_new_groups(facts: Facts) -> str:
     return ""
 
 
-def _of_earlier_runs(facts: Facts) -> str:
-    return bool(facts.earlier_results) * (
-        f"There are {facts.earlier_results} results of earlier runs, and in this Kafka the offsets begin at 0 again. A program that "
-        "stores its offsets skips new records for that reason. Empty its database before the test, or give `reset`."
+def _of_earlier_runs(facts: Facts, name: str) -> str:
+    """Each `--init` leaves results, so name them only if a stored offset can be the cause.
+
+    Such an offset makes a program pass over the beginning of a partition, and over nothing else.
+    """
+    record, missing = facts.last_record(name), set(facts.comparison.missing)
+    before = [
+        sent for sent in facts.sent.values() if sent.partition == record.partition and sent.offset < record.offset
+    ]
+    is_at_beginning = all(sent.id in missing for sent in before)
+    is_passed = all(standing.is_fetched for standing in facts.traffic.standings(record))
+    if not (facts.earlier_results and is_at_beginning and is_passed):
+        return ""
+    return (
+        f"There are {facts.earlier_results} results of earlier runs, such as --init, and in this Kafka the offsets "
+        "begin at 0 again. If the program stores its offsets, it skips new records for that reason. Then empty its "
+        "database before the test, or give `reset`."
     )
 
 
@@ -213,7 +225,9 @@ def stuck(facts: Facts, now: float) -> NotProcessed:
         "has no result yet",
         f"The application has processed {found.processed} of {len(found.records)} records, and then nothing for "
         f"{timeout_s:g} s. {facts.progress.work_left()}",
-        _of_new_groups(facts) or since_last_commit(facts.traffic.events).lstrip() or _of_earlier_runs(facts),
+        _of_new_groups(facts)
+        or since_last_commit(facts.traffic.events).lstrip()
+        or _of_earlier_runs(facts, found.missing[0]),
     )
 
 

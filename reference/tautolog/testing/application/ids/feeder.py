@@ -185,7 +185,8 @@ class Feeder:
         """How many records the program has not yet reached."""
         facts, topic = self._facts, self._facts.settings.topics[0]
         starts = {number: offset for other, number, offset in self._driver.state.reads if other == topic}
-        return sum(record.offset >= starts[record.partition] for record in map(facts.last_record, facts.starved()))
+        records = map(facts.last_record, facts.starved())
+        return sum(record.offset >= starts.get(record.partition, 0) for record in records)
 
     def _is_busy(self) -> bool:
         """A program that has nothing but dropped records left would never be idle, so a committed record does not count for long."""

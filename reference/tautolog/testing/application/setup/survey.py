@@ -52,7 +52,7 @@ class Survey:
     fixed_partitions: int = 0
     """How many partitions of a topic the program reads, if it leaves out the others."""
     joins_late: bool = False
-    """Whether a consumer has skipped the records of the first requests."""
+    """Whether a consumer has skipped the first records of the sample."""
     ports: list[int] = attrs.field(factory=list)
     servers: list[str] = attrs.field(factory=list)
     is_traced: bool = False
@@ -138,7 +138,7 @@ class Surveyor:
                     survey.service = attrs.evolve(survey.service, partitions=survey.fixed_partitions)
                     self._start_over(f"with {count(survey.fixed_partitions, 'partition')}, because it reads no others")
                 elif survey.joins_late and not knew_late_join:
-                    self._start_over("to send the requests only after its consumer has joined")
+                    self._start_over("to send the sample only after its consumer has joined")
                 elif self._needs_second_run():
                     self._say("starting it again with the same sample, to see which fields vary")
                 else:
@@ -166,6 +166,7 @@ class Surveyor:
                 if sample.has_input:
                     survey.runs.append(self._send(sample, watch))
                 survey.fixed_partitions = watch.fixed_partitions() or survey.fixed_partitions
+                survey.joins_late |= watch.has_missed_input()
                 if sample.load_command:
                     survey.joins_late |= watch.has_skipped()
                     # A consumer that has missed its topic may back off for seconds, at each start of the test.
@@ -220,7 +221,11 @@ class Surveyor:
             watch = self._watch = Watch(service, kafka, self._show)
             try:
                 if not sample.load_command:
-                    watch.until_started([*sample.topics, *of_load], timeout_s, is_patient=bool(sample.start_timeout_s))
+                    is_late = self._survey.joins_late
+                    is_patient = bool(sample.start_timeout_s) or is_late
+                    watch.until_started(
+                        [*sample.topics, *of_load], timeout_s, is_patient=is_patient, must_fetch=is_late
+                    )
                 else:
                     watch.until_reading(self._ever_read, timeout_s)
                 yield watch

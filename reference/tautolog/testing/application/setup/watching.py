@@ -57,6 +57,8 @@ class Watch:
         """The topics that the program has asked for, and that nobody creates, each with the time of the first question."""
         self._service, self._show = service, show
         self._position = 0
+        self._inputs: list[str] = []
+        """The topics whose ends a batch reader may ask for, in the place of a fetch."""
         self._facts: object = None
 
     @property
@@ -93,6 +95,10 @@ class Watch:
         """Whether a consumer has begun after the first record of a partition."""
         return any(offset > 0 for *_, offset in self.kafka.ask("programs.state", str(self.program.log))["reads"])
 
+    def has_missed_input(self) -> bool:
+        """Whether the program was taken for a batch reader, but has skipped the sample, or has not fetched it."""
+        return bool(self._inputs) and (self.has_skipped() or not self.reads)
+
     def fixed_partitions(self) -> int:
         """Return how many partitions a program without a group reads if it leaves out the later ones, or else 0."""
         usual = self._service.partitions
@@ -113,7 +119,7 @@ class Watch:
             servers, read_dependencies(self._service.dependencies), self._service.env.get(REGISTRY)
         )
         actors = [actor_prefix(name) for name in self._service.commands]
-        self.backlog = [Standing(*fields) for fields in kafka.ask("backlog", [], actors)]
+        self.backlog = [Standing(*fields) for fields in kafka.ask("backlog", self._inputs, actors)]
         self._position, events = kafka.ask("programs.events", self._position)
         self.events += (event for event in map(Event._make, events) if event.actor.startswith(tuple(actors)))
         missing = (topic for topic in self.unknown_topics if not kafka.ask("partitions", topic))
@@ -174,10 +180,13 @@ class Watch:
             *diagnosis.last_lines(output, ended),
         ]
 
-    def until_started(self, topics: Collection[str], timeout_s: float, *, is_patient: bool) -> None:
+    def until_started(
+        self, topics: Collection[str], timeout_s: float, *, is_patient: bool, must_fetch: bool = False
+    ) -> None:
         """Wait until the program reads, or listens for requests. It must read `topics`.
 
         If the wait `is_patient`, a program that is not ready gets the whole timeout, even if it only sleeps.
+        Unless it `must_fetch`, it is enough after `IDLE_S` that it asks for the ends of its partitions again and again.
         """
         while True:
             self.look()
@@ -188,12 +197,15 @@ class Watch:
             )
             if reads_all and not self.missing and (idle_s >= SETTLE_S or quiet_s >= 3 * SETTLE_S):
                 break
+            is_late = now > self.began + timeout_s
+            if (is_late or quiet_s >= IDLE_S) and not must_fetch and self._is_batch_reader(topics):
+                break
             # Some clients do not ask again, and a port for health checks must not make such a consumer look like a web service.
             if self.late_topics and not self.reads and quiet_s >= IDLE_S:
                 raise self.trouble(
                     f"the program has read nothing since it asked for topics that did not exist: {', '.join(self.late_topics)}. Name its input with --topic."
                 )
-            if (is_late := now > self.began + timeout_s) or idle_s >= IDLE_S:
+            if is_late or idle_s >= IDLE_S:
                 try:
                     self._require_input(topics, now - self.began)
                     break
@@ -201,6 +213,19 @@ class Watch:
                     if is_late or not is_patient:
                         raise
         self.start_s = self.changed_at - self.began
+
+    def _is_batch_reader(self, topics: Collection[str]) -> bool:
+        """Whether the program waits for records before it fetches. Ask only after a wait for its fetches."""
+        if self.reads:
+            return False
+        inputs = list(topics or self._service.topics)
+        actors = [actor_prefix(name) for name in self._service.commands]
+        backlog = [Standing(*fields) for fields in self.kafka.ask("backlog", inputs, actors)]
+        polled = {standing.topic for standing in backlog if standing.is_only_polled}
+        if not polled or not polled.issuperset(topics):
+            return False
+        self._inputs, self.backlog = sorted(polled), backlog
+        return True
 
     def until_reading(self, topics: Collection[str], timeout_s: float) -> None:
         """Wait for the consumers of a web service. They may start only with its first request, so an idle program ends the wait too."""
