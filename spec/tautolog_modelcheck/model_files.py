@@ -17,7 +17,7 @@ from typing import Final
 import attrs
 
 from tautolog_modelcheck.slips.inert import disabled_actions, empty_relations
-from tautolog_modelcheck.slips.syntax import slips_in
+from tautolog_modelcheck.slips.syntax import Slip, slips_in, unused_definitions
 from tautolog_modelcheck.slips.unlisted import CreatedParts, name_of, why_left_out
 from tautolog_spec.language import LanguageError, Model, Relation
 from tautolog_spec.language.formulas import without_truth_values
@@ -62,9 +62,9 @@ def load_file(name: str, warn: Callable[[str], None]) -> Model:
     with _mistakes_of(path, source) as neighbours, observed_by(created):
         variables = runpy.run_path(str(path))
     model = _chosen(file, variables, variable)
-    _check_syntax(file, source, variables, warn)
+    _report(file, [*slips_in(source, variables), *unused_definitions(source, variables)], warn)
     for neighbour, its_variables in neighbours.items():
-        _check_syntax(neighbour, Path(neighbour).read_bytes(), its_variables, warn)
+        _report(neighbour, slips_in(Path(neighbour).read_bytes(), its_variables), warn)
     models = [value for value in variables.values() if isinstance(value, Model)]
     for warning in _warnings(file, source, model, created.unlisted(models)):
         warn(warning)
@@ -109,8 +109,8 @@ def _warnings(file: str, source: bytes, model: Model, unlisted: Iterable[tuple[P
         yield f"{place}: warning: {problem}"
 
 
-def _check_syntax(file: str, source: bytes, variables: Mapping[str, object], warn: Callable[[str], None]) -> None:
-    for slip in slips_in(source, variables):
+def _report(file: str, slips: Iterable[Slip], warn: Callable[[str], None]) -> None:
+    for slip in slips:
         if slip.is_certain:
             raise LanguageError(f"{file}: line {slip.line}: {slip.problem}")
         warn(f"{file}: line {slip.line}: warning: {slip.problem}")

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import ast
+import itertools
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from tautolog_spec.language import Relation
+from tautolog_spec.language import Formula, Relation
 
 
 class Slip(NamedTuple):
@@ -27,8 +28,42 @@ def slips_in(source: bytes, variables: Mapping[str, object]) -> list[Slip]:
     relations = {name for name, value in variables.items() if isinstance(value, Relation)}
     slips: set[Slip] = set()
     for node in ast.walk(ast.parse(source)):
-        slips.update(_dropped(node, relations), _compared(node, relations), _regrouped(node))
+        slips.update(_dropped(node, relations), _compared(node, relations), _regrouped(node), _unreachable(node))
     return sorted(slips)
+
+
+def unused_definitions(source: bytes, variables: Mapping[str, object]) -> Iterator[Slip]:
+    """What was meant to become a part: a function without its `@action`, or a formula without its `safety`.
+
+    This is only for the model file itself, because other files may use what a neighbour defines.
+    """
+    tree = ast.parse(source)
+    used = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
+    for statement in tree.body:
+        match statement:
+            case ast.FunctionDef(name=name, decorator_list=[]) if name not in used and _builds_a_step(statement):
+                problem = f"the function {name} is left out; decorate it with @action(…), and list it in `actions`"
+            case ast.Assign(targets=[ast.Name(id=name)]) if name not in used and isinstance(
+                variables.get(name), Formula
+            ):
+                problem = f"the formula {name} is left out, because nothing uses it"
+            case ast.Expr(value=value) if _leftmost_name(value) in {"forall", "exists", "both", "either"}:
+                problem = "this formula is left out, because nothing uses it"
+            case _:
+                continue
+        yield Slip(statement.lineno, problem, is_certain=False)
+
+
+def _builds_a_step(function: ast.FunctionDef) -> bool:
+    return any(isinstance(node, ast.Call) and _leftmost_name(node) == "Step" for node in ast.walk(function))
+
+
+def _unreachable(node: ast.AST) -> Iterator[Slip]:
+    """A second `return Step(…)` looks like an alternative."""
+    if isinstance(node, ast.FunctionDef):
+        for statement, following in itertools.pairwise(node.body):
+            if isinstance(statement, ast.Return):
+                yield Slip(following.lineno, "this line is left out, because it follows a `return`", is_certain=False)
 
 
 def _dropped(node: ast.AST, relations: set[str]) -> Iterator[Slip]:

@@ -65,6 +65,10 @@ def test_violation_keeps_its_exit_code_after_a_warning(command):
         ("Liveness('ends', TRUE, FALSE, (), '', '')", "line 22: warning: the liveness ends is left out"),
         ("@lemma(take)\ndef step(node): return TRUE", "line 23: warning: the lemma step is left out"),
         ("attrs.evolve(take, requires=())", "warning: the action take is left out"),
+        ("def steal(node): return Step()", "line 22: warning: the function steal is left out"),
+        ("never_free = ~free()", "line 22: warning: the formula never_free is left out"),
+        ("exists(Node, lambda n: holds(n))", "line 22: warning: this formula is left out"),
+        ("def both_ways():\n    return 1\n    return 2", "line 24: warning: this line is left out"),
         ("forgotten = holds.insert(...)", "line 22: warning: an update of holds is left out"),
         (STEAL.format("", "holds(node)").replace("steal", "give_back"), "line 12: warning: the action give_back is"),
     ],
@@ -122,7 +126,7 @@ def test_part_that_a_function_of_a_neighbour_creates_for_the_file_gets_a_warning
 )
 @pytest.mark.parametrize("file", ["lock.py", "parts.py"])
 def test_implication_without_parentheses_gets_a_warning(formula, warns, file):
-    source = f"from tautolog_spec.language import TRUE; a = b = c = TRUE; f = {formula}"
+    source = f"from tautolog_spec.language import TRUE; a = b = c = TRUE; str({formula})"
     Path("parts.py").write_text(source, encoding="utf-8")
     write_lock(before_the_model(source if file == "lock.py" else "import parts"))
     code, _, errors = outcome(*EXPLORE, "--strict")
