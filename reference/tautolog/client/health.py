@@ -10,6 +10,7 @@ or `give-up`, would destroy their records.
 from __future__ import annotations
 
 import re
+import ssl
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -31,6 +32,7 @@ from tautolog.core.metadata import names as topic_names
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import FollowingState, QuorumStanding
 from tautolog.core.runtime.problems import OF_CERTIFICATES, SPLIT
+from tautolog.net.security import tls
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -43,6 +45,8 @@ ANSWER_MS: Final = 3000
 """A broker that needs longer counts as down."""
 CHECK_AGAIN: Final = "then run: tautolog cluster health --wait 60"
 """The advice for each error ends in a command. This one follows if the remedy is outside of Tautolog, such as a larger disk."""
+_HAS_EXPIRED: Final = 10
+"""OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
 _LAST_COMMAND: Final = re.compile(r": tautolog [^;]*[^;.]$")
 
 
@@ -98,6 +102,8 @@ def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
     # A broker that has stopped answering since the view may have a problem that it did not report.
     view = attrs.evolve(view, brokers=view.brokers | dict.fromkeys(link.silent.intersection(view.brokers)))
     running = view.running
+    refused = {node_id: error for node_id, error in dict(link.refused_certificates).items() if node_id in link.silent}
+    found += of_certificates(refused)
     # A fenced broker that names an error of its own runs. A new disk or `give-up` could destroy records that it still has.
     explained = {node_id for problem in found if problem.severity is Severity.ERROR for node_id in problem.nodes}
     explained &= view.fenced.keys()
@@ -131,11 +137,12 @@ def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
                 HealthProblem(Severity.UNKNOWN, "not-checked", f"some partitions were not checked: {hidden}", advice)
             )
     has_conflict = any(problem.kind == "metadata-conflict" for problem in found)
-    found += of_brokers(view, moves, explained, has_conflict=has_conflict)
+    down = of_brokers(view, moves, explained, has_conflict=has_conflict)
+    found += (problem for problem in down if refused.keys().isdisjoint(problem.nodes))
     found += of_internal_topics(view)
     troubled = confirmed(link, view.partitions, moves)
     minimums = configs.min_insync_replicas(link, sorted({partition.topic for partition in troubled}))
-    found += of_partitions(troubled, moves, minimums, {*running, *explained})
+    found += of_partitions(troubled, moves, minimums, {*running, *explained, *refused})
     if is_healthy(found):  # else a coordinator may be missing, and the questions would wait for it
         found += of_transactions(_hanging(link, view))
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
@@ -242,6 +249,19 @@ def of_reported(found: Iterable[own_problems.Reported]) -> Iterator[HealthProble
         yield HealthProblem(
             severity, one.kind, f"broker {one.node_id} {one.text}", advice, (one.node_id,), one.partitions
         )
+
+
+def of_certificates(refused: Mapping[int, ssl.SSLCertVerificationError]) -> Iterator[HealthProblem]:
+    """The brokers that cannot be asked because of their certificates. They run, so they need no new disk or drain."""
+    for node_id, error in sorted(refused.items()):
+        text = f"broker {node_id} is running, but {tls.explain(error)}"
+        if error.verify_code == _HAS_EXPIRED:
+            kind = "certificate-expired"
+            advice = "renew the certificate, and replace its file, which needs no restart"
+        else:
+            kind = "broker-down"
+            advice = "check the host names and the CA of its certificate, and the CA in the client configs"
+        yield HealthProblem(Severity.ERROR, kind, text, f"{advice}; {CHECK_AGAIN}", (node_id,))
 
 
 def of_quorum(found: QuorumStanding) -> Iterator[HealthProblem]:

@@ -13,6 +13,7 @@ the error messages of others, and one broker that is down fails a whole call. So
 
 from __future__ import annotations
 
+import ssl
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -89,6 +90,8 @@ class Link:
     def __init__(self, cluster: Cluster, answer_ms: int) -> None:
         self.cluster = cluster
         self.silent: set[int] = set()
+        self.refused_certificates: dict[int, ssl.SSLCertVerificationError] = {}
+        """The brokers that are silent only because this client does not accept their certificates."""
         self._were_silent: set[int] = set()
         """The brokers that were silent and have not answered since. They come last when any broker would do."""
         self._answer_ms = answer_ms
@@ -111,6 +114,7 @@ class Link:
         nodes = self._nearest_first()
         self._were_silent |= self.silent
         self.silent = set()
+        self.refused_certificates = {}
         wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
         with suppress(AllFailed):
             _, found = self._first_metadata(nodes, wanted)
@@ -239,6 +243,8 @@ class Link:
             failure = ResponseLost
             return connections[node_id].ask(api.key, version, body)
         except BROKEN as error:
+            if isinstance(error, ssl.SSLCertVerificationError):
+                self.refused_certificates[node_id] = error
             if node_id in connections:
                 connections.pop(node_id).close()
             if reused and not once and node_id != FIRST and not isinstance(error, TimeoutError):

@@ -81,6 +81,11 @@ def test_cluster_names_refused_certificates_and_survives_the_loss_of_its_control
         nodes[leader - 1].start()
         assert ask(f"cluster health --wait {TIMEOUT_S}") == (0, "the cluster is healthy\n")
 
+        Pair("node", CA, age=360, left=-1).install(nodes[1].folder)
+        (problem,) = problems()
+        assert (problem["kind"], problem["nodes"]) == ("certificate-expired", [2])
+        assert problem["advice"].startswith("renew")
+
 
 def test_broker_warns_before_its_certificate_expires_and_advises_a_renewal_afterwards(tmp_path):
     (port,) = free_ports(1)
