@@ -175,17 +175,9 @@ def for_kafka_python(security: ClientSecurity) -> dict[str, Any]:
             return self._give(token)
 
     arguments = _arguments(security, Provider)
-    if security.mechanism in scram.BY_NAME and not _kafka_python_escapes_names(security.mechanism):
+    if security.mechanism in scram.BY_NAME:  # unlike aiokafka, it sends a comma as it is, which ends the field
         arguments["sasl_plain_username"] = scram.escaped(security.user)
     return arguments
-
-
-def _kafka_python_escapes_names(mechanism: str) -> bool:
-    """Version 3.0 sends the comma in a user's name as it is, which ends that field of SCRAM. A later one may not."""
-    from kafka.net.sasl import get_sasl_mechanism
-
-    trial = {"sasl_mechanism": mechanism, "sasl_plain_username": ",", "sasl_plain_password": "unused"}
-    return scram.escaped(",").encode() in get_sasl_mechanism(mechanism)(**trial).auth_bytes()
 
 
 def for_aiokafka(security: ClientSecurity) -> dict[str, Any]:
