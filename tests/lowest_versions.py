@@ -26,6 +26,10 @@ OTHERS = [
     "tests/interop/worker",
     "tests/simulation/testing/simulation/test_applications.py",
     "--ignore=tests/interop/worker/test_old_libraries.py",  # it installs old versions itself
+    # gunicorn refuses the only gevent that takes our oldest greenlet, and that greenlet warns at the exit.
+    *("-k", "not (test_sending_in_servers and gevent)"),
+    # It runs release 0.2, which needs a newer aiokafka.
+    "--deselect=tests/interop/worker/test_store_upgrades.py::test_ids_of_the_first_workers_count_after_the_upgrade",
     # It relies on the retries of newer clients.
     "--deselect=tests/simulation/testing/simulation/test_applications.py::test_redis_client_runs",
 ]
