@@ -288,13 +288,19 @@ def test_static_member_that_returns_as_another_user_is_told_no_forbidden_topic(w
         told = {name for name, topic_id in talk.ids.items() if any(part.topic_id == topic_id for part in parts)}
         return response.member_epoch, told
 
+    world.restart(group_consumer_assignment_interval_ms=1000)  # so that the next target does not come at once
     epoch = 0
     for _ in range(3):
+        world.monotonic_ms += 2000
         epoch, told = beat("setup", member_id="first", member_epoch=epoch, subscribed_topic_regex="x.*")
     assert told == {"x.open", "x.secret"}
+    talk.topic("later")
+    world.monotonic_ms += 2000
+    beat("setup", member_id="first", member_epoch=epoch, subscribed_topic_regex="x.*")
     beat("setup", member_id="first", member_epoch=-2)
     epoch = 0
     for _ in range(3):
         epoch, told = beat("anna", member_id=member_id, member_epoch=epoch, subscribed_topic_regex=pattern)
-        assert "x.secret" not in told
+        assert told <= {"x.open"}
+        world.monotonic_ms += 2000
     assert told == ({"x.open"} if pattern == "x.*" else set())
