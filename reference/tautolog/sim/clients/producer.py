@@ -26,7 +26,7 @@ from tautolog.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
-from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, parse
 from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.record import Record, build
 from tautolog.protocol.topic_partition import TopicPartition
@@ -59,6 +59,8 @@ class Producer(ClusterClient):
     transactional_id: str | None = None
     highest_produce: int = 13
     """The highest version of Produce that it uses."""
+    first_sequence: int = 0
+    """Its first sequence number in a partition, as if it had sent that many records before the broker forgot it."""
 
     def __init__(
         self,
@@ -246,7 +248,8 @@ class Producer(ClusterClient):
             if self.producer_id < 0:
                 return False
         if (lane.producer_id, lane.epoch) != (self.producer_id, self.epoch) and not lane.numbered():
-            lane.producer_id, lane.epoch, lane.next_sequence = self.producer_id, self.epoch, 0
+            lane.next_sequence = 0 if lane.producer_id == self.producer_id else self.first_sequence
+            lane.producer_id, lane.epoch = self.producer_id, self.epoch
             lane.written = -1
         return True
 
@@ -265,7 +268,7 @@ class Producer(ClusterClient):
             lane.leader = address
             if self.idempotent and batch.sequence < 0:
                 batch.producer_id, batch.epoch, batch.sequence = lane.producer_id, lane.epoch, lane.next_sequence
-                lane.next_sequence = (lane.next_sequence + len(batch.records)) & 0x7FFFFFFF
+                lane.next_sequence += len(batch.records)
             batch.attempts += 1
             plain = encode(batch, transactional=self.transactional_id is not None)
             data = PartitionProduceData(lane.partition, packed(plain, parse(plain), self._codec)[0])
@@ -443,6 +446,7 @@ def encode(batch: Batch, *, transactional: bool = False) -> bytearray:
         [Record(0, record.timestamp_ms, record.key, record.value, list(record.headers)) for record in batch.records],
         producer_id=batch.producer_id,
         producer_epoch=batch.epoch,
-        base_sequence=batch.sequence,
+        # Only the request wraps the number around, so that the producer can still order its batches by it.
+        base_sequence=batch.sequence & MAX_SEQUENCE if batch.sequence >= 0 else NO_SEQUENCE,
         transactional=transactional,
     )

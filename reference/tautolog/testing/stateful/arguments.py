@@ -16,6 +16,10 @@ class ArgumentError(ValueError):
     """A call of a `Cluster` has a wrong argument. It has had no effect."""
 
 
+class SignatureError(TypeError):
+    """A call of a `Cluster` lacks an argument, or has an unknown one."""
+
+
 def require(condition: object, problem: str) -> None:
     """Raise `ArgumentError` unless the condition holds."""
     __tracebackhide__ = True

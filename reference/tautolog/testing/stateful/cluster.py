@@ -24,6 +24,7 @@ from tautolog.sim.process import NodeFailed
 from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful.arguments import (
     ArgumentError,
+    SignatureError,
     header_pairs,
     is_text,
     require,
@@ -74,7 +75,10 @@ def _step(method: Callable[Concatenate[Cluster, P], CallResult]) -> Callable[Con
         steps = cluster._steps  # noqa: SLF001  # a decorator of its methods
         if cluster._ended:  # noqa: SLF001  # same
             raise RuntimeError("this cluster has ended: assert_holds() is its last call")
-        given = signature.bind(cluster, *args, **kwargs).arguments
+        try:
+            given = signature.bind(cluster, *args, **kwargs).arguments
+        except TypeError as error:
+            raise SignatureError(f"{method.__name__}: {error}") from None
         try:
             arguments = json.loads(json.dumps({name: value for name, value in given.items() if name != "self"}))
         except TypeError as error:
@@ -813,8 +817,15 @@ class Cluster:
         if error is not None:
             under_hypothesis.note_failure()
             error.add_note(self._report(findings))
+            if self._is_mistake_in_a_call(error) and under_hypothesis.will_run_again():
+                raise under_hypothesis.ending_the_search(cast("Exception", error)) from error
         elif findings.known_flaw is not None:
             under_hypothesis.warn_of_known_flaw(findings.known_flaw)
+
+    def _is_mistake_in_a_call(self, error: BaseException) -> bool:
+        """Its message and its line explain it. Hypothesis would shrink it for minutes, and explain nothing more."""
+        is_unknown_call = isinstance(error, AttributeError) and error.obj is self
+        return is_unknown_call or isinstance(error, ArgumentError | SignatureError)
 
     @contextmanager
     def _ending_at_own_bugs(self) -> Iterator[None]:

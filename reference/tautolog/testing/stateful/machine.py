@@ -5,6 +5,7 @@ No precondition and no argument depends on a result, because real brokers give o
 
 from __future__ import annotations
 
+import sys
 import warnings
 from collections.abc import Callable, Sequence
 from functools import cached_property, partial
@@ -16,6 +17,7 @@ from hypothesis.errors import InvalidArgument
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition
 
 from tautolog.testing.fixtures.brokers import Kafka
+from tautolog.testing.stateful.arguments import ArgumentError
 from tautolog.testing.stateful.background.base import OUTPUT
 from tautolog.testing.stateful.background.workload import CLIENT_FAULTS, FAULT_DURATIONS_MS
 from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
@@ -80,6 +82,7 @@ class KafkaMachine(RuleBasedStateMachine):
     - the consumers `member-1` and `member-2` of the group `billing`, which reads both topics;
     - the applications of `Cluster.start_workload`, which have their own topics and groups.
 
+    If a subclass has its own rules and busy examples, its other examples have these topics and clients, too.
     A subclass leaves a rule out by setting its name to None. With `kill = None`, no other rule kills a broker either.
     A warning names the rules whose fault the target lacks.
 
@@ -134,7 +137,7 @@ class KafkaMachine(RuleBasedStateMachine):
         # while it shrinks.
         if not self._has_stock_clients:
             cluster, self._has_stock_clients = self._cluster_before_set_up(), True
-            if self._drawn_scenario is None:
+            if self._needs_stock_topics:
                 self._set_up(cluster)
             self.__start_workload()
         return self._cluster_before_set_up()
@@ -188,6 +191,8 @@ class KafkaMachine(RuleBasedStateMachine):
     def teardown(self) -> None:
         """Check the run with `Cluster.assert_holds`."""
         __tracebackhide__ = True
+        if isinstance(error := sys.exception(), ArgumentError) and not self._needs_stock_topics:
+            error.add_note('the stock topics and clients exist only if example_kinds has "busy"')
         if self._started_cluster is not None:
             self._started_cluster.assert_holds()
 
@@ -496,6 +501,19 @@ class KafkaMachine(RuleBasedStateMachine):
             self.cluster.hold(*held, response=response, for_ms=for_ms)
             scenario.operate_for(for_ms // 4, operations)
 
+    @when(RuleOptions.writes_of_coordinators)
+    @rule_of(
+        NARROW,
+        aim=one_of(RuleOptions.writes_of_coordinators),
+        for_ms=st.sampled_from([400, 1000, 4000]),
+        operations=OPERATIONS,
+    )
+    def operate_into_a_step_of_a_clock(self, aim: tuple[str, str], for_ms: int, operations: list[str]) -> None:
+        """In a narrow example, set the clock of a coordinator back between two of its writes."""
+        if scenario := self.__running_scenario():
+            self.cluster.fault("clock-step-back", aim[0], after=aim[1], for_ms=for_ms)
+            scenario.operate_for(100, operations)
+
     # quiet examples
 
     @when(RuleOptions.faults_of_scenarios)
@@ -604,6 +622,14 @@ class KafkaMachine(RuleBasedStateMachine):
     @cached_property
     def _of_subclass(self) -> Overrides:
         return overrides_of(self, KafkaMachine)
+
+    @property
+    def _needs_stock_topics(self) -> bool:
+        """The own rules of a subclass run in each kind of example, so each needs what they find in a busy one.
+
+        A subclass without busy examples gets nothing, because its rules may create topics with the same names.
+        """
+        return self._drawn_scenario is None or (self._of_subclass.has_own_rules and BUSY in self.example_kinds)
 
     @property
     def _rule_options(self) -> RuleOptions:

@@ -5,7 +5,7 @@ import pytest
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.transactions.coordinator import TransactionCoordinator
 from tautolog.core.transactions.transaction import State
-from tautolog.testing import Cluster, SimulatedKafka
+from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka
 
 
 @pytest.fixture(autouse=True)
@@ -120,3 +120,21 @@ def test_hold_that_begins_during_a_lasting_fault_excuses_stalled_work():
         cluster.outlast("disk-slow", 1)
         cluster.hold("Produce", after_ms=1500, for_ms=900)
         assert cluster.outlast("disk-slow", 1).error == "work has stalled"
+
+
+def test_rule_steps_a_clock_back_between_the_decision_and_the_completion_of_a_transaction(monkeypatch):
+    """`clock-behind` cannot do that, because the broker corrects a clock that is so far off."""
+    complete, steps_ms = TransactionCoordinator._complete, []
+
+    def completing(self, transaction):
+        steps_ms.append(self._runtime.now.wall_ms - transaction.updated_ms)
+        complete(self, transaction)
+
+    monkeypatch.setattr(TransactionCoordinator, "_complete", completing)
+    machine = KafkaMachine()
+    machine.start(0, "narrow transactions")
+    for aim in machine._rule_options.writes_of_coordinators():
+        machine.operate_into_a_step_of_a_clock(aim, 400, ["transactor-1", "transactor-2"] * 3)
+        machine.cluster.heal()
+    machine.teardown()
+    assert min(steps_ms) < -1000

@@ -68,6 +68,7 @@ def produced(request):
 SHOWN_BY = {
     "codecs": lambda request: any(batch.attributes & COMPRESSION_MASK for batch in produced(request)),
     "large batches": lambda request: any(batch.size > 65_536 for batch in produced(request)),
+    "high sequence numbers": lambda request: any(batch.base_sequence > 2**30 for batch in produced(request)),
     "old versions": lambda request: request.key == keys.FETCH and request.version < 11,
     "small limits": lambda request: (
         request.key == keys.FETCH
@@ -129,6 +130,11 @@ def test_check_notices_a_wrong_response(busy, lie, feature, needs, key, change, 
         cluster.wait(200)
         cluster.read("background-input")
     assert re.match(finding, first_finding(cluster))
+
+
+def test_batch_after_the_highest_sequence_number_must_be_accepted(busy, monkeypatch):
+    monkeypatch.setattr("tautolog.core.log.producers.states.MAX_SEQUENCE", 2**32 - 1)
+    assert re.match(r"wrong-response: .* have only wrapped around", first_finding(busy("high sequence numbers")))
 
 
 def test_search_by_time_may_find_nothing_after_a_deletion_of_unseen_records(busy, lie):

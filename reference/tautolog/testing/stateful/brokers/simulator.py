@@ -58,7 +58,7 @@ from tautolog.testing.stateful.inside.health import BrokerHealth
 from tautolog.testing.stateful.inside.redirects import Redirects
 from tautolog.testing.stateful.inside.responses import Responses
 from tautolog.testing.stateful.inside.timeouts import LagTime, Timeouts
-from tautolog.testing.stateful.model.faults import CLOCK_JUMP_MS, KnownSettings
+from tautolog.testing.stateful.model.faults import CLOCK_JUMP_MS, CLOCK_STEP_MS, KnownSettings
 
 
 class _Effect(NamedTuple):
@@ -85,6 +85,7 @@ EFFECTS: Final = {
     "fail-sync": [_Effect("sync-error", 1)],
     "clock-ahead": [_Effect("clock-jump", CLOCK_JUMP_MS)],
     "clock-behind": [_Effect("clock-jump", -CLOCK_JUMP_MS)],
+    "clock-step-back": [_Effect("clock-jump", -CLOCK_STEP_MS)],
     "wipe": [_Effect("wipe")],
     SLOW_DISK: [_Effect("disk-slow", SLOW_SYNC_MS)],
 }

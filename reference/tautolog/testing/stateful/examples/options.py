@@ -45,7 +45,7 @@ _OF_SCENARIOS: Final = (
     "slow-down",
     "fill-disk",
 )
-"""There is no fault of a clock, because it would excuse each short expiry."""
+"""There is no fault of a clock, because it would excuse each short expiry. Only a narrow example has a rule for one."""
 
 
 class RuleOptions(NamedTuple):
@@ -108,6 +108,12 @@ class RuleOptions(NamedTuple):
     def faults_of_scenarios(self) -> list[str]:
         return self._allowed(_OF_SCENARIOS)
 
+    def writes_of_coordinators(self) -> Sequence[tuple[str, str]]:
+        """The aims for a step of a clock. A subclass that wants no clock to be behind gets none."""
+        if self.scenario is None or not self._allowed(["clock-behind"]):
+            return ()
+        return self.scenario.writes_of_coordinators
+
     def lasting_faults(self) -> list[str]:
         target, kept = self.target, self.overrides.kept
         if not (isinstance(target, SimulatedKafka) and target.check_invariants and "heal" in kept):
@@ -153,6 +159,7 @@ class RuleOptions(NamedTuple):
             "reassignments": chosen.replicas is not None,
             "delete records": chosen.retention_ms == -1 or "set_retention" not in self.overrides.kept,
             "small limits": not self.is_simulated,
+            "high sequence numbers": not self.is_simulated,
             "static members": "groups" in self.lacks,
             "commit metadata": "groups" in self.lacks,
         }

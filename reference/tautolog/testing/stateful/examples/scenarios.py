@@ -84,6 +84,7 @@ class SubsystemScenario:
         rare = [DISTURB, INSPECT, *self._chance.some([RECREATE], 250_000)]
         self.operations = [*subsystem.operations] * (40 // len(subsystem.operations)) + rare
         self.aims = [*subsystem.aims, *(aim for name in self.features for aim in FEATURES[name].aims)]
+        self.writes_of_coordinators = subsystem.writes_of_coordinators
         self.held: list[tuple[str, str | None]] = [(request, None) for request in subsystem.held]
         self.held_of_brokers = [(request, BROKERS) for request in subsystem.held_of_brokers]
         self.broker_config = dict(_BROKER_CONFIGS[self.rules])

@@ -9,6 +9,8 @@ from tautolog.testing.stateful.examples.scenarios import BUSY, KINDS, RULES_OF
 
 _UNUSED_RULE: Final = object()
 """Unlike None, a further subclass gets this rule back if it asks for its kind of examples."""
+_OF_A_SEARCH: Final = "_skip_the_simplest_example"
+"""The rule that `search` adds to each machine."""
 _DEFAULT_KINDS: Final = (BUSY,)
 """A base class with this very object has made no choice, so it does not hide the choice of another base."""
 
@@ -44,7 +46,7 @@ def overrides_of(machine: object, stock: type) -> Overrides:
         kept,
         removed,
         faults={name: rule.fault for name, rule in rules.items() if hasattr(rule, "fault") and name not in removed},
-        has_own_rules=rules.keys() != kept,
+        has_own_rules=rules.keys() - {_OF_A_SEARCH} != kept,
         pins_group_protocol=any("group_protocol" in vars(owner) for owner in owners),
     )
 

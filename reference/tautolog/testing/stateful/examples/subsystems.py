@@ -21,6 +21,7 @@ class Subsystem(NamedTuple):
         misbehaving: the clients of `misbehaving` that concern it.
         cleanups: what may remove records of the topic.
         partitions: the partition count of the topic.
+        writes_of_coordinators: the roles and moments at which a coordinator stores the time of day.
 
     """
 
@@ -32,6 +33,7 @@ class Subsystem(NamedTuple):
     misbehaving: Sequence[str]
     cleanups: Sequence[str] = ("nothing", "nothing", "compaction", "retention")
     partitions: int = 1
+    writes_of_coordinators: Sequence[tuple[str, str]] = ()
 
 
 def _at(role: str, *moments: str) -> list[tuple[str, str]]:
@@ -44,7 +46,7 @@ SUBSYSTEMS: Final = {
             *["writer"] * 5,
             *("read uncommitted", "leader epochs", "reassignments", "preferred elections", "delete records"),
         ],
-        features=["follower fetching", "small limits"],
+        features=["follower fetching", "small limits", "high sequence numbers"],
         aims=[
             *_at("leader", "Produce", "unreplicated", "leader-elected", "isr-grows", "isr-shrinks"),
             *_at("follower", "Produce", "unreplicated"),
@@ -58,7 +60,7 @@ SUBSYSTEMS: Final = {
     ),
     "log": Subsystem(
         operations=[*["writer", "transactor-1"] * 3, "read uncommitted", "offsets by time", "delete records"],
-        features=["codecs", "small limits"],
+        features=["codecs", "small limits", "high sequence numbers"],
         aims=[
             *_at("receiver", "Produce", "sync", "segment-rolled", "checkpoint", "producer-snapshot"),
             *_at("receiver", "cleaning", "swap", "segment-removed", "recovering"),
@@ -94,6 +96,7 @@ SUBSYSTEMS: Final = {
         misbehaving=["competing members", "changing members", "offsets", "invalid requests", "descriptions"],
         cleanups=["nothing"],
         partitions=2,
+        writes_of_coordinators=[*_at("leader", "group-record"), *_at("coordinator", "JoinGroup", "OffsetCommit")],
     ),
     "transactions": Subsystem(
         operations=[
@@ -109,6 +112,7 @@ SUBSYSTEMS: Final = {
         held=["EndTxn", "Produce", "InitProducerId"],
         held_of_brokers=["WriteTxnMarkers", "AddPartitionsToTxn"],
         misbehaving=["competing transactions", "stale transactions", "invalid requests", "descriptions"],
+        writes_of_coordinators=[*_at("leader", "transaction-record"), *_at("coordinator", "EndTxn")],
     ),
     "share groups": Subsystem(
         operations=[*["writer"] * 3, *["share groups"] * 6, "preferred elections", "delete records"],
@@ -117,5 +121,6 @@ SUBSYSTEMS: Final = {
         held=["Produce"],
         held_of_brokers=["WriteShareGroupState", "ReadShareGroupState"],
         misbehaving=["share members", "changing members", "competing members", "offsets"],
+        writes_of_coordinators=_at("leader", "share-record"),
     ),
 }

@@ -6,6 +6,7 @@ Hypothesis allows for shrinking are often over by then.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
@@ -19,6 +20,8 @@ from tautolog.testing.stateful.findings.failures import Findings
 
 MOST_REPLAYS: Final = 60
 """A limit in seconds would give another report on a slower machine."""
+_MIN_WAIT_MS: Final = 3000
+_MAX_WAIT_MS: Final = 30_000
 _SET_UP: Final = ("create_topic", "start_producer", "start_consumer", "start_workload")
 _KEPT: Final = ("accept_loss", "leave_out")
 """Without these steps, the run could fail for another reason."""
@@ -42,8 +45,36 @@ def fewer_steps(failure: Findings, replay: Callable[[Plan], Findings]) -> Findin
                 return candidates[0]
         return None
 
-    remove_steps(failure.plan.workload["steps"], shortest_failure, lambda _: int(replays < MOST_REPLAYS))
+    def at_once(_: Steps) -> int:
+        return int(replays < MOST_REPLAYS)
+
+    steps = failure.plan.workload["steps"]
+    seen_ms = 0 if failure.sighting is None else math.ceil(failure.sighting.at_ms)
+    remove_steps(_only_waiting(steps, seen_ms, shortest_failure, at_once), shortest_failure, at_once)
     return failure
+
+
+def _only_waiting(
+    steps: Steps,
+    seen_ms: int,
+    shortest_failure: Callable[[Sequence[Steps]], Steps | None],
+    at_once: Callable[[Steps], int],
+) -> Steps:
+    """The set-up and one `wait`, if they fail, too. Otherwise all steps.
+
+    The clients of a workload run on their own, so the other steps may only pass the time that they need. Then none of
+    these can go alone, not even a fault. Without them the timing is another one, so a longer wait gets a try, too.
+    """
+    set_up = [step for step in steps if step["call"] in (*_SET_UP, *_KEPT)]
+    if len(steps) <= len(set_up) + 1 or all(step["call"] != "start_workload" for step in set_up):
+        return steps
+    first_ms = min(max(seen_ms, _MIN_WAIT_MS), _MAX_WAIT_MS)
+    for wait_ms in sorted({first_ms, min(4 * first_ms, _MAX_WAIT_MS)}):
+        if at_once(steps) and (
+            shorter := shortest_failure([[*set_up, {"call": "wait", "arguments": {"ms": wait_ms}}]])
+        ):
+            return shorter
+    return steps
 
 
 def remove_steps(

@@ -28,7 +28,7 @@ import attrs
 OF_CLIENTS: Final = frozenset({"cut-off", "lose-responses"})
 """These faults change nothing between the brokers."""
 DOWN: Final = frozenset({"stop", "kill", "power-off", "wipe"})
-_LEAVE_NO_STALE_BROKER: Final = DOWN | OF_CLIENTS | {"clock-ahead", "clock-behind"}
+_LEAVE_NO_STALE_BROKER: Final = DOWN | OF_CLIENTS | {"clock-ahead", "clock-behind", "clock-step-back"}
 """After any other fault, a deposed leader or coordinator may still run, and respond with old state."""
 DROP_UNSYNCED_WRITES: Final = ("power-off", "fail-sync")
 CLOCK_ERROR_MS: Final = 60_000
@@ -37,6 +37,9 @@ SIMULATED_CLOCK_ERROR_MS: Final = 100
 """The same in the simulator, without a fault of a clock. Each reboot rounds the time."""
 CLOCK_JUMP_MS: Final = 50_000
 """How far `clock-ahead` and `clock-behind` set the clock of a broker, until the fault ends."""
+CLOCK_STEP_MS: Final = 2000
+"""The same for `clock-step-back`, which the model excuses like `clock-behind`. A broker ignores a clock that is behind
+by more than `clock.max.difference.ms`, so only such a small step lets its code see the time go back."""
 
 
 class KnownSettings(NamedTuple):

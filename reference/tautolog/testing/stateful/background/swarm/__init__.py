@@ -33,6 +33,7 @@ FEATURES: Final[dict[str, type[Feature]]] = {
         operators.PreferredElections,
         operators.DeleteRecords,
         consuming.IdleConsumers,
+        producing.HighSequenceNumbers,
     )
 }
 

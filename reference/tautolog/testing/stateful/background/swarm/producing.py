@@ -8,7 +8,9 @@ from typing import Any, ClassVar, Final
 
 from tautolog.core.configs.effective import INTERNAL_SEGMENT_BYTES
 from tautolog.core.runtime.node import Request
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.records.batch import MAX_SEQUENCE, parse
 from tautolog.protocol.records.codecs import Codec
 from tautolog.sim.clients.link import Failure, Outcome
 from tautolog.testing.stateful.background.base import OUTPUT, PROCESSORS
@@ -19,6 +21,8 @@ from tautolog.testing.stateful.clients.consumers import RecordedConsumer
 from tautolog.testing.stateful.clients.producers import RecordedProducer, RecordedTransactions
 
 _CODECS: Final = tuple(codec.name for codec in Codec)
+_Lane = tuple[int, int, str | bytes, int]
+"""A producer id, its epoch, the name or the id of a topic, and a partition."""
 
 
 class _OfBatches(Feature):
@@ -74,6 +78,51 @@ class LargeBatches(_OfBatches):
             paddings += [0] * self._MANY
         for padding in paddings:
             self._background.send(self._producer, self._chance, place, padding)
+
+
+class HighSequenceNumbers(_OfBatches):
+    """The sequence numbers of idempotent producers begin just below their limit, and soon wrap around to 0.
+
+    A real producer gets there after two billion records. A simulated broker accepts any first number from a producer
+    that it does not know, but other brokers need not. A marker can make a transactional producer known before its
+    first batch, so those begin at 0.
+    """
+
+    name = "high sequence numbers"
+
+    def producer_started(self, producer: RecordedProducer) -> None:
+        if not isinstance(producer, RecordedTransactions):
+            producer.node.first_sequence = MAX_SEQUENCE - self._chance.below(8)
+            self._count_batches(producer)
+            producer.node.after_response.append(partial(self._check_wrap, producer.name, {}))
+
+    def _check_wrap(self, client: str, awaited: dict[_Lane, int], request: Request, response: Any) -> None:
+        """The batch after the limit must fit. No history would show its refusal, because a producer then renumbers it.
+
+        `awaited` has the first number of that batch, from the acknowledgement of its predecessor until the next
+        outcome. A retry is not checked, because later batches may have overtaken it.
+        """
+        body: Any = request.body
+        if request.key != keys.PRODUCE:
+            return
+        errors: dict[tuple[str | bytes, int], int] = {}
+        for topic in () if isinstance(response, Failure) else response.responses:
+            errors |= {
+                (topic.name or topic.topic_id, part.index): part.error_code for part in topic.partition_responses
+            }
+        for topic in body.topic_data:
+            for data in topic.partition_data:
+                batch, place = parse(data.records), (topic.name or topic.topic_id, data.index)
+                lane, error = (batch.producer_id, batch.producer_epoch, *place), errors.get(place)
+                is_next = awaited.pop(lane, None) == batch.base_sequence
+                if is_next and error == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and not self._may_have_lost_records():
+                    text = f"a Produce of {client} got OUT_OF_ORDER_SEQUENCE_NUMBER for sequence {batch.base_sequence}"
+                    self._violated("wrong-response", f"{text}, although its numbers have only wrapped around")
+                if error == ErrorCode.NONE and batch.base_sequence + batch.record_count > MAX_SEQUENCE:
+                    awaited[lane] = batch.base_sequence + batch.record_count & MAX_SEQUENCE
+
+    def _may_have_lost_records(self) -> bool:
+        return any(self._model.records.reuses_offsets(topic) for topic, _ in self._background.places)
 
 
 class OldVersions(Feature):
