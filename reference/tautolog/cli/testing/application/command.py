@@ -104,7 +104,7 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
 
 
 @click.command(cls=WithReport, context_settings={"show_default": True, "allow_interspersed_args": False})
-@click.argument("command", nargs=-1, metavar="COMMAND [ARGUMENT]…")
+@click.argument("command", cls=option_file.ArgumentsOrFile, nargs=-1, metavar="COMMAND [ARGUMENT]…")
 @click.option(
     "--config",
     type=FILE,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -150,6 +150,13 @@ def _with_results(given: dict[str, Any], path: Path) -> dict[str, Any]:
 
 def _listed(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
+
+
+class ArgumentsOrFile(click.Argument):
+    """Without arguments, those of the file count. click 8.2 would take the empty list for a value."""
+
+    def consume_value(self, ctx: click.Context, opts: Mapping[str, Any]) -> Any:
+        return super().consume_value(ctx, {name: value for name, value in opts.items() if value != ()})
 
 
 def add_tables_of_file(context: click.Context) -> None:
