@@ -39,6 +39,6 @@ def test_batch_reader_that_commits_first_loses_records(survive):
         survive("commits-first")
 
 
-@pytest.mark.parametrize("check", size([{}], [{}, COMPARE]))
+@pytest.mark.parametrize("check", [{}, COMPARE])
 def test_slow_consumer_with_latest_is_not_blamed_for_the_input_before_its_start(survive, check):
     assert survive("slow-latest", allow=["duplicates", "late-start"], **check)

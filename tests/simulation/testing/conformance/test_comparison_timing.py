@@ -1,5 +1,6 @@
 """The result of `test-broker --compare` depends on a broker's defects, and not on its timing."""
 
+import itertools
 import math
 
 import pytest
@@ -83,18 +84,28 @@ def test_late_effect_at_another_place_does_not_confirm_a_difference():
     assert [name.split()[0] for name in search.findings] == ["DescribeCluster"]
 
 
-def test_race_that_ends_a_numbered_example_does_not_hide_its_later_steps():
+@pytest.mark.parametrize("play", [1, 2, 3], ids=["example", "first repeat", "last repeat"])
+def test_race_that_ends_a_numbered_example_does_not_hide_its_later_steps(play):
     def hook(key, response):
-        if key == keys.PRODUCE and not refused:
-            refused.append(response)
+        if key == keys.PRODUCE and next(plays) == play:
             entries(response, defects.PRODUCED)[0].error_code = ErrorCode.INVALID_RECORD
         if key == keys.FETCH:
             entries(response, defects.FETCHED)[0].high_watermark = 9
 
-    refused = []
+    plays = itertools.count(1)
     search = searched(Changed(on_response=hook), plain_steps("produce plain, fetch reader"))
     assert list(search.findings) == ["Fetch responses.partitions.high_watermark: is too high"]
     assert search.counts["ended early"] == 0
+
+
+def test_numbered_example_gets_no_transactional_id_of_another_one():
+    def note(key, request):
+        if key == keys.INIT_PRODUCER_ID:
+            prefixes.add(request.transactional_id.rpartition("tx")[0])
+
+    prefixes = set()
+    searched(Changed(on_request=note), *[plain_steps("init_producer_id transactional-1")] * 3)
+    assert len(prefixes) == 3
 
 
 def test_example_that_shows_a_difference_during_a_vain_repeat_of_it_is_repeated_too():

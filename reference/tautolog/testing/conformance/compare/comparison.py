@@ -41,6 +41,8 @@ class BrokerComparison:
         """The topics and groups that were not deleted. `PREFIX*` stands for all of one example."""
         self.corruptions: dict[str, Played] = {}
         """The first run with each difference that shows corruption, also if it was a repeat or a try of a shrinker."""
+        self.reuses_ids = True
+        """Whether an example may get the transactional ids of one that has ended. Timing decides which one that is."""
         self._used_ids: list[str] = []
         """The prefixes of transactional ids that no example has now. A broker keeps such an id for a week."""
 
@@ -57,7 +59,7 @@ class BrokerComparison:
         requests = script.requests()
         has_used_ids = any(request.api == "init_producer_id" and request.purpose == "setup" for request in requests)
         used_prefix = None
-        if has_used_ids:
+        if has_used_ids and self.reuses_ids:
             with suppress(IndexError):
                 used_prefix = self._used_ids.pop()
         client = Client(self._brokers, self.layout, used_prefix)

@@ -32,6 +32,7 @@ from tautolog.testing.conformance.compare.sides.client import AT_LEADER
 
 AT_ONCE: Final = 10
 _SHRINKERS: Final = 3
+_MAX_UNREACHED: Final = 3
 _MIN_SHRINKING_SECONDS: Final = 30
 _TURN_SECONDS: Final = 0.1
 
@@ -68,6 +69,8 @@ class Search:
         """The differences that are to be repeated, each as soon as no other repeat of its name runs."""
         self._results: dict[int, Played] = {}
         """The examples that have ended before an earlier one, by their numbers."""
+        self._unreached: Counter[str] = Counter()
+        """How often a repeat has ended before the request of each difference."""
         self._learns = True
         self._shrinkers: dict[RepeatedDifference, Shrinker] = {}
 
@@ -82,7 +85,7 @@ class Search:
         The shrinking gets half as much time as the examples, but at least 30 seconds.
         `on_turn` is called several times a second, and may raise. The examples then still clean up.
         """
-        self._learns = max_examples is None
+        self._learns = self.comparison.reuses_ids = max_examples is None
         start = time.monotonic()
         drawn = 0
         try:
@@ -230,8 +233,13 @@ class Search:
         for name in names:
             if self._is_news(played, name):
                 self.findings[name] = RepeatedDifference(name, played, self.sightings[name])
+        others = [name for name in tried if name not in names]
         if names and played.is_out_of_time:  # the waits for these have kept it from reaching the others
-            self._due.append((original, [name for name in tried if name not in names]))
+            self._due.append((original, others))
+        elif not self._learns:  # no further example may show them, and the next run must not find them as new ones
+            unreached = [name for name in others if (seen := original.first(name)) and seen.exchange >= played.sent]
+            self._unreached.update(unreached)
+            self._due.append((original, [name for name in unreached if self._unreached[name] < _MAX_UNREACHED]))
 
     def _shrunk(self, finding: RepeatedDifference, _: None) -> None:
         finding.played = self._shrinkers.pop(finding).best
