@@ -37,12 +37,12 @@ def user_record(image: Image, config: BrokerConfig, changes: Sequence[Change]) -
     """Return the record for the changes of one user. A request may have only one change for each user."""
     change = changes[0]
     mechanism = scram.BY_NUMBER.get(change.mechanism)
-    if len(changes) > 1:
-        return Refusal(ErrorCode.DUPLICATE_RESOURCE, "A request can change a user only once.")
     if not change.name:
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "The name of the user is empty.")
     if mechanism is None:
         return Refusal(ErrorCode.UNSUPPORTED_SASL_MECHANISM, f"Choose {' or '.join(scram.BY_NAME)}.")
+    if len(changes) > 1:
+        return Refusal(ErrorCode.DUPLICATE_RESOURCE, "A request can change a user only once.")
     if isinstance(change, ScramCredentialDeletion):
         if change.mechanism not in image.users.get(change.name, ()):
             return Refusal(ErrorCode.RESOURCE_NOT_FOUND, "The user has no credential for this mechanism.")
