@@ -235,10 +235,10 @@ class ModelledCluster(DamagedCluster):
             end_offset = 1 + max(batch.offset for batch in self.written if batch.epoch == epoch)
             assert self.end_of_epoch(epoch) == (epoch, end_offset)
 
-        if self.partition.log_start_offset == self.start_offset:  # a sole replica loses its start with two small files
-            for timestamp in {record.timestamp for record in records}:
-                first = next(record.offset for record in records if record.timestamp >= timestamp)
-                assert self.list_offset(timestamp) == first
+        assert self.partition.log_start_offset == self.start_offset
+        for timestamp in {record.timestamp for record in records}:
+            first = next(record.offset for record in records if record.timestamp >= timestamp)
+            assert self.list_offset(timestamp) == first
 
         last_batches = {batch.producer_id: batch for batch in self.written if batch.key and batch.producer_id >= 0}
         for batch in last_batches.values():

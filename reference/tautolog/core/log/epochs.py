@@ -86,6 +86,11 @@ class EpochCache:
         index = bisect_right(self._starts, offset) - 1
         return self._epochs[index] if index >= 0 else NO_EPOCH
 
+    def first_from(self, epoch: int) -> tuple[int, int] | None:
+        """Return the first epoch that is not below this one, and its start offset."""
+        index = bisect_left(self._epochs, epoch)
+        return (self._epochs[index], self._starts[index]) if index < len(self._epochs) else None
+
     def guess_at(self, offset: int) -> range | None:
         """Return the guess that has this offset, if any."""
         return next((guess for guess in self.guesses if offset in guess), None)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from typing import Final
 
 from tautolog.common.steps import finish
+from tautolog.core.errors import require
 from tautolog.core.log.checkpoints.manifest_entry import ManifestEntry
 from tautolog.core.log.checkpoints.recovery_work import BATCH_COST, LIMIT, RecoveryWork
 from tautolog.core.log.checkpoints.writer import Checkpoints
@@ -16,6 +18,7 @@ from tautolog.core.log.corruption.integrity import Integrity
 from tautolog.core.log.corruption.recent import RecentAppends
 from tautolog.core.log.corruption.repair import LogRepair
 from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.producers.lost_snapshots import LostSnapshots
 from tautolog.core.log.producers.snapshots import Snapshots
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.reads import LogReader
@@ -74,6 +77,7 @@ class Log:
         self.full_truncation = FullTruncation(local, integrity, checkpoints, entry, deletions, marker, tail)
         self.derived = derived = DerivedState(local, integrity, self.reader, checkpoints)
         self.repair = LogRepair(local, checkpoints, compaction, derived)
+        self.lost_snapshots = LostSnapshots(local)
 
     # A read-only view of `local`. Code that runs for each request reads `local` itself, and saves the call.
 
@@ -131,7 +135,9 @@ class Log:
         local.set_high_watermark(loaded.high_watermark, may_fall=True)
         local.cleaned_to = min(loaded.checkpoint.cleaned_to, loaded.end_offset)
         local.epochs, local.producers = loaded.epochs, loaded.producers
-        local.snapshots = Snapshots(local.storage, local.folder, loaded.snapshots, loaded.checkpoint.snapshot)
+        reached = bisect_right(loaded.snapshots, loaded.end_offset)
+        local.snapshots = Snapshots(local.storage, local.folder, loaded.snapshots[:reached], loaded.checkpoint.snapshot)
+        self.lost_snapshots = LostSnapshots(local, loaded.snapshots[reached:])
         checkpoints.written, checkpoints.unscanned = loaded.checkpoint, loaded.scan_cost
         self.manifest_entry.noted_end = self.manifest_entry.note.synced_end
         # Only a snapshot keeps the producers of deleted batches. Provisional states wait for their repair.
@@ -159,7 +165,8 @@ class Log:
         local.append(data, batches, now)
         if self.recent.period != local.watch.period:  # fetches skip the checksums of recent appends
             self.recent.begin_period(batches[0].base_offset)
-        if not self.manifest_entry.grows:
+        if not self.manifest_entry.grows:  # as for the first append after a recovery that has lost the end
+            require(not self.lost_snapshots.may_exist, "new records get no offset of a lost snapshot", self.folder)
             self.manifest_entry.grown()
         scan_cost = len(data) + BATCH_COST * len(batches)
         self.checkpoints.unscanned += scan_cost

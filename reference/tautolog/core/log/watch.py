@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from tautolog.core.log.checkpoints.manifest import Manifest
 
@@ -17,6 +18,10 @@ class Watch:
         """Called in the middle of a read, when the log in this folder has met a batch that may be corrupt."""
         self.rolled: Callable[[str], None] = lambda _folder: None
         """Called in the middle of an append, when the log in this folder has begun a new segment."""
+        self.appended: Callable[[Any, int], None] = lambda _local, _offset: None
+        """Called soon after appends, with the `LocalLog` and an offset at or below the first of them."""
+        self.lost_file: Callable[[Any], object] | None = None
+        """Called in the middle of an append that has found its file gone. None if this log cannot be opened again."""
         self.has_room_to_spare: Callable[[], bool] = lambda: True
         """Whether the disk has room for a checkpoint that only saves a scan. Retention writes its own in any case."""
         self.sets_aside = False

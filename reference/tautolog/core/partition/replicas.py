@@ -26,12 +26,13 @@ from tautolog.core.metadata import image
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.partition.long_requests import LongRequests
 from tautolog.core.partition.losses.synced_ends import SyncedEnds
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.produce.flushes import SyncOrder
 from tautolog.core.partition.replication import Replication
-from tautolog.core.partition.storage.log_manager import LogManager
+from tautolog.core.partition.storage.log_manager import OPEN_AGAIN_MS, LogManager
 from tautolog.core.partition.storage.maintenance import Maintenance
 from tautolog.core.partition.storage.opening import OpeningQueue
 from tautolog.core.partition.storage.permits import Permits
@@ -166,7 +167,11 @@ class Replicas:
     def _place(self, partition: Partition, state: image.PartitionImage) -> None:
         """Give an open partition its role. A replica that has lost records, or is behind the object store, must not lead yet."""
         state = self.replication.reports.permitted(partition, state)
-        if not self.restarts.holds_back(partition, state):
+        if state.leader != NO_LEADER and partition.log.lost_snapshots.may_exist:
+            self._give_up_lost_end(partition)
+        elif not self.restarts.holds_back(partition, state):
+            elections = tuple(election.leader_epoch for election in state.doubts.elections)
+            partition.log.manifest_entry.note_elections(elections)
             before = partition.leader_epoch, len(partition.replicas)
             partition.apply_metadata(state, self._runtime, holds_commits=holds_commits(self._metadata.image, state))
             self.replication.placed(partition)
@@ -176,6 +181,21 @@ class Replicas:
                 if partition.in_sync is None and partition.log.checkpoints.awaits_commit:
                     # A sole replica has just committed all that it recovered.
                     self.maintenance.complete_checkpoint(partition)
+
+    def _give_up_lost_end(self, partition: Partition) -> None:
+        """The partition continues without the lost end of this log. It gets its role when no snapshot of that is left."""
+
+        def place() -> None:
+            if self._state_of(partition) is not None:
+                self._place_again(partition)
+
+        log = partition.log
+        try:
+            log.lost_snapshots.remove(place)
+        except StorageError as error:
+            text = f"{log.folder} cannot accept records until its old snapshots are removed: {error}; check the disk"
+            self._runtime.report("error", text)
+            self._runtime.after(OPEN_AGAIN_MS, place)
 
     def _state_of(self, partition: Partition) -> image.PartitionImage | None:
         topic = self._metadata.image.by_id.get(partition.topic_id)

@@ -76,6 +76,7 @@ _RULES: Final = Rules(
             *("integrity", "derived", "repair"),  # corruption is found again; see `repairs`
             "recent",  # a new process checks all that it reads
             "manifest_entry",  # the manifest is outside of the folder
+            "lost_snapshots",  # only the manifest says that they may stay
         ),
         LocalLog: (
             *("storage", "watch", "reader", "snapshots", *probes.reindexing_fields),

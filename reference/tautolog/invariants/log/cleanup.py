@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
+from itertools import pairwise
 from typing import Any, TypeAlias
 
 from tautolog.core.configs import effective
@@ -284,8 +285,10 @@ class Compaction(Rule):
         if not repairs:
             _Rewrite(replica, replica.entries[first:last], after, self._began_ms[replica]).check()
         replica.committed.compacted = True
-        # The copy has never had the values of a segment that was missing, so its repair must change them.
-        compares = repairs and all(segment.size for segment in old)
+        # The copy has never had the values of a segment that was missing, so its repair must change them. The file
+        # may have bytes by now, because a repair writes the first batches in place.
+        bounds = pairwise([*(segment.base_offset for segment in old), end])
+        compares = repairs and all(replica.between(base, stop) or stop <= replica.start for base, stop in bounds)
         values = _values(replica) if compares else {}
         replica.replace([*replica.entries[:first], *after, *replica.entries[max(first, last) :]])
         if compares and (changed := sorted(values.items() ^ _values(replica).items())):

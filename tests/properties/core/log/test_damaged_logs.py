@@ -79,10 +79,17 @@ class StoppedLog:
             self.places[entry] = log.segments[-1].log_path, log.segments[-1].size - len(entry.data)
         self.disk.sync_all()
 
+    def give_up_lost_end(self):
+        if self.log.lost_snapshots.may_exist:
+            self.log.lost_snapshots.remove(lambda: None)
+            self.disk.sync_all()
+            self.unsynced.pop()()
+
     def append_and_crash(self):
         """New batches of other sizes take the place of any lost ones, and the process ends without a checkpoint."""
         log, noise, first = self.log, self.draws.noise, self.log.end_offset
         history, epoch = History(first, first), log.epochs.latest + 1
+        self.give_up_lost_end()
         for _ in range(self.draws.choose("batches before the next crash", [12, 4, 1])):
             entry = history.write(noise, noise.pick([-1, 2]), offset=history.end, epoch=epoch, now_ms=NOW.wall_ms)
             correct_max_timestamp(entry.data, entry.batch)
@@ -247,6 +254,7 @@ def test_loss_of_synced_segments_is_remembered_until_the_records_are_back(draws)
         assert found == (0, end, stored.history.end), "the start, the end and the lost end"
         stored.log.prepare_close()  # the new checkpoint no longer shows the loss
         stored.log.close()
+    stored.give_up_lost_end()
     for entry in stored.history.between(end, stored.history.end):
         stored.log.append(entry.data, [entry.batch], NOW)
     stored.open()

@@ -6,8 +6,6 @@ from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
 from support.draws import drawn
 from support.sizes import size
 from support.storage.logs import compact_some
-from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT
-from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.segments.segment import LOG, SNAPSHOT, offsets_of
 from tautolog.protocol.records.control import ControlType
 
@@ -36,21 +34,10 @@ class Operator:
         self.process = self.world.processes[self.victim]
         self.folder = self.world.log(self.victim).folder
         self.away = {}
-        self.has_lost_records = False
 
     @property
     def is_online(self):
-        """A sole replica that has set records aside goes on without them, and health says so."""
-        has_lost = len(self.world.processes) == 1 and "records-set-aside" in self.world.kinds(self.victim)
-        self.has_lost_records |= has_lost
-        return self.world.partition is not None and not self.has_lost_records
-
-    @property
-    def needs_operator(self):
-        """Without its checkpoint and its epochs, a sole replica takes deleted records for missing ones."""
-        partition = self.world.partition
-        damages = partition.log.integrity.unrepaired if partition and len(self.world.processes) == 1 else ()
-        return self.has_lost_records or any(damage.start.offset < self.world.start_offset for damage in damages)
+        return self.world.partition is not None
 
     # the clients
 
@@ -162,23 +149,9 @@ class Operator:
             gone_to = max([*starts, *(end for name, end in ends if name in chosen or not size_of(name))])
             snapshots = [0, *offsets_of(disk.list(self.folder), SNAPSHOT)]
             self.world.has_lost_snapshots |= max(snapshots) < gone_to
-            # A log that has lost its end cannot use its last snapshot to bridge a gap, or for its deleted records.
-            if not any(map(size_of, segments[-1:])):
+            # A follower that has lost its end cannot use its last snapshot to bridge a gap, or for its deleted records.
+            if len(self.world.processes) > 1 and not any(map(size_of, segments[-1:])):
                 self.world.has_lost_snapshots |= not all(map(size_of, segments[:-1])) or max(starts) not in snapshots
-            self.world.has_lost_snapshots |= truncation_takes_needed_snapshot(segments, max(starts), snapshots)
-
-        def truncation_takes_needed_snapshot(segments, start, snapshots):
-            """A log ends at the first gap in its tail, and loses the later snapshots."""
-            kept = offsets_of([name for name in segments if size_of(name)], LOG)
-            gone = offsets_of([name for name in segments if not size_of(name)], LOG)
-            tail_from = min(kept, default=0)
-            if size_of(CHECKPOINT):
-                tail_from = Checkpoint.decode(disk.read(f"{self.folder}/{CHECKPOINT}", 0, size_of(CHECKPOINT))).segment
-            end = min((base for base in gone if base >= tail_from), default=None)
-            if end is None:
-                return False
-            gap_ends = [min(base for base in [*kept, end] if base > gap) for gap in gone if gap < end]
-            return not any(max([start, *gap_ends]) <= offset <= end for offset in snapshots)
 
         self.world.holds_repairs = draws.choose("repairs wait", [False, True])
         self.restart(remove)
@@ -240,5 +213,5 @@ def test_healthy_replica_looks_as_if_it_had_never_lost_a_file(brokers, tiered, d
     if brokers == 1:
         operator.restart(lambda: operator.put_back(list(operator.away)))
     operator.check()
-    assert world.run(40_000, lambda: world.is_healthy or operator.needs_operator), world.problems(operator.victim)
+    assert world.run(40_000, lambda: world.is_healthy), world.problems(operator.victim)
     operator.check()

@@ -6,7 +6,6 @@ from support.clusters.damaged_cluster import DamagedCluster
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.controller.partitions import UNCLEAN
-from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT
 from tautolog.core.log.corruption import aside
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.records.record import records
@@ -32,8 +31,7 @@ class Operator:
         self.away = {}
         self.has_given_up = False
         self.is_exempt = False
-        """Whether records may be set aside although all files are back: a start has lacked the checkpoint, or has met
-        a gap in the tail, or the operator has moved files from both before and after `give-up`."""
+        """Whether the operator has moved files from both before and after `give-up`, which may have the same names."""
 
     @property
     def leads(self):
@@ -77,21 +75,11 @@ class Operator:
         else:
             self.process.kill()
         meanwhile()
-        self.is_exempt |= self.lacks_checkpoint_or_tail()
         self.draws.detail(f"files: {[name.lstrip('0') for name in self.disk.list(self.folder)]}")
         self.process.start()
         assert self.world.run(20_000, lambda: self.process.ready)
         self.world.run(1000)
         self.check()
-
-    def lacks_checkpoint_or_tail(self):
-        if f"{self.folder}/{CHECKPOINT}" in self.away:
-            return True
-        checkpoint = aside.checkpoint_of(self.disk, self.folder)
-        tail_from = f"{self.folder}/{max(checkpoint.segments, default=0):020d}"
-        present = [path for path in aside.files(self.disk, self.folder) if self.disk.size(path)]
-        gaps = [path for path in self.away if path.endswith(".log") and path >= tail_from and path not in present]
-        return bool(gaps and present) and min(gaps) < max(present)
 
     def move_files(self):
         def move():

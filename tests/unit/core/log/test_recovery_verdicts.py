@@ -7,7 +7,8 @@ from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.corrupt.headers import epoch_fits
 from tautolog.core.log.recovery.corrupt.salvage import IntactRange, OffsetGap, decide
 from tautolog.core.log.recovery.facts import LogFacts
-from tautolog.core.log.recovery.restored.listing import FileEnd, classify
+from tautolog.core.log.recovery.restored.file_ends import FileEnd
+from tautolog.core.log.recovery.restored.listing import classify
 from tautolog.core.log.recovery.verdicts import BatchVerdict, HeadVerdict
 
 POWER_CUT = LogFacts(start_offset=10, recovery_point=20, synced_end=30, committed_end=30, restorable=True)

@@ -66,17 +66,6 @@ def test_sole_replica_gets_its_next_step_from_health(damage):
     assert world.stored(world.first).startswith(intact)
 
 
-def test_moved_file_of_a_sole_replica_is_put_back_without_losing_newer_records():
-    world = DamagedCluster(brokers=1)
-    world.fill()
-    files = restart_damaged(world, "old segment removed")
-    world.run(3000)
-    assert world.said("copy them back, replacing only empty files")
-    world.write((b"k", b"new"))
-    put_back(world, files)
-    assert {offset for start in (0, 8, 16) for offset in world.fetch(start)[1]} == set(range(25))
-
-
 def restart_without_segments(world, count, *, start=0, kept=0):
     """Write `count` segments and an active one. Move the leader's old segments away, except the first `kept` ones."""
     for _ in range(count):
@@ -101,6 +90,7 @@ def test_several_moved_segments_get_one_error_and_return_to_the_log(start, kept)
     put_back(world, files)
     assert all(offset in world.fetch(offset)[1] for offset in range(start, 10))
     (error,) = world.said("the files with the offsets")
+    assert "copy them back, replacing only empty files" in str(error)
     assert f"offsets {start + 2 * kept} to 7 are missing" in str(error)
 
 
@@ -117,7 +107,7 @@ def add_one_placeholder(folder, facts, _missing):
 @pytest.mark.parametrize(
     ("start", "returning"), [(0, [0, 2, 4, 6]), (0, [0, 4]), (0, [6]), (3, [2, 4, 6]), (3, [2]), (3, [6])], ids=str
 )
-def test_returned_segments_that_the_checkpoint_has_forgotten_count_as_acknowledged(
+def test_returned_segments_that_the_checkpoint_has_forgotten_are_read_or_count_as_acknowledged(
     monkeypatch, start, returning, is_discarded
 ):
     world = DamagedCluster(brokers=1, log_damage_discard=f"t-0:{start}-7" if is_discarded else "")
@@ -126,7 +116,9 @@ def test_returned_segments_that_the_checkpoint_has_forgotten_count_as_acknowledg
         files = restart_without_segments(world, 4, start=start)
     assert bool(world.problems(world.first)) != is_discarded
     copy_back(world, {path: content for path, content in files.items() if int(path[-24:-4]) in returning})
-    assert set_aside_batches(world).union(world.fetch(start)[1]) >= set(returning)
+    served = {base for base in returning if max(base, start) in world.fetch(max(base, start))[1]}
+    assert served | set_aside_batches(world) >= set(returning)
+    assert served == set(returning) or is_discarded
 
 
 def set_aside_batches(world):
@@ -182,7 +174,8 @@ def test_returned_checkpoint_does_not_delete_the_records_that_followed_give_up()
     world.restart(world.first)
     paths = [f"{log.folder}/{name}" for name in disk.list(log.folder)]
     files = {path: bytes(disk.read(path, 0, disk.size(path))) for path in paths}
-    world.restart(world.first, meanwhile=lambda: [disk.remove(path) for path in files])
+    manifests = [name for name in disk.list("") if name.startswith(manifest.PREFIX)]  # they know the start offset
+    world.restart(world.first, meanwhile=lambda: [disk.remove(path) for path in (*files, *manifests)])
     give_up(world)
     assert world.write((b"k", b"new")) == 0
 
@@ -229,20 +222,6 @@ def epoch_of(world, offset):
     return path, position + 12
 
 
-def test_epochs_that_were_rebuilt_without_the_first_segment_do_not_pass_for_its_deletion():
-    world = DamagedCluster(brokers=1)
-    world.fill()
-    log, disk = world.log(world.first), world.processes[world.first].disk
-    first, intact = log.segments[0], world.stored(world.first)
-    for name in ("leader-epoch-checkpoint", "log-checkpoint"):
-        paths = first.log_path, f"{log.folder}/{name}"
-        world.restart(world.first, meanwhile=lambda paths=paths: [disk.remove(path) for path in paths])
-        world.run(3000)
-    copy_back(world, {first.log_path: intact[: first.size]})
-    assert world.stored(world.first) == intact
-    assert (world.fetch(0)[1][0], world.problems(world.first)) == (0, [])
-
-
 def give_up(world):
     world.ask(world.first, ElectLeadersRequest(UNCLEAN, None), 2)
     assert world.run(3000, lambda: world.leader("t", 0) == world.first)
@@ -255,7 +234,8 @@ def test_returned_segment_with_the_start_offset_is_kept_although_the_checkpoint_
         files = restart_without_segments(world, 4, start=3)
     process, folder = world.processes[world.first], world.log(world.first).folder
     copy_back(world, files, meanwhile=lambda: process.disk.remove(f"{folder}/log-checkpoint"))
-    assert set_aside_batches(world) == {2, 4, 6, 8}
+    assert all(offset in world.fetch(offset)[1] for offset in range(3, 9))
+    assert not world.problems(world.first)
 
 
 @pytest.mark.parametrize("kept", [0, 1])

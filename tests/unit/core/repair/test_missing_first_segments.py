@@ -140,16 +140,6 @@ def test_segment_that_has_not_returned_does_not_pass_for_compacted(returned, cle
         assert "damaged-segment" in world.kinds(victim) or len(world.consume(0, committed=False)[0]) == 25
         world.restart(victim)
     world.holds_repairs = False
-    if brokers == 1 and len(returned) == 3 and cleanly:  # the later files are set aside, so follow the guide
-
-        def return_all_without_the_checkpoint():
-            for path, content in moved.items():
-                if not disk.size(path):
-                    disk.append(path, content)
-            disk.remove(f"{folder}/log-checkpoint")
-
-        assert "damaged-segment" in world.kinds(victim)
-        world.restart(victim, meanwhile=return_all_without_the_checkpoint)
     if brokers > 1 or len(returned) == 3:
         assert world.run(30_000, lambda: world.is_healthy), world.problems(victim)
         world.elect(victim)

@@ -32,8 +32,14 @@ PREFIX: Final = "manifest-"
 SPARE_BYTES: Final = 64 << 10
 """A new file begins when the last one has grown by this much, and by three times its first line."""
 
-_STORED: Final = 7
-"""The number of fields of a `Note`, from the first one on, that are written to the manifest."""
+UNKNOWN_START: Final = -1
+
+_STORED: Final = 9
+"""The number of fields of a `Note`, from the first one on, that are written to the manifest.
+
+Release 0.12 stores seven, and reads the next two as `committed_end` and `written_epoch`. That is harmless, because a
+log was committed up to its start, and a list is equal to no epoch. It leaves both out when it writes the manifest.
+"""
 _NAME: Final = re.compile(rf"{PREFIX}(\d{{1,18}})", re.ASCII)
 
 
@@ -55,6 +61,11 @@ class Note(NamedTuple):
     `lost_end` would, and `cluster health` names these records as an error."""
     may_be_torn: bool = False
     """Whether the log has not been recovered since the last power cut. This outlives a process that failed to open the log."""
+    start_offset: int = UNKNOWN_START
+    """The durable start of the log, for a recovery without the checkpoint."""
+    branches: tuple[tuple[int, int], ...] = ()
+    """Where the log has continued after each doubtful election: a leader epoch, and the first offset of a committed
+    record with that epoch. A file with an older epoch from that offset on has records that were given up."""
     committed_end: int = 0
     """The high watermark at which this process has closed the log after an exception, until the next opening."""
     written_epoch: int = NO_EPOCH
@@ -286,11 +297,16 @@ def read(names: list[str], content: Callable[[str], Buffer]) -> tuple[dict[str, 
                 found.clear()
             is_whole = intact[:1] == [True] and all(intact[:-1])
             for line in compress(lines, intact):
-                found |= {folder: Note(*fields) for folder, fields in json.loads(line[8:]).items()}
+                found |= {folder: _decoded(fields) for folder, fields in json.loads(line[8:]).items()}
     if version4.UNRECOVERED in files and not _numbers(files):
         for folder in bytes(content(version4.UNRECOVERED)).decode(errors="replace").splitlines():
             found[folder] = found.get(folder, _EMPTY)._replace(may_be_torn=True)
     return found, is_whole
+
+
+def _decoded(fields: list[Any]) -> Note:
+    note = Note(*fields[:_STORED])
+    return note._replace(branches=tuple((epoch, offset) for epoch, offset in note.branches))
 
 
 def _numbers(names: list[str]) -> list[int]:

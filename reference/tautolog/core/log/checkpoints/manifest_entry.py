@@ -27,6 +27,7 @@ class ManifestEntry:
     """The highest end offset that the manifest has been given. It may not be written yet."""
     grows: bool = False
     """Whether the manifest will ask for `end_to_note` again."""
+    _elections: tuple[int, ...] = ()
 
     @property
     def note(self) -> Note:
@@ -40,15 +41,41 @@ class ManifestEntry:
 
     def end_to_note(self) -> tuple[int, int]:
         """See `Growing`. Only committed records count, so that the usual truncation of a follower needs no announcement."""
+        self._local.watch.appended(self._local, self.noted_end)
         self.noted_end = max(self.noted_end, self._local.high_watermark)
         self.grows = self.noted_end < self._local.end_offset
+        if self._elections:
+            self._note_branches()
         return self.noted_end, self._truncation_count()
+
+    def note_elections(self, epochs: tuple[int, ...]) -> None:
+        """The elections that have begun these leader epochs may have given up committed records.
+
+        The metadata does not say at which offset, because nobody compares the log of a sole replica. Nor does it say
+        whether new records have taken those offsets, and until then the lost files may return. Only the log knows both.
+        """
+        if epochs != self._elections:
+            self._elections = epochs
+            self._note_branches()
+
+    def _note_branches(self) -> None:
+        local = self._local
+        branches = {entry for entry in map(local.epochs.first_from, self._elections) if entry is not None}
+        branches = {(epoch, offset) for epoch, offset in branches if offset < local.high_watermark}
+        # The log cannot confirm a branch in a hole, or in a lost end that no new record has replaced.
+        is_waiting = local.high_watermark < self.note.lost_end
+        for epoch, offset in self.note.branches:
+            if local.epochs.guess_at(offset) or (is_waiting and offset >= local.high_watermark):
+                branches.add((epoch, offset))
+        local.watch.manifest.note(self.folder, branches=tuple(sorted(branches)))
 
     def announce_truncation(self, end_offset: int, checkpoint: Checkpoint, **changes: object) -> None:
         """`Checkpoints.write` before a truncation to `end_offset`, so that a recovery does not take the truncation for a loss."""
         if end_offset < self.noted_end:
             self._checkpoints.write(checkpoint, **changes, shortenings=self._truncation_count() + 1)
             self.noted_end = 0
+            kept = tuple((epoch, offset) for epoch, offset in self.note.branches if offset < end_offset)
+            self._local.watch.manifest.note(self.folder, branches=kept)
         else:
             self._checkpoints.write(checkpoint, **changes)
         self.grows = False  # until the next append, because the old end must not be noted again

@@ -181,6 +181,8 @@ class Checkpoints:
 
     def prepare_last(self) -> None:
         """`begin` for a clean shutdown, in which the caller syncs and then calls `complete_last`."""
+        if self.written.start_offset:
+            self.note_start(self.written.start_offset)
         if self._local.watch.has_room_to_spare():
             self._prepare()
         else:
@@ -212,7 +214,24 @@ class Checkpoints:
         if checkpoint._replace(**changes) != self.written:
             checkpoint = checkpoint._replace(**changes, number=checkpoint.number + 1)
             local.storage.replace(f"{local.folder}/{FILE}", checkpoint.encode())
+            has_new_start = checkpoint.start_offset != self.written.start_offset
             self.written = checkpoint
+            if has_new_start:
+                self._start_has_moved()
+
+    def _start_has_moved(self) -> None:
+        """The manifest's start offset may lag, but must never be ahead, because a recovery deletes the records below it."""
+        offset = self.written.start_offset
+        if offset < self._local.watch.manifest.of(self._local.folder).start_offset:
+            self.note_start(offset)
+        else:
+            self._local.when_durable(partial(self.note_start, offset))
+
+    def note_start(self, durable_start: int) -> None:
+        """Tell the manifest a start offset that is durable, or will be before the manifest is written."""
+        local = self._local
+        if not local.abandoned:
+            local.watch.manifest.note(local.folder, start_offset=min(durable_start, self.written.start_offset))
 
     def write_epochs(self) -> None:
         """Write the leader epochs, if they have changed.

@@ -39,6 +39,13 @@ that this path saves."""
 _MOST_SUSPICIONS: Final = 64
 
 
+def stored_ranges(content: bytes) -> list[range]:
+    """Return the offset ranges in the content of `FILE`, except those that are corrupt themselves."""
+    lines = (line.split() for line in content.splitlines())
+    pairs = (words for words in lines if len(words) == 2 and all(word.isdigit() and len(word) < 20 for word in words))
+    return [range(int(first), int(last) + 1) for first, last in pairs]
+
+
 class BatchPlace(NamedTuple):
     """Where a batch should begin: its position, its lowest possible offset, and the epoch of the batch before it, if known."""
 

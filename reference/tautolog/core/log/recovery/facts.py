@@ -16,6 +16,8 @@ class LogFacts(NamedTuple):
     """The manifest says that the records below this offset were committed, and durable on this disk."""
     committed_end: int = 0
     """The synced end, or a higher high watermark at which this same process has closed the log after an exception."""
+    lost_end: int = 0
+    """An earlier recovery has missed records below this offset, and the log has not gone on without them."""
     no_power_cut: bool = False
     """Whether it is certain that the power has not failed since the log was last recovered."""
     restorable: bool = False
@@ -26,6 +28,13 @@ class LogFacts(NamedTuple):
     """Whether the log's own checkpoint is lost, so that the real recovery point is unknown."""
     known_epoch: int | None = None
     """The highest leader epoch that the partition is known to have reached, or None if the epochs of batches are not checked."""
+    branches: tuple[tuple[int, int], ...] = ()
+    """`Note.branches`."""
+
+    @property
+    def is_sole(self) -> bool:
+        """Whether only an operator can bring missing records back, because the partition has no other replica."""
+        return self.restorable and self.known_epoch is None
 
 
 class SegmentFile(NamedTuple):

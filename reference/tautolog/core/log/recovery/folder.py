@@ -20,6 +20,8 @@ from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
+from tautolog.core.log.epochs import FILE as EPOCHS_FILE
+from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.segments.segment import (
     LOG,
@@ -71,6 +73,13 @@ class LogFolder:
         """Return the content of a small file."""
         path = f"{self.path}/{name}"
         return bytes(self.storage.read(path, 0, self.storage.size(path)))
+
+    def read_epochs(self) -> EpochCache:
+        """Return the leader epochs in their file, or none if it is missing or corrupt."""
+        epochs = EpochCache()
+        if EPOCHS_FILE in self.names:
+            epochs.load(self.read(EPOCHS_FILE))
+        return epochs
 
     def remove(self, offset: int, suffix: str, into: str | None = None) -> None:
         """Delete a file, or move it to the folder `into`."""

@@ -16,10 +16,11 @@ from tautolog.core.log.corruption import aside
 from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import INVALID, LogFolder
-from tautolog.core.log.recovery.restored import foreign, listing
+from tautolog.core.log.recovery.restored import file_ends, foreign
 from tautolog.core.log.segments.segment import (
     INDEX,
     LOG,
+    RESCUED,
     SNAPSHOT,
     TIMEINDEX,
 )
@@ -33,6 +34,21 @@ def complete_swaps(folder: LogFolder) -> None:
     """Let each `.swap` file of the cleaner replace its old segments, and delete the files that it had not finished."""
     foreign.remove_unannounced_swaps(folder)
     folder.names = dict.fromkeys(finish_swaps(folder.storage, folder.path, list(folder.names)))
+
+
+def complete_rescues(folder: LogFolder) -> None:
+    """Let the copy of a removed segment take its place (`core/repair/removed_segments.py`). A part is better than none."""
+    storage = folder.storage
+    for base in folder.offsets(RESCUED):
+        copy = folder.file(base, RESCUED)
+        if storage.size(folder.file(base)):
+            folder.remove(base, RESCUED)
+            continue
+        storage.mark_dirty(copy)
+        storage.sync_all()
+        storage.rename(copy, folder.file(base))
+        folder.report("warning", f"{folder.file(base)} was removed while it was open, and is restored from its copy")
+        folder.refresh()
 
 
 def complete_truncation(folder: LogFolder) -> None:
@@ -95,7 +111,7 @@ def complete_deletion(folder: LogFolder, facts: LogFacts) -> Work:
         if base in checkpoint.discarded_segments or not (is_swapped or folder.watch.sets_aside):
             deleted.append(base)
             continue
-        end = yield from listing.read_last_batches(folder, base)
+        end = yield from file_ends.read_last_batches(folder, base)
         if verdicts.is_newer_than(checkpoint, base, end.last_epoch):
             foreign.set_uncovered_aside(folder, base, from_offset=base)
         elif end.offset <= facts.start_offset:

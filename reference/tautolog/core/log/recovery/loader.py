@@ -15,11 +15,13 @@ from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery import interrupted, verdicts
 from tautolog.core.log.recovery.corrupt import lost_checkpoint, lost_segments
+from tautolog.core.log.recovery.corrupt.holes import Holes
 from tautolog.core.log.recovery.epochs import restore_start
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder, advice, containing
 from tautolog.core.log.recovery.producers import producers_at_end, read_producers
 from tautolog.core.log.recovery.restored import foreign
+from tautolog.core.log.recovery.restored.file_ends import FileEnds
 from tautolog.core.log.recovery.scanner import TailScanner
 from tautolog.core.log.recovery.tail import discard_segments, remove_all, truncate_tail
 from tautolog.core.log.recovery.verdicts import HeadVerdict
@@ -43,7 +45,7 @@ class LoadedLog(NamedTuple):
     epochs: EpochCache
     producers: ProducerStates
     snapshots: tuple[int, ...]
-    """The offsets of the producer snapshots in the folder."""
+    """The offsets of the producer snapshots in the folder. Those beyond `end_offset` belong to a lost end."""
     has_lost_snapshot: bool
     """Whether the snapshot that the checkpoint names was missing or corrupt."""
     start_offset: int
@@ -79,15 +81,22 @@ def load_log(
 
     # 1. Read the checkpoint, and complete the changes that it announces.
     has_checkpoint = _read_checkpoint(folder)
+    interrupted.complete_rescues(folder)
     interrupted.complete_swaps(folder)
     interrupted.complete_truncation(folder)
-    yield from lost_segments.accept_returned_start(folder)
     facts = _read_facts(folder, leader_epoch, restorable=restorable, has_checkpoint=has_checkpoint)
 
     # 2. Find the segments. They differ from the checkpoint's list only if files were lost, or restored from a copy.
+    interrupted.remove_obsolete_files(folder, facts)
+    holes = Holes(folder, FileEnds(folder))
+    yield from holes.accept_returned(facts)
+    if has_checkpoint and folder.checkpoint.recovery_point < facts.recovery_point:  # for a returned file
+        facts = _read_facts(folder, leader_epoch, restorable=restorable, has_checkpoint=True)
     differences = yield from foreign.set_unlisted_aside(folder)
     yield from interrupted.complete_deletion(folder, facts)
-    interrupted.remove_obsolete_files(folder, facts)
+    if moved := (yield from holes.move_below_recovery_point(facts)):
+        facts = moved
+        differences = differences.plus((yield from foreign.set_unlisted_aside(folder)))
     facts, segments = yield from _load_segments(folder, facts, differences.missing)
 
     # 3. Take the state at the recovery point from its files, and scan the tail.
@@ -166,6 +175,8 @@ def _read_facts(folder: LogFolder, leader_epoch: int | None, *, restorable: bool
         # This node's metadata may lag behind the epochs that the log has reached.
         known_epoch=None if leader_epoch is None else max(leader_epoch, checkpoint.last_epoch, note.led_epoch),
     )
+    if checkpoint.shortenings <= note.shortenings:  # otherwise a truncation has made the note void
+        facts = facts._replace(lost_end=note.lost_end, branches=note.branches)
     return facts if has_checkpoint else lost_checkpoint.infer_facts(folder, facts)
 
 
@@ -226,6 +237,9 @@ def _update_manifest(folder: LogFolder, facts: LogFacts, end_offset: int) -> Non
     if facts.synced_end > end_offset:  # or after the next crash, new records at these offsets would count as committed
         manifest.note_durably(path, **result)
     manifest.note(path, may_be_torn=False, **result)
+    is_compacted = end_offset > 0 and folder.config.compacts  # then even 0 is news (`lost_checkpoint.py`)
+    if facts.restorable and (facts.start_offset > 0 or note.start_offset > 0 or is_compacted):
+        manifest.note(path, start_offset=facts.start_offset)
     if end_offset >= max(lost_end, note.set_aside_to):
         manifest.end_loss(path)
     accounted_to = max(end_offset, manifest.of(path).former_end)

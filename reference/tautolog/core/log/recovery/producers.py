@@ -11,6 +11,7 @@ from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.corruption.surviving import surviving
 from tautolog.core.log.corruption.verified import verified
 from tautolog.core.log.producers.states import ProducerStates
+from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder
 from tautolog.core.log.segments.segment import (
@@ -60,10 +61,19 @@ def deleted_producers(folder: LogFolder, offset: int) -> Steps[ProducerStates]:
 def producers_at_end(
     folder: LogFolder, facts: LogFacts, segments: list[Segment], states: ProducerStates | None, end_offset: int
 ) -> Steps[ProducerStates]:
-    """Return the `states` of the scan if they match the log, or else replay them. Delete the snapshots beyond the end of the log."""
+    """Return the `states` of the scan if they match the log, or else replay them.
+
+    Delete the snapshots beyond the end of the log, except those of a lost end whose files may return (`LostSnapshots`).
+    """
     first_offset = segments[0].base_offset if segments else end_offset
     follows_gap = facts.producers_end < first_offset
-    if states is None or end_offset < facts.producers_end or (follows_gap and states.producers):
+    has_newer = any(facts.producers_end < offset <= end_offset for offset in folder.offsets(SNAPSHOT))
+    if (
+        states is None
+        or end_offset < facts.producers_end
+        or (follows_gap and states.producers)
+        or (has_newer and states.uncertain)  # the newer snapshot may have outlasted a lost end, and know the gap
+    ):
         deleted = yield from deleted_producers(folder, first_offset)
         files = folder.storage, folder.path, segments
         compacted_to = folder.config.compacted_to(folder.checkpoint.cleaned_to)
@@ -73,8 +83,9 @@ def producers_at_end(
     if later and first_offset and states.producers and not facts.has_checkpoint:
         folder.write_snapshot(end_offset, states.encode())  # no other file may know the deleted producers
     for offset in later:
-        folder.remove(offset, SNAPSHOT)
-        folder.needs_sync = True
+        if offset > verdicts.kept_snapshots_end(facts):
+            folder.remove(offset, SNAPSHOT)
+            folder.needs_sync = True
     return states
 
 

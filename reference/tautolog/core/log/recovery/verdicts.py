@@ -9,6 +9,7 @@ recovery has found with what was known to be durable (`LogFacts`).
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import Enum, auto
 
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
@@ -36,6 +37,35 @@ def power_cut_explains(facts: LogFacts, offset: int) -> bool:
     """Whether a hole at `offset`, with intact batches after it, can be the result of a power cut. Unsynced pages persist in any order."""
     is_unsynced = offset >= max(facts.synced_end, facts.recovery_point) and not facts.lost_checkpoint
     return is_unsynced and not facts.no_power_cut
+
+
+def durable_end(facts: LogFacts) -> int:
+    """Return the offset up to which missing records are a hole, if a later segment follows them."""
+    if not facts.restorable:
+        return 0
+    known_end = max(facts.synced_end, facts.recovery_point)
+    if facts.is_sole:
+        return max(known_end, facts.lost_end)
+    # A follower fetches its lost end again, and a power cut can leave a gap among these appends. The last offset of a
+    # lost end may be that of a corrupt batch which was never committed.
+    return max(known_end, facts.lost_end - 1) if facts.no_power_cut else known_end
+
+
+def stored_epochs_end(facts: LogFacts) -> int:
+    """Return the offset below which the file of the epochs is true. A follower's truncation does not rewrite it."""
+    if facts.has_checkpoint:
+        return facts.recovery_point
+    return durable_end(facts) if facts.is_sole else 0
+
+
+def is_given_up(known: Iterable[tuple[int, int]], epoch: int, offset: int) -> bool:
+    """Whether a record has a leader epoch that had ended before its offset. The log has the `known` epochs and offsets."""
+    return any(NO_EPOCH < epoch < later_epoch and first_offset <= offset for later_epoch, first_offset in known)
+
+
+def kept_snapshots_end(facts: LogFacts) -> int:
+    """Return the offset up to which producer snapshots outlast a lost end. Other replicas would send the producers."""
+    return durable_end(facts) if facts.is_sole else 0
 
 
 class HeadVerdict(Enum):

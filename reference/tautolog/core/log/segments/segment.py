@@ -37,6 +37,7 @@ TIMEINDEX: Final = ".timeindex"
 SNAPSHOT: Final = ".snapshot"
 CLEANED: Final = ".log.cleaned"
 SWAP: Final = ".log.swap"
+RESCUED: Final = ".log.rescued"
 
 MAX_OFFSET: Final = 2**63 - 1
 MAX_RELATIVE_OFFSET: Final = 0x7FFFFFFF

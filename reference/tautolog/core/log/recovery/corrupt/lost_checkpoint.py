@@ -1,52 +1,53 @@
 """Finds the start offset of a log that has no valid checkpoint. A new log, which never had one, starts at 0.
 
-If the first segment begins later, the earlier records were either deleted or lost. The only other evidence is the file of the leader
-epochs, whose first entry moves with the start offset.
+If the first segment begins later, the earlier records were either deleted or lost. Two other files know which: the
+manifest notes the start offset, and the first entry in the file of the leader epochs moves with it. Either may lag.
 """
 
 from __future__ import annotations
 
 from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
+from tautolog.core.log.checkpoints.manifest import UNKNOWN_START
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
-from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder
-from tautolog.core.log.segments.segment import (
-    LOG,
-)
+from tautolog.core.log.segments.segment import LOG
 
 
 def infer_facts(folder: LogFolder, facts: LogFacts) -> LogFacts:
     """Return `facts` with the start offset that the other files suggest.
 
-    In a restorable log, the records before the first segment count as missing unless the epochs show their deletion. A new checkpoint
-    records that. A follower learns the real start offset from its leader.
+    In a restorable log, the records between that offset and the first segment are a hole, unless a power cut may have
+    taken unsynced segments (`HeadVerdict.DISCARD_ALL`). A follower learns the real start offset from its leader.
     """
-    bases, is_corrupt = folder.offsets(LOG), CHECKPOINT_FILE in folder.names
+    # The placeholder of a hole has no meaning without its list, and a returned file may have its offsets.
+    for base in folder.offsets(LOG)[:-1] if facts.restorable else ():
+        if not folder.storage.size(folder.file(base)):
+            folder.remove(base, LOG)
+    bases = folder.offsets(LOG)
+    entries = folder.read_epochs().entries
     first = min(bases, default=0)
-    if facts.restorable and bases:
-        may_be_unsynced = _start_offset(folder, first) < first and not facts.no_power_cut
-        if not may_be_unsynced and (start := _start_of_epochs(folder, default=0)) < first:
-            # The missing records may have had producers. A snapshot that does not exist makes each start replay them.
-            checkpoint = Checkpoint(start, rewritten=(start,)).scanning_from(first, snapshot=first)
-            folder.write_checkpoint(checkpoint, needs_sync=False)
-            folder.storage.sync_all()
-            return facts._replace(start_offset=start, recovery_point=first, producers_end=first, lost_checkpoint=True)
-    elif facts.restorable and is_corrupt:
-        folder.watch.manifest.note_loss_from(folder.path, 0)
-        folder.write_checkpoint(Checkpoint(), needs_sync=False)  # or each start would find this loss again
-    return facts._replace(start_offset=_start_offset(folder, first), has_checkpoint=False, lost_checkpoint=is_corrupt)
+    is_corrupt = CHECKPOINT_FILE in folder.names
+    facts = facts._replace(has_checkpoint=False, lost_checkpoint=is_corrupt)
+    # A file that shows no start offset still shows that the log has had a checkpoint, which may have advanced it.
+    was_checkpointed = is_corrupt or (EPOCHS_FILE in folder.names and not entries)
+    epochs_start = entries[0][1] if entries else 0
+    if not facts.restorable:
+        return facts._replace(start_offset=first if was_checkpointed else epochs_start)
 
+    noted = folder.watch.manifest.of(folder.path).start_offset
+    if not bases and not facts.is_sole:
+        noted = UNKNOWN_START  # from offset 0, its leader also sends it the producers of the deleted batches
+    start = max(noted, epochs_start)
+    # Epochs that were rebuilt from a compacted log begin with its first surviving batch, and not at its start.
+    if folder.config.compacts and noted != UNKNOWN_START and not noted < first <= epochs_start:
+        start = noted
 
-def _start_offset(folder: LogFolder, first_base: int) -> int:
-    """The result is below the first segment if a power cut has taken unsynced segments (`HeadVerdict.DISCARD_ALL`)."""
-    if CHECKPOINT_FILE in folder.names:  # it is corrupt, and may have advanced the start offset
-        return first_base
-    return _start_of_epochs(folder, default=first_base) if EPOCHS_FILE in folder.names else 0
-
-
-def _start_of_epochs(folder: LogFolder, *, default: int) -> int:
-    epochs = EpochCache()
-    is_usable = EPOCHS_FILE in folder.names and epochs.load(folder.read(EPOCHS_FILE)) and epochs.entries
-    return epochs.entries[0][1] if is_usable else default
+    if is_corrupt and not bases:
+        start = max(noted, 0)
+        folder.watch.manifest.note_loss_from(folder.path, start)
+        folder.write_checkpoint(Checkpoint(start), needs_sync=False)  # or each start would find this loss again
+    elif start < first and (was_checkpointed or facts.no_power_cut):
+        facts = facts._replace(recovery_point=first, lost_checkpoint=True)
+    return facts._replace(start_offset=start)

@@ -19,7 +19,6 @@ from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder, advice, batch_cost, containing
 from tautolog.core.log.recovery.producers import producers_at_end
-from tautolog.core.log.recovery.restored import listing
 from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import (
     INDEX,
@@ -31,17 +30,6 @@ from tautolog.core.log.segments.segment import (
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.timestamps import correct_max_timestamp
-
-
-def accept_returned_start(folder: LogFolder) -> Work:
-    """Let the scan of an empty log begin in `Checkpoint.absent_segment`, if that file is back.
-
-    That is too late once the log has begun a new segment, whose records have the same offsets.
-    """
-    checkpoint = folder.checkpoint
-    base = checkpoint.absent_segment(folder.offsets(LOG)) if folder.watch.sets_aside else None
-    if base is not None and (yield from listing.read_last_batches(folder, base)).offset > checkpoint.start_offset:
-        folder.write_checkpoint(checkpoint.scanning_from(base, snapshot=checkpoint.snapshot))
 
 
 def add_placeholders(folder: LogFolder, facts: LogFacts, missing: list[int]) -> list[int]:
@@ -78,9 +66,8 @@ def compare_sizes(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -
 
     A longer file may be from before its compaction. It must be cleaned again, or its values would outlive their tombstones.
 
-    A size is unknown if the segment went missing together with the checkpoint (`lost_checkpoint.py`). One empty file
-    may then stand for several segments. So a returned file must reach the next one, or the others would pass for
-    compacted.
+    An entry of unknown size may stand for several segments (`holes.py`). So its file must reach the next entry, or the
+    other segments would pass for compacted.
     """
     checkpoint = folder.checkpoint
     sizes, rewritten = dict(zip(checkpoint.segments, checkpoint.sizes, strict=False)), set(checkpoint.rewritten)
@@ -95,6 +82,8 @@ def compare_sizes(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -
             if segment.has_gap and following.base_offset > facts.start_offset and not is_reported:
                 size = f"has {segment.size} bytes, but had {segment.listed_size}" if segment.listed_size else "is empty"
                 folder.report("warning", f"{segment.log_path} {size}; {advice(facts)}")
+                folder.suspicions.append(following.base_offset - 1)
+            elif has_unknown_size and segment.size:
                 folder.suspicions.append(following.base_offset - 1)
 
 

@@ -12,17 +12,16 @@ from tautolog.common import steps
 from tautolog.common.steps import Steps
 from tautolog.core.errors import require
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.corruption.survey import BATCH_START
 from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.corrupt.headers import OFFSET_BYTES, has_wrong_offset
 from tautolog.core.log.recovery.facts import InvalidTail, LogFacts
 from tautolog.core.log.recovery.folder import LogFolder, batch_cost
+from tautolog.core.log.recovery.restored.file_ends import ends_early
 from tautolog.core.log.segments.segment import (
     LOG,
     file_name,
 )
-from tautolog.core.runtime.ports import Storage, StorageError
-from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch, check
+from tautolog.core.runtime.ports import StorageError
 
 _NAMED_GAPS: Final = 3
 
@@ -85,23 +84,10 @@ def find_intact(folder: LogFolder, facts: LogFacts, tail: InvalidTail) -> Steps[
                 expected += batch.last_offset_delta + 1
             expected, intact_to = max(expected, batch.next_offset), position + batch.size
             yield batch_cost(batch)
-        ended_early = _ends_early(folder.storage, folder.file(base), intact_to)
+        ended_early = ends_early(folder.storage, folder.file(base), intact_to)
     first_offset = max(first_offset, facts.start_offset)
     inner_gaps = tuple(gap for gap in gaps if gap.end_offset < end_offset)
     return IntactRange(first_offset, end_offset, inner_gaps, corrected) if first_offset < end_offset else None
-
-
-def _ends_early(storage: Storage, path: str, position: int) -> bool:
-    """Whether a file ends at this position, or inside the batch that begins there."""
-    available = storage.size(path) - position
-    if available < HEADER_SIZE:
-        return True
-    header = storage.read(path, position, HEADER_SIZE)
-    batch = Batch(0, *HEADER.unpack_from(header))
-    if available >= batch.size or not BATCH_START.match(header):
-        return False
-    # No checksum covers the length. If only that field is corrupt, the available bytes are the whole batch.
-    return not check(storage.read(path, position, available), 0, batch)
 
 
 def decide(facts: LogFacts, offset: int, intact: IntactRange, cause: str, *, is_corrupt: bool) -> SalvagePlan:

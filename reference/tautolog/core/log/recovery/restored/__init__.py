@@ -9,6 +9,8 @@ next file, and skips the offsets that only the merged file has. So the checkpoin
 Any other file is *foreign*, unless it ends at or below the start offset (`interrupted.complete_deletion`).
 Read the modules in this order:
 
-1. `listing`: compares the files with the list, and decides which are foreign or missing.
-2. `foreign`: sets foreign files aside.
+1. `file_ends`: reads where a file ends.
+2. `listing`: compares the files with the list, and decides which are foreign or missing.
+3. `history`: finds the files that fit, but are from before a truncation or a `give-up`.
+4. `foreign`: sets foreign files aside.
 """

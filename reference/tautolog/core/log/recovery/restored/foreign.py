@@ -13,6 +13,7 @@ from tautolog.core.log.corruption import aside
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.recovery.folder import LogFolder, containing
 from tautolog.core.log.recovery.restored import listing
+from tautolog.core.log.recovery.restored.file_ends import Epochs
 from tautolog.core.log.segments.segment import (
     LOG,
     SWAP,
@@ -26,6 +27,10 @@ _FOREIGN: Final = aside.Reason(
 _UNCOVERED: Final = aside.Reason(
     "their files are not part of the log, which may lack these records; perhaps the files were moved and put back, "
     "or the directory was copied while its broker was running"
+)
+_OTHER_HISTORY: Final = aside.Reason(
+    "the log has other records at their offsets; perhaps their files are from a backup that is older than a "
+    "`cluster give-up`, or from another partition"
 )
 
 
@@ -57,8 +62,13 @@ def set_uncovered_aside(folder: LogFolder, base: int, *, from_offset: int) -> No
     _set_aside(folder, [base], LOG, _UNCOVERED, from_offset=from_offset)
 
 
+def set_other_history_aside(folder: LogFolder, bases: list[int]) -> None:
+    """Set aside files that have the names of segments of the log, but other records."""
+    _set_aside(folder, bases, LOG, _OTHER_HISTORY)
+
+
 def set_overlapping_aside(
-    folder: LogFolder, segments: list[Segment], index: int, end_offset: int, epochs: listing.Epochs
+    folder: LogFolder, segments: list[Segment], index: int, end_offset: int, epochs: Epochs
 ) -> None:
     """Take the segments from `index` on out of the log if they begin below `end_offset`, where the scan of the previous segment has ended.
 

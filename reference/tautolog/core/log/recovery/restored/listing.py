@@ -14,23 +14,14 @@ epoch, because a log gives the offsets of lost records to new ones after `give-u
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import NamedTuple
 
-from tautolog.common import steps
 from tautolog.common.steps import Steps
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.epochs import NO_EPOCH
-from tautolog.core.log.recovery.folder import LogFolder, batch_cost, containing
-from tautolog.core.log.segments.index import OFFSET_ENTRY
-from tautolog.core.log.segments.segment import (
-    INDEX,
-    LOG,
-)
-
-Epochs: TypeAlias = Sequence[tuple[int, int]]
-"""Leader epochs, each with its first offset."""
-_POSITION_BYTES: Final = 4
+from tautolog.core.log.recovery.folder import LogFolder, containing
+from tautolog.core.log.recovery.restored.file_ends import Epochs, FileEnd, read_end
+from tautolog.core.log.segments.segment import INDEX, LOG
 
 
 class Differences(NamedTuple):
@@ -41,29 +32,14 @@ class Differences(NamedTuple):
     uncovered: list[int]
     """The foreign files that may have the only copy of their records."""
 
+    def plus(self, other: Differences) -> Differences:
+        """Return the differences that either of two comparisons has found."""
+        return Differences(*(sorted({*own, *more}) for own, more in zip(self, other, strict=True)))
+
     @property
     def lacks_merged_file(self) -> bool:
         """Whether a foreign file has offsets that no listed file has."""
         return not set(self.foreign).isdisjoint(self.missing)
-
-
-class FileEnd(NamedTuple):
-    """The offset after the last intact batch of a file, and whether the file ends with that batch."""
-
-    offset: int
-    is_intact: bool
-    empty_offsets: int = 0
-    """How many of the offsets at its end are in batches without records."""
-    epochs: Epochs = ()
-
-    @property
-    def last_epoch(self) -> int:
-        """The highest leader epoch among the batches that were read."""
-        return max((epoch for epoch, _ in self.epochs), default=NO_EPOCH)
-
-    def covers(self, base: int, *, compacts: bool) -> bool:
-        """Whether the file reaches past `base`. Without compaction, an empty batch stands for discarded records."""
-        return base < (self.offset if compacts else self.offset - self.empty_offsets)
 
 
 def classify(base: int, previous: FileEnd | None, *, listed: bool, announced: bool, present: bool) -> tuple[bool, bool]:
@@ -124,33 +100,3 @@ def has_same_history(folder: LogFolder, base: int, epochs: Epochs) -> bool:
         begun = [epoch for epoch, start in epochs if start <= batch.last_offset]
         return batch.leader_epoch == max(begun, default=NO_EPOCH)
     return True
-
-
-def read_end(folder: LogFolder, base: int, position: int = 0) -> Steps[FileEnd]:
-    """Read the segment `base` from `position` to its end."""
-    offset, records_end, is_intact = base, base, True
-    epochs: dict[int, int] = {}
-    for _, batch, _ in aside.intact(folder.storage, folder.file(base), position):
-        is_intact = batch is not None
-        if batch is not None:
-            offset = batch.next_offset
-            epochs.setdefault(batch.leader_epoch, batch.base_offset)
-            if batch.record_count:
-                records_end = offset
-        yield steps.FILE if batch is None else batch_cost(batch)
-    return FileEnd(offset, is_intact, offset - records_end, [*epochs.items()])
-
-
-def read_last_batches(folder: LogFolder, base: int) -> Steps[FileEnd]:
-    """`read_end` for a caller that needs only the last intact batch.
-
-    An interrupted deletion can leave terabytes, so this begins at the last entry of the index. That index may be from
-    another file of the same name, but the last intact batch after any position is the last one of the file.
-    """
-    index = folder.file(base, INDEX)
-    if (size := folder.storage.size(index)) >= OFFSET_ENTRY:
-        position = int.from_bytes(folder.storage.read(index, size - _POSITION_BYTES, _POSITION_BYTES), "big")
-        end = yield from read_end(folder, base, position)
-        if end.is_intact and end.offset > base:
-            return end
-    return (yield from read_end(folder, base))

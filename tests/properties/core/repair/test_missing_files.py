@@ -1,0 +1,268 @@
+"""Each subset of a log's files goes missing, and returns in each way. The night tries all, and other runs a sample."""
+
+from contextlib import contextmanager
+from itertools import combinations, product
+from random import Random
+
+import pytest
+
+from support.clusters.missing_files import DERIVED, LOGS, Files, Trial, errors, give_up, values_from
+from support.clusters.modelled_cluster import ModelledCluster
+from support.sizes import every, seeds, size, sweep
+from tautolog.core.log.corruption import aside
+
+
+def subsets(items):
+    return [chosen for count in range(len(items) + 1) for chosen in combinations(items, count)]
+
+
+KINDS = subsets(DERIVED)
+SEGMENTS = subsets(range(4))
+PLANS = "at once", "oldest first", "newest first", "with the derived files", "never"
+
+
+def carry_out(trial, plan, numbers):
+    if plan == "never":
+        trial.follow_advice()
+        return
+    if plan == "with the derived files":
+        trial.put_everything_back()
+    elif plan == "at once":
+        trial.put_back(numbers)
+    else:
+        for number in sorted(numbers, reverse=plan == "newest first"):
+            trial.put_back([number])
+    trial.check_retries()
+
+
+@contextmanager
+def noting(**case):
+    """Name the case of a loop in its failure."""
+    try:
+        yield
+    except Exception as error:
+        error.add_note(f"in the case {case}")
+        raise
+
+
+def names(kinds):
+    return "+".join(kinds) or "none"
+
+
+def sample(cases, key, count):
+    """All cases at night, and otherwise a few that differ from test to test."""
+    return size(Random(key).sample(cases, count), cases)
+
+
+def test_later_segments_stay_in_the_log_while_a_segment_and_the_checkpoint_are_missing():
+    trial = Trial("plain")
+    trial.remove(["checkpoint"], [1])
+    assert trial.world.consume(trial.twin.bases[2], committed=False) == (list(range(10, 19)), None)
+    assert "offsets 6 to 9" in errors(trial.world)[0]
+    carry_out(trial, "at once", [1])
+
+
+@pytest.mark.slow
+@sweep(each=["log", "kinds"])
+@pytest.mark.parametrize("kinds", KINDS, ids=names)
+@pytest.mark.parametrize("log", LOGS)
+def test_sole_replica_ends_as_its_twin(log, kinds):
+    cases = [
+        (numbers, plan, cleanly)
+        for numbers, plan, cleanly in product(SEGMENTS, PLANS, [True, False])
+        if len(numbers) > 1 or not plan.endswith("first")
+    ]
+    for numbers, plan, cleanly in sample(cases, f"{log} {kinds}", 2):
+        with noting(numbers=numbers, plan=plan, cleanly=cleanly):
+            trial = Trial(log)
+            trial.remove(kinds, numbers, cleanly=cleanly)
+            carry_out(trial, plan, numbers)
+
+
+@pytest.mark.slow
+@sweep()
+@pytest.mark.parametrize("kinds", every(3, KINDS), ids=names)
+@pytest.mark.parametrize("log", LOGS)
+def test_replica_gets_its_files_from_the_others(log, kinds):
+    for numbers, cleanly in sample(list(product(SEGMENTS, [True, False])), f"{log} {kinds}", 1):
+        with noting(numbers=numbers, cleanly=cleanly):
+            trial = Trial(log, brokers=3)
+            trial.remove(kinds, numbers, cleanly=cleanly)
+            trial.check_retries()
+
+
+@pytest.mark.slow
+@sweep(each=["log"])
+@pytest.mark.parametrize("kinds", KINDS, ids=names)
+@pytest.mark.parametrize("log", LOGS)
+def test_derived_files_that_are_lost_in_two_steps_change_nothing(log, kinds):
+    for later_kinds in sample(KINDS, f"{log} {kinds}", 1):
+        with noting(later_kinds=later_kinds):
+            trial = Trial(log)
+            trial.remove(kinds, [])
+            trial.remove(later_kinds, [])
+            trial.check_retries()
+
+
+def test_compacted_log_keeps_its_start_if_it_loses_its_epochs_and_later_its_checkpoint():
+    trial = Trial("compacted")
+    trial.remove(["epochs"], [])
+    trial.remove(["checkpoint"], [])
+    assert trial.world.log(1).start_offset == 0
+
+
+@pytest.mark.slow
+@sweep(each=["log"])
+@pytest.mark.parametrize("seed", seeds(4, 60))
+@pytest.mark.parametrize("log", LOGS)
+def test_segments_go_and_return_in_several_steps(log, seed):
+    random = Random(seed)
+    trial = Trial(log)
+    for _ in range(3):
+        # The last segment gets the new records, so it can go only once.
+        numbers = [number for number in random.choice(SEGMENTS) if number < 3 or not trial.new_offsets]
+        trial.remove(random.choice(KINDS), numbers, cleanly=random.choice([True, False]))
+        trial.put_back(random.choice(SEGMENTS))
+    carry_out(trial, "at once", range(4))
+
+
+@pytest.mark.parametrize("length", [0, 40, 100, 138], ids=["empty", "in a header", "in a batch", "after a batch"])
+def test_shortened_segment_is_a_hole_until_its_original_returns(length):
+    trial = Trial("plain")
+    files = trial.files
+    path = files.segment(trial.twin.bases[1])
+    original = files.copy([path])
+    files.restart(lambda: [files.disk.truncate(path, length), files.take(files.ending_with("log-checkpoint"))])
+    trial.check(must_heal=False)
+    assert trial.new_offsets
+    files.restart(lambda: files.put(original, overwrites=True))
+    trial.check(must_heal=True)
+    trial.check_retries()
+
+
+def test_snapshots_of_a_lost_end_are_durably_gone_before_other_records_get_their_offsets():
+    trial = Trial("plain")
+    world, files = trial.world, trial.files
+    trial.remove([], [2, 3])
+    newest = f"{files.folder}/{trial.end_offset:020}.snapshot"
+    assert newest in files.ending_with(".snapshot")
+    give_up(world)
+    world.processes[1].power_off()
+    assert newest not in files.ending_with(".snapshot")
+
+
+# files of another history
+
+
+class TwoHistories:
+    """A sole replica has given up its records from `border` on, and has new ones there. `backup` has the old files."""
+
+    def __init__(self, random, new_count, rolls):
+        self.world = world = ModelledCluster(1, 1)
+        self.files = files = Files(world)
+        self._write(b"old", 16, lambda offset: offset % 4 == 3)
+        files.restart()
+        self.backup = files.copy(files.ending_with(".log", *DERIVED.values()))
+        self.border = random.choice([4, 8, 12])
+        files.restart(lambda: files.take(self.from_offset(self.border)))
+        give_up(world)
+        self._write(b"new", new_count, rolls)
+        self.end_offset = self.border + new_count
+
+    def _write(self, value, count, rolls):
+        for _ in range(count):
+            if rolls(self.world.write((b"k", value))):
+                self.world.roll(1)
+        self.world.run(1000)
+
+    def from_offset(self, offset):
+        return [path for path in self.files.ending_with(".log") if path >= self.files.segment(offset)]
+
+    def old_segments(self):
+        return {path: content for path, content in self.backup.items() if path.endswith(".log")}
+
+    def served(self):
+        offsets = range(self.world.log(1).end_offset if self.world.partition else 0)
+        return {offset: value for first in offsets for offset, value in values_from(self.world, first).items()}
+
+    def check(self):
+        for offset, value in self.served().items():
+            assert value == (b"old" if offset < self.border else b"new"), offset
+
+
+@pytest.mark.slow
+@sweep()
+@pytest.mark.parametrize("first_seed", seeds(2, 10))
+def test_records_that_were_given_up_never_take_the_place_of_new_ones(first_seed):
+    for seed in range(100 * first_seed, 100 * first_seed + size(8, 100)):
+        with noting(seed=seed):
+            lose_and_mix_histories(Random(seed))
+
+
+def lose_and_mix_histories(random):
+    same_rolls = random.random() < 0.5  # then the old files also have the sizes of the new ones
+    log = TwoHistories(
+        random, random.randrange(1, 18), lambda offset: offset % 4 == 3 if same_rolls else random.random() < 0.35
+    )
+    files = log.files
+    moved = {}
+
+    def put_old_files():
+        files.put({path: content for path, content in log.old_segments().items() if random.random() < 0.6})
+
+    def lose():
+        files.take(files.ending_with(*(ending for ending in DERIVED.values() if random.random() < 0.35)))
+        moved.update(files.take([path for path in files.ending_with(".log") if random.random() < 0.5]))
+        if random.random() < 0.5:
+            put_old_files()
+
+    files.restart(lose, cleanly=random.choice([True, False]))
+    log.check()
+    files.restart(put_old_files)
+    log.check()
+    files.restart(lambda: files.put(moved, overwrites=True))
+    log.check()
+    assert len(log.served()) == log.end_offset
+
+
+@pytest.mark.parametrize("new_count", [2, 20], ids=["longer", "shorter"])
+def test_old_copy_of_the_whole_folder_serves_no_record_that_was_given_up(new_count):
+    log = TwoHistories(Random(1), new_count, lambda _offset: False)
+    files = log.files
+    files.restart(lambda: [files.take(files.ending_with("")), files.put(log.backup)])
+    assert log.world.partition is None
+    assert log.world.log(1).end_offset == log.border
+    (entry,) = aside.entries(files.disk)
+    assert (entry.first_offset, entry.acknowledged) == (log.border, True)
+
+
+def test_records_that_were_given_up_return_as_long_as_no_new_record_has_their_offsets():
+    log = TwoHistories(Random(1), 0, lambda _offset: False)
+    files = log.files
+    files.restart(lambda: files.put(log.old_segments()))
+    assert log.world.write((b"k", b"old")) == 16
+    log.world.run(1000)
+    files.restart(lambda: files.take(files.ending_with(*DERIVED.values())), cleanly=False)
+    assert (log.served(), errors(log.world)) == (dict.fromkeys(range(17), b"old"), [])
+
+
+@pytest.mark.parametrize("lost", [(), ("checkpoint", "epochs")], ids=["epochs", "neighbours"])
+def test_older_epochs_show_another_history_without_the_manifest(lost):
+    log = TwoHistories(Random(1), 12, lambda offset: offset % 4 == 3)
+    files = log.files
+    path = files.segment(log.border + 4)
+    moved = {}
+
+    def lose():
+        moved.update(files.take([path]))
+        files.take(files.ending_with(*(DERIVED[kind] for kind in lost)))
+
+    def return_old_file():
+        files.take([name for name in files.disk.list("") if name.startswith("manifest-")])
+        files.put({path: log.backup[path]})
+
+    files.restart(lose)
+    files.restart(return_old_file)
+    log.check()
+    files.restart(lambda: files.put(moved))
+    assert len(log.served()) == log.end_offset
