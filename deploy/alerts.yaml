@@ -79,6 +79,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A node of {{ $labels.job }} has TLS files that would stop its next start. Run: tautolog cluster health"
+      - alert: TautologSegmentRemoved
+        expr: max by (job) (tautolog_cluster_problems{kind="segment-removed"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Something removes files from a data directory of {{ $labels.job }}. Run: tautolog cluster health"
       - alert: TautologThrottleLeft
         expr: max by (job) (tautolog_cluster_problems{kind="throttle-left"}) > 0
         for: 1h

@@ -193,6 +193,7 @@ class Broker(Services):
     def stop(self, now: Instant) -> None:
         """Stop cleanly: write the checkpoints and sync all files."""
         self.now = self.clock.read(now)
+        self.removed_segments.close()
         self.replicas.close()
         self.quorum.stop()
         self.storage.sync_all()

@@ -48,6 +48,7 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tiering import Tiering
 from tautolog.core.repair.confirming import Confirmations
+from tautolog.core.repair.removed_segments import RemovedSegments
 from tautolog.core.repair.repairs import Repairs
 from tautolog.core.repair.scrubber import Scrubber
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
@@ -195,6 +196,7 @@ class Services(Runtime):
         self.repairs.stored_below = self.tiering.evidence.permitted
         self.confirmations = Confirmations(self)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
+        self.removed_segments = RemovedSegments(self, self.metadata, self.replicas, self.quorum)
         self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas, self.tiering)
         self.quotas = Quotas(self, self.metadata, config)
         self.fetches = CaughtUpFetches(self, self.metadata, config, self.replicas, self.quotas)

@@ -250,6 +250,9 @@ class SimDisk:
         file = self._find(path)
         return 0 if file is None else len(file.content)
 
+    def named_size(self, path: str) -> int:
+        return (self.storage or self.open()).named_size(path)
+
     def truncate(self, path: str, length: int) -> None:
         storage, before = self.storage or self.open(), self.system.changes
         storage.truncate(path, length)

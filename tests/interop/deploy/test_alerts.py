@@ -37,6 +37,7 @@ CASES = [
     ({problem("voter-disk-replaced"): "1x70", "tautolog_quorum_spare_voters": "0x70"}, ["NoSpareVoter", "Unhealthy"]),
     ({"tautolog_disk_free_bytes": "0x70", "tautolog_disk_writable": "0x70"}, ["DiskAlmostFull", "DiskNotWritable"]),
     ({problem("throttle-left", "warning"): "2x70"}, ["ThrottleLeft"]),
+    ({problem("segment-removed", "warning"): "1x70"}, ["SegmentRemoved"]),
     ({problem("certificate-expires", "warning"): "1x70"}, ["CertificateExpires"]),
     ({problem("certificate-not-loaded", "warning"): "1x70"}, ["CertificateNotLoaded"]),
     ({problem("certificate-not-loaded", "warning"): "0x60 1x9"}, []),  # a renewal

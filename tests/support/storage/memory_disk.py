@@ -54,6 +54,8 @@ class MemoryDisk:
 
         return len(self.files.get(path, b""))
 
+    named_size = size
+
     def truncate(self, path, length):
         if path not in self.files:
             raise StorageError(f"{path} does not exist")

@@ -99,6 +99,9 @@ class Storage(Protocol):
     def size(self, path: str) -> int:
         """Return the length in bytes, or 0 if the file does not exist."""
 
+    def named_size(self, path: str) -> int:
+        """`size` of the file that has this name now. If somebody removes an open file, all other calls still use it."""
+
     def truncate(self, path: str, length: int) -> None:
         """Cut the file to `length` bytes."""
 

@@ -28,6 +28,7 @@ SEVERITIES: Final = {
     "disk-failing": "error",
     "log-not-open": "error",
     "damaged-segment": "error",
+    "segment-removed": "warning",
     "records-set-aside": "error",
     "unacknowledged-set-aside": "warning",
     "replica-lost": "error",

@@ -66,6 +66,9 @@ class Overlay:
         file = self._find(path) or _OverlaidFile()
         return file.length + len(file.tail)
 
+    def named_size(self, path: str) -> int:
+        return self.size(path)
+
     def truncate(self, path: str, length: int) -> None:
         file = self._existing(path)
         self._put(path, _OverlaidFile(file.source, min(file.length, length), file.tail[: max(length - file.length, 0)]))

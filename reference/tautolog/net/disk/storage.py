@@ -325,6 +325,9 @@ class FileStorage:
         file = self._files.get(path) or self._too_long.get(path)
         if file is not None:
             return file.size
+        return self.named_size(path)
+
+    def named_size(self, path: str) -> int:
         try:
             return self._system.size(self._place(path))
         except FileNotFoundError:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import NoReturn
 
 from tautolog.core.errors import IllegalChange, InvariantBroken, require
 from tautolog.core.log.config import LogConfig
@@ -83,12 +84,12 @@ class LocalLog:
             is_too_far = last_offset - self.end_offset > MAX_RELATIVE_OFFSET
             segment = self.new_segment(first_offset if is_too_far else self.end_offset, now.wall_ms)
         start = segment.size
-        if self.storage.append(segment.log_path, data) != start:
-            raise InvariantBroken(f"{segment.log_path} is not {start} bytes long", "only its log writes to a segment")
+        if (position := self.storage.append(segment.log_path, data)) != start:
+            self._refuse_append(segment, position)
         # Memory changes only after the write, so a write that the disk refuses leaves the log as it was.
         if segment is not self.active:
             self._activate(segment)
-        position, epoch = start, self.epochs.latest
+        epoch = self.epochs.latest
         for batch in batches:
             if batch.leader_epoch != epoch:  # may be lower, if this broker led the latest epoch but appended nothing
                 epoch = batch.leader_epoch
@@ -103,6 +104,15 @@ class LocalLog:
         segment.modified_ms = now.wall_ms
         self.end_offset = last_offset + 1
         self.size_bytes += size
+
+    def _refuse_append(self, segment: Segment, position: int) -> NoReturn:
+        """Undo an append at the wrong position. If somebody has removed the file, the append has created a new one."""
+        text = f"{segment.log_path} has {position} bytes, and not {segment.size}"
+        if position > segment.size or self.watch.lost_file is None:
+            raise InvariantBroken(text, "only its log writes to a segment")
+        self.watch.lost_file(self)
+        self.storage.truncate(segment.log_path, position)
+        raise StorageError(f"{text}, because somebody has removed or shortened it")
 
     def fits(self, size: int, batches: list[Batch], now: Instant) -> bool:
         """Whether the active segment would take all of `batches`, which have `size` bytes, even if they were appended one by one."""
