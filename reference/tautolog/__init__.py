@@ -1,3 +1,3 @@
-"""Tautolog is a Kafka broker, written in Python. The same code runs over TCP and in a deterministic simulator."""
+"""Tautolog is a message queue with Kafka's protocol. The same broker runs over TCP and in a deterministic simulator."""
 
 __version__ = "0.13.0"

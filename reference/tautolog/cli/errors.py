@@ -10,7 +10,7 @@ from typing import IO, Any, NoReturn
 
 import click
 
-from tautolog.cli import printing
+from tautolog.cli import kafka_options, printing
 from tautolog.common.extras import missing_extra
 from tautolog_files import UnreadableError
 
@@ -50,6 +50,14 @@ def _comes_from_disk(error: BaseException | None) -> bool:
     return False
 
 
+def _message_of(error: click.UsageError) -> str:
+    if isinstance(error, click.NoSuchOption) and error.ctx is not None:
+        replacement = kafka_options.replacement(error.ctx, error.option_name)
+        if replacement is not None:
+            return f"No such option {error.option_name!r}. Use {replacement}"
+    return error.format_message().replace("\n\t", " ")  # click lists choices in lines
+
+
 def run(command: click.Command) -> NoReturn:
     """Run the command line in `sys.argv`, and exit. Wrong usage exits with 64, an unexpected error with 70, a full disk with 74."""
     for stream in (sys.stdout, sys.stderr):
@@ -64,8 +72,7 @@ def run(command: click.Command) -> NoReturn:
         sys.exit(USAGE)
     except click.UsageError as error:
         path = error.ctx.command_path if error.ctx else "tautolog"
-        message = error.format_message().replace("\n\t", " ")  # click lists choices in lines
-        printing.problem(f"{message.rstrip('.')} (see {path} --help)")
+        printing.problem(f"{_message_of(error).rstrip('.')} (see {path} --help)")
         sys.exit(USAGE)
     except click.ClickException as error:
         printing.problem(error.format_message())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from difflib import get_close_matches
 from importlib import import_module
 from typing import Any
 
@@ -14,6 +15,14 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.common.importing import without_collections
 
 SECTIONS = {
+    "Prove, simulate and replay": {
+        "prove": ("evidence.prove", "Prove that the models satisfy their guarantees at any size."),
+        "explore": ("evidence.explore", "Visit every state of a small model and print the shortest trace of a bug."),
+        "simulate": ("evidence.simulate", "Run the broker in the simulator, inject faults, and check the result."),
+        "replay": ("evidence.replay", "Replay a saved failure in the simulator."),
+        "conform": ("evidence.conform", "Check a recorded trace against a model."),
+        "bugs": ("evidence.bugs", "Show known bugs in Kafka, Raft and workers, each with its shortest trace."),
+    },
     "Test a broker": {
         "test-broker": ("testing.broker.command", "Test any Kafka broker, and print a verdict for each guarantee."),
         "demo": ("testing.demo", "Kill a broker under load, then check that nothing is lost."),
@@ -61,14 +70,6 @@ SECTIONS = {
         "route": ("workers.route", "Route records to other topics according to a rules file, exactly once."),
         "dead-letters": ("workers.dead_letters", "List, show and redrive messages that no handler could process."),
     },
-    "Simulate and verify": {
-        "simulate": ("evidence.simulate", "Run the broker in the simulator, inject faults, and check the result."),
-        "replay": ("evidence.replay", "Replay a saved failure in the simulator."),
-        "bugs": ("evidence.bugs", "Show known bugs in Kafka, Raft and workers, each with its shortest trace."),
-        "prove": ("evidence.prove", "Prove that the models satisfy their guarantees at any size."),
-        "explore": ("evidence.explore", "Visit every state of a small model and print the shortest trace of a bug."),
-        "conform": ("evidence.conform", "Check a recorded trace against a model."),
-    },
 }
 """The sections of the help. In each: command name -> its module in this package and its help line. The click command has the same name."""
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
@@ -91,6 +92,17 @@ class LazyCommands(click.Group):
             module = import_module(f"tautolog.cli.{COMMANDS[cmd_name][0]}")
         command: click.Command = getattr(module, cmd_name.replace("-", "_"))
         return old_names.with_old_options(command)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Suggest a command for a mistyped one. Click suggests only among the commands that are already imported."""
+        name = args[0]
+        is_unknown = name not in COMMANDS and name not in old_names.COMMANDS and not name.startswith("-")
+        short_name = name.lower().removeprefix("kafka-").removeprefix("console-")  # as in kafka-console-consumer
+        if is_unknown and not ctx.resilient_parsing and (similar := get_close_matches(short_name, COMMANDS, 1)):
+            ctx.fail(f"No such command {name!r}. Did you mean {similar[0]!r}?")
+        return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Call the command, and give the errors of the client their exit codes. If the reader of its output has gone, the result is unknown."""
@@ -115,9 +127,10 @@ class LazyCommands(click.Group):
 @click.command(cls=LazyCommands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="tautolog")
 def tautolog() -> None:
-    """Tautolog is a Kafka broker, written in Python. The same code runs over TCP and in a deterministic simulator.
+    """Tautolog is a message queue with Kafka's protocol, with proved models and a broker whose failures you can replay.
 
-    With it, you can test a broker, run a broker, test your application, and write a worker.
+    You can prove the models, run the broker in a deterministic simulator, and replay a failure exactly. The same broker
+    runs over TCP. Other commands test any Kafka broker, test your application, and run workers.
 
     Exit codes: 0 success, or the checked guarantees hold; 1 violated, or the cluster rejected the request; 2 unknown; 64 usage error;
     70 a bug in tautolog; 74 a disk is full or has failed.

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tautolog.cli import option_types, printing
+from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.evidence.models import Warnings, check_frame, load_model, sentences, shipped_model, strict_option
 from tautolog.cli.printing import count
@@ -41,7 +41,7 @@ def conform(trace: Path, *, model: str | None, without: tuple[str, ...], strict:
     try:
         recording = read_trace(trace, with_ids=bool(model))
     except TraceError as error:
-        raise Usage(f"{trace}: {error}") from error
+        raise Usage(f"{trace}: {error}{saved_files.advice(trace, saved_files.TRACE)}") from error
     except OSError as error:
         raise Usage(f"{trace}: {os.strerror(error.errno or 0)}") from error
     except MemoryError:
@@ -66,7 +66,7 @@ def conform(trace: Path, *, model: str | None, without: tuple[str, ...], strict:
         for act in text.actions:
             if act.name in wrong.actions:
                 where = f" at {wrong.node}" if wrong.node else ""
-                printing.line(f"  {act.name}{where}: {act.meaning}")
+                printing.line(f"  {act.name}{where}: {' '.join(act.meaning.split())}")
         if log.counted and _leaves_elements_open(recording, text):
             sorts = " and ".join(log.counted)
             printing.line(

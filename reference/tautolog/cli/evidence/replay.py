@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import attrs
 import click
 
-from tautolog.cli import option_types, printing
+from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import Usage
 
 if TYPE_CHECKING:
@@ -267,8 +267,6 @@ def _advice(path: Path) -> str:
     from tautolog.core.runtime.protections import Protection
 
     with suppress(OSError):
-        if path.suffix in {".jsonl", ".html"} and path.with_suffix(".json").is_file():
-            return f"; the plan of this run is {path.with_suffix('.json')}"
         if not path.exists() and any(str(path).upper() in name for name in Protection):
             return "; `tautolog simulate --without list` prints the full names of the protections"
-    return ""
+    return saved_files.advice(path, saved_files.PLAN)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tautolog.cli import option_types, printing
+from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import Usage, abandon_output
 
 if TYPE_CHECKING:
@@ -180,9 +180,9 @@ def _usage(error: OSError | ValueError, file: Path) -> Usage:
     from tautolog_checkers.history.problems import HistoryError
 
     if isinstance(error, HistoryError):
-        return Usage(str(error))
+        return Usage(f"{error}{saved_files.advice(file, saved_files.HISTORY)}")
     if isinstance(error, CheckError):
-        return Usage(f"{file}: {error}")
+        return Usage(f"{file}: {error}{saved_files.advice(file, saved_files.HISTORY)}")
     if isinstance(error, OSError):
         return Usage(f"{error.filename or file}: {os.strerror(error.errno or 0)}")
     raise error
