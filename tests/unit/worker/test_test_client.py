@@ -233,6 +233,17 @@ def test_missing_state_is_explained():
     assert "Worker(lifespan=…) must yield one" in client.dead_letters[0].reason
 
 
+def test_id_function_that_rejects_a_message_gives_a_reason_with_one_prefix():
+    worker = Worker("shop")
+
+    @worker.on("orders", id=lambda order: order.json()["id"])
+    async def bill(order): ...
+
+    with TestClient(worker) as client:
+        client.send("orders", b"{")
+    assert client.dead_letters[0].reason.startswith("Reject: the id function failed: the value is not JSON")
+
+
 @pytest.mark.parametrize(
     ("errors", "runs", "reason"),
     [

@@ -283,7 +283,8 @@ def _id_from_user(partition: Assigned, message: Message) -> str | None:
     try:
         return _as_text(copy_context().run(function, message))
     except BaseException as error:  # noqa: BLE001  # the code of the user, like a handler
-        raise AttemptFailed(Reject(f"the id function failed: {reason(error)}")) from None
+        cause = reason(error).removeprefix("Reject: ")  # the dead letter's reason already begins with that
+        raise AttemptFailed(Reject(f"the id function failed: {cause}")) from None
 
 
 def _as_text(given: object) -> str | None:
