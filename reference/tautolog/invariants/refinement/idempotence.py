@@ -4,6 +4,22 @@
 end, the log of the partition shows in which order the leaders have appended the batches. The trace has a batch in the log as late as
 possible: before its acknowledgement, or before that of a later batch in the log.
 
+For example, a producer sends two batches, with the sequence numbers 0 and 5 in epoch 0. It gives up the first, and gets
+an acknowledgement for the second. The log has both, so the first must have been appended before that acknowledgement:
+
+>>> first, second = (0, 0), (0, 5)
+>>> seen = [(1, "send", first), (2, "send", second), (3, "give_up", first), (4, "acknowledge", second)]
+>>> for line in _events(seen, stored=[first, second], batches={first: 0, second: 1}, epochs=[0]):
+...     print(line["action"], line["values"]["batch"])
+send 0
+send 1
+give_up 0
+append_first 0
+append_next 1
+acknowledge 1
+
+If the log had a batch twice, or the two in the other order, the trace would say so, and the model would reject it.
+
 A run has many producers and partitions. The trace has the pair with the most batches that were sent again or began an epoch. It has
 all their batches, in parts of `MOST_BATCHES`. A part may begin with any batch, because the model has no sequence numbers.
 """

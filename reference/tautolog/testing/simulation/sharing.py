@@ -1,13 +1,31 @@
 """Keeps a test working that needs one copy of a module, but does not name it in `shared=`. Such a test is warned.
 
-A module that is shared survives each kill, so the test may miss a bug. It is shared only if the test could not work otherwise:
+Each start of a simulated host imports the application anew, so that a kill loses its memory, as a real one does. The
+test has yet another copy. That would break this test, in which `billing.bill` appends to the list `billing.invoices`:
+
+    @simulated(seeds=1, faults=())
+    def test_billing(world):
+        world.host("shop").run(billing.bill, 7).result()
+        assert billing.invoices == [7]
+
+The host would fill its own list, and the test's list would stay empty. Worse, an assertion that no invoice is written
+would always hold. So before the first host starts, `Sharing.begin` looks up each name that the test reads (`source`
+finds them). `billing.invoices` is an empty list, which can only be meant to collect results. So the host gets the
+test's copy of `billing`, and the test passes with this warning:
+
+    No kill resets the module billing: the hosts share it with the test, because the test reads billing.invoices. …
+
+With `shared=["billing"]` there is no warning, and with `separate=["billing"]` the test's list stays empty.
+
+A shared module survives each kill, so the test may miss a bug. It is shared only if the test could not work otherwise:
 
 * the test reads a variable of it that collects results: an empty list, set or dict, or a 0;
 * the test's files change it, and the test reads or fills a variable that changes, itself or through a function;
 * it is a library whose classes are in an object that the test gives to a host, or that a shared module uses;
 * it is a library in which the test captures what the hosts log or trace.
 
-A single object survives, too, if the test gives a host an object of the application that has methods, or a container that the host fills.
+A single object survives, too, if the test gives a host an object of the application that has methods, or a container
+that the host fills.
 """
 
 from __future__ import annotations

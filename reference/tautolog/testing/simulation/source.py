@@ -1,7 +1,19 @@
 """Reads from the source of a test what it does with the variables of other modules.
 
-Nothing records a plain assignment in a fixture, and nothing shows beforehand which variables a test will read. Only the code that this
-test can run counts: its function, its fixtures, and the functions of its files that these name.
+Each host has its own copy of the application, so the simulator must know what the test changes in its copy, and what it
+expects to see there. But nothing records a plain assignment, and nothing shows beforehand which variables a test will
+read. So `source_of` parses the test, and returns a `Usage`:
+
+    def test_billing(world):
+        billing.price = 7                       # `assignments` has it, and `changed` has "billing"
+        world.host("shop").run(billing.main)    # `read`, but not `observed`, because a host runs it
+        world.until(billing.is_done)            # `read`, `observed` and `called`
+        assert billing.invoices == [7]          # `read` and `observed`
+
+`patches` repeats the assignment in each host's copy. `sharing` decides from the other names whether the test and the
+hosts need the same copy of `billing`.
+
+Only the code that this test can run counts: its function, its fixtures, and the functions of its files that these name.
 """
 
 from __future__ import annotations

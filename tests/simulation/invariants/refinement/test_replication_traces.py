@@ -1,12 +1,14 @@
 """The trace of a partition says what happened: the model rejects a wrong step, and only a listed cause ends a part."""
 
+import inspect
+
 import attrs
 import pytest
 
 from support.clusters.traces import rejection
 from tautolog.campaign import plans
 from tautolog.invariants.refinement.replication.history import Decision, PartitionHistory, Registration, ReplicaView
-from tautolog.invariants.refinement.replication.parts import End
+from tautolog.invariants.refinement.replication.parts import Cut, End, PartitionPart, changes_of
 from tautolog.invariants.refinement.replication.replicas import trace_of
 from tautolog.invariants.refinement.subjects import AFTER_UNKNOWN_STEP
 from tautolog.sim.losses import Cause
@@ -195,6 +197,32 @@ def test_new_part_is_checked(change):
     assert (rejection(trace), len(trace.parts), trace.ended, trace.unchecked) == ("", 2, "", {})
     story.change(1, high_watermark=3)
     assert story.rejection().startswith("advance_high_watermark(")
+
+
+def test_example_in_the_docstring_of_parts():
+    story = Story()
+
+    def write(leader, followers, end):
+        while story.views[leader].end < end:
+            story.append(leader, 1)
+            for follower in followers:
+                story.change(follower, end=story.views[leader].end, epochs=story.views[leader].epochs)
+            if not story.views[leader].counted:
+                story.count(*followers)
+            story.change(leader, high_watermark=story.views[leader].end)
+
+    write(1, [2, 3], 100)
+    story.decide(leader=2)
+    story.hear(1, 2, 3)
+    write(2, [1, 3], 200)
+    story.decide(replicas={1, 2}, isr={1, 2}, active={1, 2}, leader=2)
+    story.hear(1, 2)
+    write(2, [1], 300)
+    first, second = (PartitionPart(story.history.decisions, start, changes_of(story.history)) for start in (0, 2))
+    assert (first.cut, first.log_of(story.views[2])) == (Cut.REPLICAS, [0] * 5 + [1] * 5)
+    assert (len(story.trace().parts), story.rejection()) == (2, "")
+    for part in (first, second):
+        assert f"    {', '.join(map(str, part.selected))}\n" in inspect.getmodule(PartitionPart).__doc__
 
 
 def after_reassignment():

@@ -1,8 +1,31 @@
 """Cuts the history of a partition into parts, and samples the records of each.
 
-An instance of the model has fixed replicas and a fixed minimum ISR, and begins with empty logs. So a part begins at a
-decision that names a leader, and has only the records behind the end of that leader's log. The replicas agree on
-those: none has any yet.
+The model is checked with a fixed set of replicas, a fixed minimum ISR and a few records, and it begins with empty logs.
+A real partition has thousands of records, and changes its replicas. So its history is cut into *parts*, and the model
+starts anew in each. For example, a partition on the brokers 1, 2 and 3 has this history:
+
+    decision of the controller            then
+    broker 1 leads in epoch 0             it writes the offsets 0 to 99
+    broker 2 leads in epoch 1             it writes the offsets 100 to 199
+    broker 3 is no replica, in epoch 2    broker 2 writes the offsets 200 to 299
+
+That gives two parts, with these records in `PartitionPart.selected`:
+
+    epochs 0 and 1    0, 1, 34, 67, 99, 100, 102, 135, 168, 199
+    epoch 2           200, 201, 218, 235, 252, 269, 286, 299
+
+* The election of broker 2 stays inside the first part, because elections are what the model must check. The removal of
+  broker 3 ends the part (`Cut.REPLICAS`), because the model has no such step.
+* The offsets 99 and 100 are selected because they lie on both sides of the election, where a bug would lose a record
+  or let the logs diverge. The others are a thin sample. The model numbers the selected records from 0, so it sees
+  broker 2's log as five records of epoch 0 and five of epoch 1 (`log_of`).
+* The second part has only the offsets from 200 on, which is where its leader's log ended when the part began. No
+  replica has any of these yet, so all logs are empty, as the model needs. The price is that the trace does not show
+  what happens later to the offsets below 200.
+
+`changes_of` puts the observed states of the replicas into the order of the trace, and `can_begin` says at which
+decisions a part may begin. The rest of this module handles the borders: a replica learns of a decision some time after
+the controller has made it, so one replica can still act in the old part while another one acts in the new one.
 """
 
 from __future__ import annotations

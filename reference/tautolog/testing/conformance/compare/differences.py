@@ -1,4 +1,25 @@
-"""Finds the differences between two responses in their normal form, and decides which of them fail a run."""
+"""Finds the differences between two responses in their normal form, and decides which of them fail a run.
+
+A difference fails a run if a client would act on it. For example, the reference refuses a heartbeat of a former member.
+The broker under test could differ from it in these ways:
+
+>>> heartbeat = Request("heartbeat", 4, "classic-1", {})
+>>> def compare(expected, actual):
+...     for difference in differences(heartbeat, {"error_code": expected}, {"error_code": actual}):
+...         print(difference.kind, "-", difference.name)
+>>> compare("UNKNOWN_MEMBER_ID", "NONE")
+accepted - Heartbeat error_code: NONE instead of UNKNOWN_MEMBER_ID
+>>> compare("UNKNOWN_MEMBER_ID", "REBALANCE_IN_PROGRESS")
+other-error - Heartbeat error_code: REBALANCE_IN_PROGRESS instead of UNKNOWN_MEMBER_ID
+
+Both fail, because the client would keep a member id that it must drop. Two errors after which clients do the same, here
+to find the coordinator again, are only a minor difference (`_REACTIONS`):
+
+>>> compare("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE")
+minor - Heartbeat error_code: COORDINATOR_NOT_AVAILABLE instead of NOT_COORDINATOR
+
+So is a field that no client acts on, such as the text of an error (`_DESCRIPTIVE`).
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,23 @@
 """Compares epochs by their order, because the protocol says neither where one begins nor by how much it rises.
 
+For example, a member joins a group. The reference gives it epoch 2, and the broker under test, the *target*, gives it
+epoch 5. Both are right, so the target's response is translated, and shows no difference:
+
+>>> epochs = Epochs()
+>>> heartbeat = Request("consumer_group_heartbeat", 1, "consumer-1", {"group_id": "~g", "member_epoch": 2})
+>>> epochs.for_reference(heartbeat, actual={"member_epoch": 5}, expected={"member_epoch": 2})
+{'member_epoch': 2}
+
+The next request was written for the reference, so the target must get it with its own number:
+
+>>> epochs.for_target(heartbeat).values
+{'group_id': '~g', 'member_epoch': 5}
+
+If only the reference now raises the epoch to 3, the target's 5 still means 2, and the comparison reports that:
+
+>>> epochs.for_reference(heartbeat, actual={"member_epoch": 5}, expected={"member_epoch": 3})
+{'member_epoch': 2}
+
 Each group, producer id and partition has its own epochs. When the two sides first give out a new epoch, and it has the
 same place among the earlier ones on both, these two numbers mean the same from then on. Requests are translated into
 the target's numbers, and responses into the reference's. So an epoch still differs if it stays, rises or falls on one

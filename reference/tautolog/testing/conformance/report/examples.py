@@ -1,4 +1,28 @@
-"""Runs one example of the stock `KafkaMachine` without some features, and sums it up in a value that another process can send."""
+"""Runs one example of the stock `KafkaMachine` without some features, and sums it up in an `Example`.
+
+An *example* is Hypothesis's word for one generated sequence of client calls and faults. `test-broker` runs many, also
+in other processes, and needs from each only plain values that it can send and add up (`rows`). Suppose that an earlier
+example has lost a record, and that `suspects` blames the transactions. The next one then runs without them:
+
+    run_example(PlannedExample(SimulatedKafka(brokers=1), seed=1, left_out={"transactions": "lost-record"}))
+
+It returns an `Example` like this one, whose numbers change with the machine's rules:
+
+    counts     {"sends": 208, "transactions": 0, "commits": 6, "faults": 48}
+    work       {("lost-record", "records read again"): 94, ("two-owners", "handovers"): 19, …}
+    used       {"groups", "idempotence", "broker faults", …}
+    skipped    {"transactions": "left out after lost-record", "offsets in transactions": "left out after lost-record"}
+    failure    None
+
+* `work` counts, for each guarantee, the occasions on which it could have been broken. The report says "holds" only for
+  a guarantee with some work, because an example without a handover proves nothing about `two-owners`.
+* `used` has the features that the example has reached. It has held, so `suspects` now takes them for innocent.
+* `skipped` gives the report its reason for "not tested". Offsets in transactions need transactions, so both are there.
+
+An example can end in two other ways. If it breaks a guarantee, `failure` has the cause and the content of its files,
+and `work` leaves out each broken guarantee. If it cannot go on, as with a dead broker, it has only a `problem` and no
+verdict (`without_verdict`). The fixed tests return an `Example` too, so that one report adds up both kinds.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,21 @@ A finding does not say which feature has failed, so the examples find that out. 
 example has used, except those that another failure of its kind did not need, and those with which an example has held. After a
 failure, the next example leaves out all suspects. Later ones try half of them again, until only the guilty feature is left.
 
+For example, a broker has a bug in its transactions. The first example uses three features and fails, so the next one
+leaves them all out, and can test the other guarantees:
+
+>>> suspects = Suspects(Random(0))
+>>> suspects.add({"groups", "transactions", "compaction"}, failure="lost-record")
+>>> sorted(suspects.left_out())
+['compaction', 'groups', 'transactions']
+
+Later, an example with groups holds, and one without compaction fails in the same way. That leaves one suspect:
+
+>>> suspects.add({"groups"}, failure=None)
+>>> suspects.add({"groups", "transactions"}, failure="lost-record")
+>>> suspects.left_out()
+{'transactions': 'lost-record'}
+
 The choice affects only what is tested, and never a verdict.
 """
 

@@ -1,6 +1,20 @@
 """The normal form of a response: in symbols, in one order, and without what two correct brokers choose differently.
 
-It has no name of another user, no host and no error message, so a report can quote all of it.
+For example, a broker lists the topics `b` and `a` of this example, and one of another user:
+
+>>> symbols = Symbols(prefix="run7-", transactional_prefix="run-", wall_ms=0, node_ids=[5])
+>>> topics = [{"name": "run7-b", "error_code": 3}, {"name": "payroll"}, {"name": "run7-a", "error_code": 0}]
+>>> response = {"throttle_time_ms": 20, "controller_id": 5, "topics": topics}
+>>> normal = Normalizer(symbols, {5: ("127.0.0.1", 9092)}).entry(response)
+>>> normal.pop("topics")
+[{'name': '~a', 'error_code': 'NONE'}, {'name': '~b', 'error_code': 'UNKNOWN_TOPIC_OR_PARTITION'}]
+>>> normal
+{'controller_id': '<broker>'}
+
+The order of the topics, the foreign topic, the throttle time and the choice of the controller are gone, because another
+correct broker would differ in them. What remains must be equal, so `differences` can compare it field by field.
+
+The normal form has no name of another user, no host and no error message, so a report can quote all of it.
 """
 
 from __future__ import annotations

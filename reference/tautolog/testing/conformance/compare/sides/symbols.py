@@ -1,5 +1,19 @@
 """What the symbols of one example stand for on one side. A side learns its ids from its own responses, as clients do.
 
+Two correct brokers give one producer different ids, so a request cannot be sent to both as it is. It has symbols
+instead (`requests` lists them), and each of the two brokers, or *sides*, has its own `Symbols`. For example, this side
+has given the client `idempotent-1` the producer id 4000:
+
+>>> symbols = Symbols(prefix="run7-", transactional_prefix="run-", wall_ms=0, node_ids=[1])
+>>> symbols.learn(Request("init_producer_id", 4, "idempotent-1", {}), {"producer_id": 4000})
+>>> symbols.id_symbol("producer", 4000)
+'idempotent-1#1'
+
+That means "the first id of this client", which is the same on the other side. A later request gets the real values:
+
+>>> symbols.resolve({"name": "~a", "producer_id": "idempotent-1#1"})
+{'name': 'run7-a', 'producer_id': 4000}
+
 An id gets its symbol when it first appears. So a broker that reuses an id, or changes one, shows another symbol than
 the reference.
 """
