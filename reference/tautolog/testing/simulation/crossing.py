@@ -1,5 +1,14 @@
 """Lets objects pass between the test and a host, although each start has its own modules and classes.
 
+For example, `billing.pay` returns a member of the enum `billing.Status`:
+
+    status = world.host("shop").run(lambda: billing.pay()).result()
+    assert status == billing.Status.PAID
+
+Two things cross here. The lambda goes to the host, where its `billing` must be the host's copy of the module, or else a
+kill would not reset that module. The result comes back as a member of the host's `Status`, which is another class than
+the test's, so the assertion would fail unless the test gets its own `Status.PAID`.
+
 A function of the test refers to the test's copy of the application, as in `lambda: billing.main(url)`. While a host runs, such a
 variable has the host's own version. An exception or an object of the application stays one object, but has the class of the process
 that runs, so that `except`, `isinstance` and `==` work.

@@ -1,5 +1,17 @@
 """Applies the patches of a test to each start of a host, so that a patch does not keep a module alive.
 
+For example, `billing.charge` appends to the list `billing.calls = [0]`, and returns `billing.price` and that list's
+length:
+
+    monkeypatch.setattr(billing, "price", 7)
+    shop = world.host("shop").run(billing.charge)
+    assert shop.result() == (7, 2)
+    shop.restart()
+    assert shop.result() == (7, 2)
+
+Both starts see the price 7, although each has imported `billing` anew. If they got the test's patched module instead,
+the second would return `(7, 3)`: the list would survive the restart, and the test could not show what a kill loses.
+
 A patch changes the test's copy of a module, of a class or of an object. Each start makes the same change to its own copy, as soon as it
 has imported the module. If the test makes or ends a patch later, the hosts that run follow it. A spy or a wrapper calls the original of
 the start, and not that of the test.
