@@ -30,6 +30,8 @@ OTHERS = [
     *("-k", "not (test_sending_in_servers and gevent)"),
     # It runs release 0.2, which needs a newer aiokafka.
     "--deselect=tests/interop/worker/test_store_upgrades.py::test_ids_of_the_first_workers_count_after_the_upgrade",
+    # It hides crc32c, on which the oldest python-snappy depends.
+    "--deselect=tests/interop/cli/test_plain_installation.py::test_commands_for_a_cluster_with_each_codec",
     # It relies on the retries of newer clients.
     "--deselect=tests/simulation/testing/simulation/test_applications.py::test_redis_client_runs",
 ]
