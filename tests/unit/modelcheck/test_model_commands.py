@@ -198,5 +198,15 @@ def test_conform_names_the_impossible_line(tmp_path):
     assert (code, output) == (0, f"{path}: 9 events, conforms to replication\n")
 
 
+def test_conform_gives_the_paragraphs_of_an_action_in_one_plain_line(tmp_path):
+    path = tmp_path / "trace.jsonl"
+    path.write_text(
+        '{"model": "idempotence", "bounds": {"Batch": 1, "Epoch": 1, "Offset": 1}}\n{"action": "append_first"}\n'
+    )
+    code, output = run("conform", path)
+    assert code == 1
+    assert "that is new to it. It must have sequence zero." in output
+
+
 def test_timeout_must_be_a_number():
     assert command("prove", "quorum", "--timeout", "nan")[1] == "nan: expected a number of seconds"
