@@ -16,6 +16,7 @@ from tautolog.invariants import steps
 from tautolog.invariants.log.cleanup import Retention
 from tautolog.invariants.observer import Observer
 from tautolog.invariants.replicas.starts import LogStarts
+from tautolog.invariants.replicas.terms import LeaderEpochs
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.admin import Admin
@@ -53,6 +54,7 @@ def observed(monkeypatch):
         return broker
 
     monkeypatch.setattr(sim_lab, "Broker", watched)
+    return observer
 
 
 @pytest.mark.parametrize("minimum", ["1", "3"])
@@ -117,6 +119,56 @@ def test_replica_that_was_in_sync_at_the_deletion_has_no_excuse(monkeypatch):
     lab = sim_lab.Lab(2, configs={"min.insync.replicas": "2"}, controller="controller")
     with lab, pytest.raises(NodeFailed, match=UNDONE):
         elect_follower_alone(lab, deletes_before_it_leaves=True)
+
+
+UNCLEAN = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
+
+
+def cut_off_lone_leader(lab):
+    """Return a leader that is alone in sync and reaches no other node, its producer, and the stopped follower."""
+    producer = lab.producer(idempotent=False)
+    assert lab.sent(producer, b"common").outcome == "ok"
+    leader, follower = lab.leader, lab.follower
+    follower.stop()
+    assert lab.until(lambda: len(leader.node.replicas.get("orders", 0).isr) == 1 and follower.node is None)
+    assert lab.until(lambda: not leader.node.image.partition("orders", 0).doubts.crashed)
+    for other in (follower, lab.controller):
+        lab.fault("cut", leader.host, other.host, for_ms=sim_lab.DAY_MS)
+    return leader, producer, follower
+
+
+def elect_and_write(lab, winner):
+    winner.start()
+    assert lab.until(lambda: lab.cluster.serving("orders", 0) is winner)
+    producer = lab.producer("producer-2", idempotent=False)
+    producer.node.any_broker = lambda: Destination(winner.host, PORT)
+    assert lab.sent(producer, b"of the winner").offset == 1
+
+
+@pytest.mark.parametrize("commits", ["before the election", "after the election"])
+def test_leader_that_an_unclean_election_has_replaced_may_commit_and_delete_its_own_records(observed, commits):
+    with sim_lab.Lab(2, configs=UNCLEAN, controller="controller") as lab:
+        deposed, producer, winner = cut_off_lone_leader(lab)
+        if commits == "after the election":
+            elect_and_write(lab, winner)
+        assert lab.sent(producer, b"of the deposed leader").offset == 1
+        if commits == "before the election":
+            elect_and_write(lab, winner)
+        admin = lab.client("deleter", Admin)
+        admin.node.any_broker = lambda: Destination(deposed.host, PORT)
+        admin.act(admin.node.delete_records, ("orders", 0), 2)
+        assert lab.until(lambda: deposed.node.replicas.get("orders", 0).log_start_offset == 2)
+        observed.rule(LeaderEpochs).look(observed.nodes[deposed.node.node_id])
+
+
+def test_commit_of_a_deposed_leader_is_found_if_no_operator_has_allowed_the_election(observed):
+    with sim_lab.Lab(2, configs=UNCLEAN, controller="controller") as lab:
+        _, producer, winner = cut_off_lone_leader(lab)
+        elect_and_write(lab, winner)
+        for committed in observed.committed.values():
+            committed.permitted.clear()
+        with pytest.raises(NodeFailed, match="has another committed batch"):
+            lab.sent(producer, b"of the deposed leader")
 
 
 @pytest.mark.parametrize(("remote_epoch", "is_hidden"), [(3, False), (4, True), (-1, True)])

@@ -128,6 +128,8 @@ class Replication(Rule):
         committed, offset = replica.committed, replica.high_watermark
         if offset > replica.end:
             replica.fail(f"the high watermark {offset} is above the end of the log", Guarantee.CONFIRMED_IS_COMMITTED)
+        if replica.leads and offset > before:
+            self._give_up_late_commit(replica)
         if replica.leader_epoch < committed.since_epoch or offset <= before:
             return
         recovered = replica.recovered
@@ -146,6 +148,19 @@ class Replication(Rule):
             )
             replica.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
         self._agrees(replica, max(before, replica.start, committed.known_from), offset)
+
+    def _give_up_late_commit(self, leader: Replica) -> None:
+        """A leader that is alone in sync commits until it hears of its successor.
+
+        If an operator has allowed that election, it loses these records, also if the winner had all earlier ones.
+        """
+        committed = leader.committed
+        epoch = max((epoch for epoch in committed.permitted if epoch <= committed.leader_epoch), default=-1)
+        if committed.since_epoch <= leader.leader_epoch < epoch:
+            committed.lost = True
+            committed.since_epoch = epoch
+            for rule in self.observer.hooks["began_again"]:
+                rule(committed)
 
     def _commit(self, replica: Replica, offset: int) -> None:
         committed = replica.committed

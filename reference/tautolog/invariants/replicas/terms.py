@@ -127,6 +127,8 @@ def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:
         if (last := leader.committed.at(leader.start - 1)) is not None:
             yield position(leader.start, last.epoch), True
             yield position(leader.start, last.epoch + 1), False
+    elif current < leader.committed.since_epoch:
+        return  # an unclean election has replaced this leader, so other records may be committed before its start
     elif (last := leader.committed.at(leader.start - 1)) is not None:
         if leader.log.local.start_epoch >= 0:  # a lost checkpoint takes it
             yield position(leader.start, last.epoch), True
