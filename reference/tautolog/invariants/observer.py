@@ -243,6 +243,12 @@ class Node:
         raise CheckFailed(self.node_id, text, guarantee)
 
     @property
+    def is_alive(self) -> bool:
+        """Whether its process runs or is paused now. `ended` is only set at the next look."""
+        servers = (process for process in self.observer.processes if isinstance(process, ServerProcess))
+        return any(server.node is self.broker for server in servers)
+
+    @property
     def is_stopping(self) -> bool:
         """Whether its process has got SIGTERM. The broker itself learns of that later."""
         servers = (process for process in self.observer.processes if isinstance(process, ServerProcess))

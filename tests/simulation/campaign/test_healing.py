@@ -7,6 +7,7 @@ import pytest
 from support.sizes import seeds
 from tautolog.campaign.healing.brakes import NOTICED_MS
 from tautolog.campaign.healing.ending import HealingEnding
+from tautolog.campaign.healing.leaders import Leaders
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import make_run, run_seed
@@ -86,6 +87,24 @@ def test_partition_that_waits_for_a_machine_that_never_returns_is_a_failure(monk
     result = run(faults, brokers=3, **options)
     assert broken_guarantee(result.verdict) == Guarantee.NO_OPERATOR
     assert "gets no leader, although broker" in result.verdict.reason
+
+
+def test_broker_that_is_killed_for_good_before_it_leads_again_need_not_lead(monkeypatch):
+    def note_logs_without_leader(leaders):
+        replicas = leaders.observer.nodes[3].replicas.values()
+        not_led.update(replica.name for replica in replicas if not replica.partition.leads)
+        return without_leader(leaders)
+
+    not_led = set()
+    without_leader = Leaders.without_leader
+    monkeypatch.setattr(Leaders, "without_leader", note_logs_without_leader)
+    faults = [
+        Fault(2000, "kill", ("broker-3",), 300),
+        Fault(2000, "kill", ("broker-3",), on="recovering", lasting=True),
+    ]
+    result = run(faults, brokers=3, clients=("producer-1", "founder"), unclean_recovery_timeout_ms=600)
+    assert "single-2" in not_led, "the last process has opened the only replica, and has not led it"
+    assert not result.outcome, result.verdict.reason
 
 
 def test_broker_that_removes_the_last_copy_is_blamed():

@@ -59,7 +59,7 @@ class Leaders(Rule):
         return write(records, *values)
 
     def _runs(self, node_id: int) -> bool:
-        return node_id in self.observer.nodes and self.observer.nodes[node_id].disk.storage is not None
+        return node_id in self.observer.nodes and self.observer.nodes[node_id].is_alive
 
     def leading(self, replica: Replica) -> None:
         key = replica.partition.topic_id, replica.partition.index
