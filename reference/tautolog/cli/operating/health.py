@@ -51,8 +51,9 @@ def health(*, cluster: Cluster, seconds: float, as_json: bool) -> int:
 def ok_to_stop(ids: tuple[int, ...], *, cluster: Cluster, seconds: float, as_json: bool) -> int:
     """Check whether it is safe to stop these nodes together.
 
-    The exit code is 0 only if no partition would go offline, the voters would keep their majority, and no writes would fail merely
-    because a replica has not caught up yet. The exit code is 2 if the user lacks permission for some of the checks.
+    The exit code is 0 only if no partition would go offline, the voters would keep their majority, no writes would fail
+    merely because a replica has not caught up yet, and no node reports an unusable or expired certificate. The exit
+    code is 2 if the user lacks permission for some of the checks.
     """
     with printing.status() as status:
         found = stopping.wait(cluster, ids, seconds, lambda earlier: status(f"waiting: {earlier[0].text}"))

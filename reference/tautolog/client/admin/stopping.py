@@ -17,11 +17,12 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.health import HealthProblem, Severity
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
-from tautolog.client.reading import partitions, quorum
+from tautolog.client.reading import own_problems, partitions, quorum
 from tautolog.client.reading.partitions import NOBODY, PartitionState
 from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import QuorumStanding, majority
+from tautolog.core.runtime.problems import OF_CERTIFICATES
 
 LASTING = frozenset({"only-replicas", "too-few-voters", "not-checked"})
 """The kinds of problems that do not end by themselves, so that waiting for their end is useless."""
@@ -31,7 +32,9 @@ def objections(link: Link, leaving: Collection[int]) -> list[HealthProblem]:
     """Return what speaks against a stop of all these nodes, the worst first. With only warnings, they can stop."""
     view = partitions.look(link)
     known = set(view.brokers).union(*(one.replicas for one in view.partitions))
-    found: list[HealthProblem] = []
+    # Open connections hide a refused certificate, but the election after a stop and the next start need new ones.
+    certificates = [report for report in own_problems.read(link, view) if report.kind in OF_CERTIFICATES]
+    found = list(health.of_reported(certificates))
     try:
         if view.controller == NOBODY:
             raise Unanswered("no controller")  # noqa: TRY301  # the same as a controller that ends meanwhile

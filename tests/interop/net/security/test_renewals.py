@@ -71,6 +71,8 @@ def test_cluster_names_refused_certificates_and_survives_the_loss_of_its_control
         Pair("node", CA, only_server=True).install(nodes[2].folder)
         wait_for(lambda: [problem["kind"] for problem in problems()] == ["certificate-unusable"] * 3)
         assert "reports that node 3 keeps its old certificate" in str(problems())
+        code, text = ask("cluster ok-to-stop 3")
+        assert (code, "[certificate-unusable]" in text) == (1, True), text
 
         leader = next(row["node"] for row in json.loads(ask("cluster voters --json")[1]) if row["state"] == "leader")
         nodes[leader - 1].kill()
@@ -80,6 +82,7 @@ def test_cluster_names_refused_certificates_and_survives_the_loss_of_its_control
             Pair("node", CA).install(each.folder)
         nodes[leader - 1].start()
         assert ask(f"cluster health --wait {TIMEOUT_S}") == (0, "the cluster is healthy\n")
+        assert ask(f"cluster ok-to-stop 3 --wait {TIMEOUT_S}") == (0, "node 3 can stop now\n")
 
         Pair("node", CA, age=360, left=-1).install(nodes[1].folder)
         (problem,) = problems()
