@@ -25,6 +25,8 @@ from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 UNREGISTER_BROKER: Final = Api(api_keys.UNREGISTER_BROKER, 0, 0)
 FENCED_SECONDS: Final = 10
 """By default, the session of a broker ends after nine seconds."""
+SETTLE_SECONDS: Final = 5
+"""The time in which a broker without replicas finishes its start or its stop."""
 
 
 class Removal(NamedTuple):
@@ -48,7 +50,7 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
         raise Failed(f"broker {node_id} is still running: {_steps(found, node_id)}")
     # This host may only fail to reach it. The controller knows better.
     fetches = _fetches(link, found, node_id)
-    is_controller = fetches and node_id in found.voters and not _responds_while_fenced(link, view, node_id)
+    is_controller = fetches and node_id in found.voters and _is_only_controller(link, view, node_id)
     if is_controller and node_id not in view.brokers:
         raise Failed(
             f"node {node_id} is not a broker, and is still running as a controller; "
@@ -77,8 +79,24 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
     return Removal(registered, is_voter)
 
 
-def _responds_while_fenced(link: Link, view: partitions.View, node_id: int) -> bool:
-    """Whether the node is still a broker, for example one with a full disk."""
+def _is_only_controller(link: Link, view: partitions.View, node_id: int) -> bool:
+    """Whether a voter that fetches the metadata has ceased to be a broker.
+
+    No request returns the roles of such a node. A broker that is starting or stopping looks the same for a moment, so
+    a registered node must still look like this after a pause.
+    """
+    if node_id not in view.brokers:
+        return True
+    if _responds_as_broker(link, view, node_id):
+        return False
+    time.sleep(SETTLE_SECONDS)
+    return not _responds_as_broker(link, partitions.look(link), node_id) and _fetches(link, voters.read(link), node_id)
+
+
+def _responds_as_broker(link: Link, view: partitions.View, node_id: int) -> bool:
+    """A fenced broker can respond too, for example one with a full disk."""
+    if node_id in view.running:
+        return True
     return node_id in view.fenced and own_problems.ask(link, view)[node_id] is not None
 
 
