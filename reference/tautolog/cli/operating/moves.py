@@ -61,7 +61,7 @@ def move_options(command: Callable[..., None]) -> Callable[..., None]:
 @click.option(
     "--each-topic",
     is_flag=True,
-    help="Also spread the replicas of each topic evenly. This can copy up to half of all replicas.",
+    help="Also spread the replicas of each topic evenly. This can copy half of all replicas or more.",
 )
 @move_options
 @cluster_options
