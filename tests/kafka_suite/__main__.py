@@ -10,9 +10,11 @@ from collections import deque
 from pathlib import Path
 from threading import Lock, Thread
 
-from kafka_suite import jvm, report, results
+from kafka_suite import failures, jvm, report, results
 from kafka_suite.results import name_of
-from kafka_suite.verdicts import UNEXPECTED, Expected, verdicts
+from kafka_suite.verdicts import UNEXPECTED, Expected, scopes, verdicts
+
+FAILURES = Path(__file__).with_name("failures.json")
 
 
 def parse_options():
@@ -22,7 +24,11 @@ def parse_options():
     parser.add_argument("--apache-kafka", action="store_true", help="the control: run the tests on Apache Kafka")
     parser.add_argument("--name", default="run", help="the folder of the results in build/kafka-tests/runs/")
     parser.add_argument("--report", action="store_true", help="run nothing, and report the results in that folder")
+    parser.add_argument("--listed", action="store_true", help="only the tests that expected.toml lists")
+    parser.add_argument("--record", action="store_true", help="write into failures.json how listed tests fail twice")
     options = parser.parse_args()
+    if options.record and options.apache_kafka:
+        parser.error("--record is for the failures of Tautolog, so it cannot be combined with --apache-kafka")
     if options.jobs < 1 or not re.fullmatch(r"[\w-]+", options.name):
         parser.error("--jobs must be positive, and --name must be a word")
     try:
@@ -86,11 +92,14 @@ def main():
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # each JVM ends with its input
     options = parse_options()
     folder = jvm.BUILD / "runs" / options.name
-    expected = Expected(Path(__file__).with_name("expected.toml").read_text("utf-8"))
-    if options.apache_kafka:
-        expected = expected.for_control()
+    expected = Expected(Path(__file__).with_name("expected.toml").read_text("utf-8"), failures.read(FAILURES))
     methods = (jvm.BUILD / "methods.txt").read_text("utf-8").splitlines()
     chosen = [method for method in methods if re.search(options.only, name_of(method))]
+    if options.listed:
+        listed = {name.partition("[")[0] for name in expected.entries}
+        chosen = [method for method in chosen if listed.intersection(scopes(name_of(method)))]
+    if options.apache_kafka:
+        expected = expected.for_control()
     if not chosen:
         sys.exit(f"no test matches {options.only}")
     if not options.report:
@@ -105,6 +114,9 @@ def main():
         sys.exit(f"{folder} has no results")
 
     stored = results.read(folder / "results.jsonl")
+    if options.record:
+        expected.record(verdicts(stored, expected))
+        failures.write(FAILURES, expected.failures)
     final = verdicts(stored, expected)
     report.write_xml(folder / "junit.xml", final)
     problems = [f"UNKNOWN {name}: is listed" for name in expected.unknown_names(list(map(name_of, methods)), stored)]

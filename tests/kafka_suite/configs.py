@@ -17,7 +17,21 @@ _PORTS = cycle(range(20_000, 30_000))
 _REPLACED = (
     *("log.dir", "metadata.log.dir", "broker.id", "controller.quorum.voters"),
     *("security.inter.broker.protocol", "inter.broker.listener.name", "sasl.mechanism.controller.protocol"),
+    "delegation.token.secret.key",  # some classes set it for all their tests, and few of these use a token
 )
+_STANDARD_AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+_SERVERS = "RULE:^O=A server,CN=.*$/server/,RULE:^O=A .*,CN=super-user$/server/"
+_CLASSES = {
+    "kafka.api.SslAdminIntegrationTest$TestableStandardAuthorizer": _STANDARD_AUTHORIZER,
+    "kafka.server.AlterCredentialsTest$TestStandardAuthorizer": _STANDARD_AUTHORIZER,
+    "kafka.api.SslEndToEndAuthorizationTest$TestPrincipalBuilder": {
+        "ssl.principal.mapping.rules": f"{_SERVERS},DEFAULT"
+    },
+    "kafka.api.SslAdminIntegrationTest$TestPrincipalBuilder": {
+        "ssl.principal.mapping.rules": f"{_SERVERS},RULE:^O=A .*,CN=client$/client/,DEFAULT"
+    },
+}
+"""The configs that stand in for some Java classes. A test that needs more of its class is listed."""
 
 
 @dataclass(frozen=True)
@@ -43,6 +57,10 @@ class NodeConfigs:
         self.values = {name: text for name, text in given.items() if definitions.base_name(name) in known}
         for name in _REPLACED:
             self.values.pop(name, None)
+        for name, text in list(self.values.items()):
+            if text in _CLASSES:
+                del self.values[name]
+                self.values |= _CLASSES[text]
         self.values["cluster.id"] = request["cluster_id"]
         self.values["node.id"] = given.get("node.id") or given["broker.id"]
         self.proxies = {}
@@ -73,7 +91,8 @@ class NodeConfigs:
         clients = [listener for listener in listeners if listener.name not in self._controller_names]
         has_users = any(listener.user or listener.protocol != "PLAINTEXT" for listener in listeners)
         if all(listener.user for listener in clients):
-            self.values.pop("principal.builder.class", None)
+            for name in [name for name in self.values if name.endswith("principal.builder.class")]:
+                del self.values[name]
         if self.values.get("authorizer.class.name") and (has_users or not self._is_broker):
             super_users = [self.values.get("super.users"), "User:ANONYMOUS"]
             self.values["super.users"] = ";".join(filter(None, super_users))

@@ -3,9 +3,10 @@
 import re
 from xml.etree import ElementTree as ET
 
-from kafka_suite.verdicts import CAUSES, PASSED, SKIPPED, UNEXPECTED, scopes
+from kafka_suite import failures
+from kafka_suite.verdicts import ADAPTATIONS, CAUSES, PASSED, SKIPPED, UNEXPECTED, scopes
 
-ROWS = {PASSED: "passed", **CAUSES, SKIPPED: "disabled by Kafka", UNEXPECTED: "unexpected"}
+ROWS = {PASSED: "passed unchanged", **ADAPTATIONS, **CAUSES, SKIPPED: "disabled by Kafka", UNEXPECTED: "unexpected"}
 MAX_FAULT_CHARACTERS = 4000
 
 
@@ -24,8 +25,10 @@ def table(verdicts):
 def remarks(verdicts):
     """Yield a line for each test that was repeated, and a paragraph for each that fails the run."""
     for verdict in verdicts:
-        if verdict.outcome == PASSED and len(verdict.attempts) > 1:
+        if verdict.has_passed and len(verdict.attempts) > 1:
             yield f"REPEATED {verdict.name}: failed at first, and then passed"
+        elif verdict.outcome in CAUSES and failures.of(verdict.attempts[0]) != failures.of(verdict.attempts[-1]):
+            yield f"REPEATED {verdict.name}: failed in another way at first"
     for verdict in verdicts:
         if verdict.outcome == UNEXPECTED:
             repeated = " (repeated once)" if len(verdict.attempts) > 1 else ""
@@ -42,7 +45,7 @@ def write_xml(path, verdicts):
         case.set("time", str(verdict.attempts[-1].seconds))
         if verdict.outcome == UNEXPECTED:
             ET.SubElement(case, "failure", message=verdict.reason).text = _faults(verdict)
-        elif verdict.outcome != PASSED:
+        elif not verdict.has_passed:
             ET.SubElement(case, "skipped", message=f"{verdict.outcome}: {verdict.reason}").text = _faults(verdict)
         elif len(verdict.attempts) > 1:
             ET.SubElement(case, "flakyFailure", message="repeated once").text = _faults(verdict)

@@ -19,8 +19,9 @@ def name_of(unique_id):
 class Result:
     """`status` is "finished", "failed", "skipped" (by the test itself), "left out", or "no node" for a unit test.
 
-    `faults` has the soft assertions and the looks at internals, and then the error that has ended the test.
+    `faults` has the stack traces of soft assertions and of looks at internals, and then of the error that has ended it.
     `crashes` names the logs of the nodes that have written a traceback or died, or the log of a JVM that has died.
+    `adaptations` has keys of `verdicts.ADAPTATIONS`.
     """
 
     id: str
@@ -28,6 +29,7 @@ class Result:
     faults: list[str] = field(default_factory=list)
     crashes: list[str] = field(default_factory=list)
     seconds: float = 0.0
+    adaptations: list[str] = field(default_factory=list)
 
     @property
     def name(self):

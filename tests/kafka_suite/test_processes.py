@@ -65,7 +65,7 @@ def test_run_in_which_no_test_has_run_fails(tmp_path, monkeypatch, status, code)
     (tmp_path / "methods.txt").write_text(TEST, "utf-8")
     results.append(tmp_path / "runs/run/results.jsonl", results.Result(TEST, status))
     monkeypatch.setattr(jvm, "BUILD", tmp_path)
-    monkeypatch.setattr(command, "Expected", lambda _: Expected())
+    monkeypatch.setattr(command, "Expected", lambda *_: Expected())
     monkeypatch.setattr(signal, "signal", lambda *_: None)
     monkeypatch.setattr(sys, "argv", ["kafka_suite", "--report"])
     assert command.main() == code

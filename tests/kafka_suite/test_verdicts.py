@@ -1,13 +1,14 @@
 """The rules by which a run of Apache Kafka's tests passes or fails. These tests need no JVM."""
 
+from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
 
-from kafka_suite import report
+from kafka_suite import failures, report
 from kafka_suite.results import Result
-from kafka_suite.verdicts import PASSED, SKIPPED, UNEXPECTED, Expected, verdicts
+from kafka_suite.verdicts import PASSED, SKIPPED, UNEXPECTED, Expected, scopes, verdicts
 
 HERE = Path(__file__).parent
 
@@ -22,12 +23,19 @@ def entry(cause, *tests, run="true", soft="false"):
 
 
 def verdict(*attempts, listed=""):
-    (only,) = verdicts(attempts, Expected(listed))
+    """The failures of `FAILED` and `SOFT` are recorded."""
+    (only,) = verdicts(attempts, Expected(listed, {NAME: failures.of(FAILED) | failures.of(SOFT)}))
     return only
 
 
+def trace(head, *lines):
+    return "\n\tat ".join([head, "org.junit.Assert.fail(Assert.java:3)", *(f"kafka.A.b({line})" for line in lines)])
+
+
+NAME = "k.ATest.testB[1]"
+COMPARISON = trace("java.lang.AssertionError: expected: <1> but was: <0>", "ATest.scala:7")
 FAILED = result("failed", faults=["an error"])
-SOFT = result(faults=["expected: <a> but was: <b>"])
+SOFT = result(faults=[COMPARISON])
 
 
 @pytest.mark.parametrize("failure", [FAILED, SOFT], ids=["error", "soft assertion"])
@@ -60,6 +68,48 @@ def test_listed_test_with_soft_assertions_must_reach_its_end():
     assert verdict(SOFT, listed=listed).outcome == "text"
     assert verdict(FAILED, listed=listed).needs_repeat
     assert verdict(FAILED, FAILED, listed=listed).outcome == UNEXPECTED
+
+
+@pytest.mark.parametrize(
+    "faults",
+    [
+        [COMPARISON.replace("scala:7", "scala:8")],
+        [COMPARISON.replace("<0>", "<3>")],
+        [COMPARISON.replace("AssertionError", "Error")],
+        [COMPARISON + "\n\tat kafka.A.c(ATest.scala:20)"],
+        [COMPARISON, COMPARISON.replace("scala:7", "scala:8")],
+    ],
+    ids=["line", "value", "exception", "caller", "one more"],
+)
+def test_entry_excuses_no_other_failure_of_its_test(faults):
+    other = result(faults=faults)
+    listed = entry("text", "k.ATest")
+    assert verdict(other, listed=listed).needs_repeat
+    assert "not recorded" in verdict(other, other, listed=listed).reason
+    repeated = verdict(other, SOFT, listed=listed)
+    assert repeated.outcome == "text"
+    assert list(report.remarks([repeated])) == [f"REPEATED {NAME}: failed in another way at first"]
+
+
+def test_description_has_the_cause_and_the_lines_of_the_test_but_no_message():
+    outer = trace("java.util.ExecutionException: port 4711", "Utils.java:5", "ATest.scala:7", "BaseTest.scala:9")
+    fault = f"{outer}\nCaused by: {trace('kafka.TimeoutException: after 30 ms', 'ATest.scala:99')}"
+    assert failures.describe(fault) == "ExecutionException from TimeoutException at ATest.scala:7, BaseTest.scala:9"
+
+
+def test_only_a_failure_that_comes_twice_is_recorded():
+    expected = Expected(entry("text", "k.ATest"), {"k.GoneTest.testC": ["an error"], "k.ATest.testD": ["an error"]})
+    expected.record(verdicts([result(faults=[COMPARISON, "a timeout"]), SOFT], expected))
+    assert expected.failures == {NAME: [*failures.of(SOFT)], "k.ATest.testD": ["an error"]}
+    expected.record(verdicts([SOFT], expected))  # a recorded one is not repeated
+    assert expected.failures[NAME] == [*failures.of(SOFT)]
+
+
+def test_each_listed_test_that_runs_has_its_failures_recorded():
+    expected = Expected((HERE / "expected.toml").read_text("utf-8"), failures.read(HERE / "failures.json"))
+    recorded = {scope for name in expected.failures for scope in scopes(name)}
+    assert [name for name in expected.entries if expected.needs_record(name) and name not in recorded] == []
+    assert [name for name in expected.failures if not expected.needs_record(name)] == []
 
 
 def test_entry_excuses_no_other_test():
@@ -112,6 +162,8 @@ def test_wrong_list_is_refused(listed, message):
 def test_reports_count_each_test_of_a_broker(tmp_path):
     results = [
         result(method="testPasses"),
+        replace(result(method="testSkipsHelper"), adaptations=["helper"]),
+        replace(result(method="testHasOtherLevel"), adaptations=["level"]),
         result("failed", faults=["a \0 byte"], method="testFails"),
         result("left out", method="testLeftOut"),
         result("left out", method="testLeftOut", invocation=2),
@@ -121,15 +173,17 @@ def test_reports_count_each_test_of_a_broker(tmp_path):
     final = verdicts(results, Expected(entry("internals", "k.ATest.testLeftOut", run="false")))
     assert final[0].outcome == SKIPPED
     assert report.table(final).splitlines()[2:] == [
-        "| passed | 1 | 0 | 1 |",
+        "| passed unchanged | 1 | 0 | 1 |",
+        "| passed at another feature level | 1 | 0 | 1 |",
+        "| passed without a helper that reads metrics | 1 | 0 | 1 |",
         "| reads the broker's internals | 0 | 2 | 2 |",
         "| disabled by Kafka | 0 | 1 | 1 |",
         "| unexpected | 1 | 0 | 1 |",
-        "| **all** | 2 | 3 | 5 |",
+        "| **all** | 4 | 3 | 7 |",
     ]
     report.write_xml(tmp_path / "junit.xml", final)
     suite = ET.parse(tmp_path / "junit.xml").getroot()
-    assert [suite.get(count) for count in ("tests", "failures", "skipped")] == ["5", "1", "3"]
+    assert [suite.get(count) for count in ("tests", "failures", "skipped")] == ["7", "1", "3"]
     assert suite.find("*[failure]").get("name") == "testFails[1]"
 
 

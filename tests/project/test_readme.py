@@ -74,7 +74,7 @@ def test_figures_of_kafkas_own_tests_are_those_of_their_table():
     assert sum(counts.values()) == total
     cannot_run = counts["reads the broker's internals"] + counts["needs what Tautolog lacks"]
     (figures,) = re.findall(r"own ([\d,]+) broker tests\S+ ([\d,]+) pass unchanged; ([\d,]+)", README)
-    assert figures == (f"{total:,}", f"{counts['passed']:,}", f"{cannot_run:,}")
+    assert figures == (f"{total:,}", f"{counts['passed unchanged']:,}", f"{cannot_run:,}")
 
 
 def test_rule_in_the_readme_is_that_of_the_model():

@@ -14,7 +14,10 @@ import org.apache.kafka.common.security.scram.internals.ScramFormatter;
 import org.apache.kafka.metadata.authorizer.StandardAcl;
 import org.apache.kafka.server.common.ApiMessageAndVersion;
 
-/** Kafka formats a cluster with feature levels, ACLs and users. Tautolog gets them in requests. */
+/**
+ * Kafka formats a cluster with feature levels, ACLs and users. Tautolog gets them in requests. In
+ * the place of a level that is too low for Tautolog, it gets its lowest one.
+ */
 class Bootstrap {
   /** For each cluster id, the records that wait for its first broker. */
   static final Map<String, List<ApiMessageAndVersion>> PENDING = new ConcurrentHashMap<>();
@@ -36,9 +39,19 @@ class Bootstrap {
                 new CreateAclsRequestData().setCreations(List.of(creation))));
       }
     }
-    for (var feature : broker.features().finalizedFeatures()) {
+    var features = broker.features();
+    for (var feature : features.finalizedFeatures()) {
+      if (feature.name().equals("kraft.version")) continue;
       short level = levels.getOrDefault(feature.name(), (short) 0);
-      if (level >= feature.maxVersionLevel() || feature.name().equals("kraft.version")) continue;
+      short minLevel =
+          feature.name().equals("metadata.version") // it cannot be lowered
+              ? feature.maxVersionLevel()
+              : features.supportedFeatures().find(feature.name()).minVersion();
+      if (level < minLevel) {
+        Hooks.ADAPTATIONS.add("level");
+        level = minLevel;
+      }
+      if (level >= feature.maxVersionLevel()) continue;
       var request = new UpdateFeaturesRequestData().setTimeoutMs(Waits.TIMEOUT_MS);
       request
           .featureUpdates()

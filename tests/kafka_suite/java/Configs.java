@@ -16,6 +16,7 @@ import javax.security.auth.login.Configuration;
 import kafka.server.KafkaConfig;
 import org.apache.kafka.common.Endpoint;
 import org.apache.kafka.common.config.types.Password;
+import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.security.auth.*;
 import org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder;
 import scala.jdk.javaapi.CollectionConverters;
@@ -53,8 +54,9 @@ class Configs {
     if ("PEM".equals(configs.put(store + ".type", "PEM"))) return;
     String password = configs.getOrDefault(store + ".password", "");
     configs.remove(store + ".password");
-    KeyStore keys =
-        KeyStore.getInstance(new File(configs.get(store + ".location")), password.toCharArray());
+    File original = new File(configs.get(store + ".location"));
+    if (!original.exists()) return; // a test may name an invalid store that no listener uses
+    KeyStore keys = KeyStore.getInstance(original, password.toCharArray());
     StringBuilder pem = new StringBuilder();
     for (String alias : Collections.list(keys.aliases())) {
       if (store.endsWith("keystore") && keys.isKeyEntry(alias)) {
@@ -96,7 +98,8 @@ class Configs {
    * The user that a test's own principal builder makes of each client of a plain listener, or "".
    */
   static String fixedUser(KafkaConfig config, Endpoint endpoint) throws Exception {
-    Class<?> type = config.getClass("principal.builder.class");
+    String prefix = ListenerName.normalised(endpoint.listener()).configPrefix();
+    var type = (Class<?>) config.valuesWithPrefixOverride(prefix).get("principal.builder.class");
     if (type == DefaultKafkaPrincipalBuilder.class
         || endpoint.securityProtocol() != SecurityProtocol.PLAINTEXT) return "";
     var builder = (KafkaPrincipalBuilder) type.getConstructor().newInstance();

@@ -11,10 +11,13 @@ import java.util.HashMap;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.stream.Stream;
 import javassist.ClassPool;
 import javassist.bytecode.ConstPool;
+import org.apache.kafka.common.utils.Utils;
 import org.junit.jupiter.api.extension.ConditionEvaluationResult;
 import org.junit.jupiter.api.extension.ExecutionCondition;
 import org.junit.jupiter.api.extension.ExtensionContext;
@@ -23,6 +26,9 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 public class Hooks implements ExecutionCondition {
   /** The faults of the current test that need not have ended it. With any, it has not passed. */
   static final List<String> FAULTS = new CopyOnWriteArrayList<>();
+
+  /** How the current test differs from Kafka's: "helper" or "level", as in {@code verdicts.py}. */
+  public static final Set<String> ADAPTATIONS = new CopyOnWriteArraySet<>();
 
   static final int MAX_SOFT_ASSERTIONS = 20;
   static final int KEYS_OF_A_TEST = 4;
@@ -44,8 +50,10 @@ public class Hooks implements ExecutionCondition {
 
   /** The error for a look into a server. It is also recorded, because the test might catch it. */
   public static Error internals(String name) {
-    FAULTS.add("reads internals: " + name);
-    return new Error("reads internals: " + name);
+    Error error = new Error("reads internals: " + name);
+    String fault = Utils.stackTrace(error);
+    if (!FAULTS.contains(fault)) FAULTS.add(fault);
+    return error;
   }
 
   /** A soft assertion: the test goes on, so that a different text does not hide the rest of it. */
@@ -56,13 +64,8 @@ public class Hooks implements ExecutionCondition {
         callers.stream().anyMatch(caller -> caller.getMethodName().matches(catching));
     boolean isOfTest = Thread.currentThread().getName().equals("main");
     if (!isSoft || !isOfTest || isCaught || FAULTS.size() >= MAX_SOFT_ASSERTIONS) return false;
-    List<String> places =
-        callers.stream()
-            .filter(caller -> caller.getClassName().contains("kafka."))
-            .map(caller -> caller.getFileName() + ":" + caller.getLineNumber())
-            .limit(3)
-            .toList();
-    FAULTS.add("expected: <" + expected + "> but was: <" + actual + "> at " + places);
+    String comparison = "expected: <" + expected + "> but was: <" + actual + ">";
+    FAULTS.add(Utils.stackTrace(new AssertionError(comparison)));
     return true;
   }
 

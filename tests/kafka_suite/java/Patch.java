@@ -11,9 +11,9 @@ import javassist.Modifier;
 import javassist.bytecode.AccessFlag;
 
 /**
- * Writes changed copies of some classes into a folder that comes before the jars. No test class is
- * changed. The arguments are the folder, and "common" or "tautolog". The control has only the
- * first.
+ * Writes changed copies of some classes into a folder that comes before the jars. Only {@code
+ * skippedHelpers} changes test classes. The arguments are the folder, and "common" or "tautolog".
+ * The control has only the first.
  */
 public class Patch {
   static final String KIT = "org.apache.kafka.common.test.";
@@ -30,6 +30,7 @@ public class Patch {
     } else {
       servers();
       helpers();
+      skippedHelpers();
     }
     for (CtClass changed : CHANGED) changed.writeFile(arguments[0]);
   }
@@ -114,6 +115,20 @@ public class Patch {
     // The fixtures switch on the versions that Kafka has not released yet.
     precede(
         "org.apache.kafka.common.message.ApiMessageType", "highestSupportedVersion", "$1 = false;");
+  }
+
+  /** A test that calls one of these is counted apart from the unchanged ones. */
+  static void skippedHelpers() throws Exception {
+    replace(
+        "kafka.api.EndToEndAuthorizationTest",
+        "confirmReauthenticationMetrics",
+        "Hooks.ADAPTATIONS.add(\"helper\");");
+    for (String test :
+        List.of(
+            "kafka.api.PlaintextAdminIntegrationTest",
+            "org.apache.kafka.server.UncleanLeaderElectionTest")) {
+      replace(test, "disableEligibleLeaderReplicas", "Hooks.ADAPTATIONS.add(\"level\");");
+    }
   }
 
   /** Lets each getter of an inner object throw, except those that match {@code kept}. */

@@ -64,6 +64,7 @@ public class Runner implements TestExecutionListener {
     System.err.println("=== " + currentTest);
     startMs = System.currentTimeMillis();
     Hooks.FAULTS.clear();
+    Hooks.ADAPTATIONS.clear();
     Hooks.hasStartedNode = false;
   }
 
@@ -103,7 +104,9 @@ public class Runner implements TestExecutionListener {
                     "crashes",
                     crashes,
                     "seconds",
-                    seconds))
+                    seconds,
+                    "adaptations",
+                    Hooks.ADAPTATIONS))
             .toString());
   }
 }
