@@ -87,9 +87,9 @@ class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka
 
         self.client.send = send_and_note
         if self._credentials is not None:
-            self.client.ready = partial(self._connect, self.client.ready, self._credentials)
+            self.client.ready = partial(self._connect_with_renewal, self.client.ready, self._credentials)
 
-    async def _connect(
+    async def _connect_with_renewal(
         self, connect: Callable[..., Awaitable[bool]], credentials: Credentials, node_id: int, **options: Any
     ) -> bool:
         """Connect. aiokafka hides why that fails, so a connection of the worker tries renewed credentials."""
