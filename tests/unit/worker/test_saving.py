@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
+import pytest
 from aiokafka import TopicPartition
 
+from tautolog.worker.group import assigned_parts
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.saving import Saver
 from tautolog.worker.store import Known, Progress
@@ -30,11 +32,42 @@ def test_store_learns_of_a_transaction_that_ends_after_its_save():
         partition.commit.offset = 7
         await saver.save([partition])
         await saver.save([partition])
-        partition.revoke()
-        await saver.save([partition])
 
     asyncio.run(scenario())
-    assert saved == [[range(5)], [range(5, 7)], [range(7)]], "only the first and the last save begin at 0"
+    assert saved == [[range(5)], [range(5, 7)]], "only the first save begins at 0"
+
+
+async def committed_twice(store):
+    """A saver with transactions, and its partition, whose offsets 5 and 7 it has saved."""
+    saver = Saver(store, None, SimpleNamespace(commit=lambda _: asyncio.sleep(0, result=True)), None, None)
+    partition = Assigned(TopicPartition("orders", 0), "orders:0", None, 0, Known(), {})
+    for partition.commit.offset in (5, 7):
+        await saver.save([partition])
+    return saver, partition
+
+
+@pytest.mark.parametrize("end", [Assigned.revoke, Assigned.lose])
+def test_idle_worker_that_was_frozen_during_a_reset_does_not_undo_it(end):
+    async def scenario():
+        saver, partition = await committed_twice(store := MemoryStore("group"))
+        await store.forget("orders:0")
+        end(partition)
+        await saver.save([partition])
+        return (await store.load(["orders:0"]))["orders:0"].finished
+
+    assert asyncio.run(scenario()) == []
+
+
+def test_running_worker_fills_the_gap_of_a_store_that_has_lost_its_saves(monkeypatch):
+    async def scenario():
+        saver, partition = await committed_twice(store := MemoryStore("group"))
+        await store.forget("orders:0")
+        monkeypatch.setattr(assigned_parts, "WHOLE_SAVE_SECONDS", 0)
+        partition.commit.offset = 9
+        await saver.save([partition])
+        return (await store.load(["orders:0"]))["orders:0"].finished
+
+    assert asyncio.run(scenario()) == [range(9)]
 
 
 def test_a_save_that_a_new_epoch_has_overtaken_is_repeated():

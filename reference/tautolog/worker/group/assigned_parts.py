@@ -6,6 +6,7 @@ They do no I/O. They end with the partition, so no owner keeps a table of partit
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Generic, TypeVar
 
@@ -16,6 +17,8 @@ from tautolog.worker.message import Record
 from tautolog.worker.store import Note, Partition, Progress, Revocable, Running
 
 AnyJob = TypeVar("AnyJob")
+WHOLE_SAVE_SECONDS = 60.0
+"""With transactions, a save begins at offset 0 this often, so that it fills the gap of one that the store has lost."""
 
 
 @attrs.define
@@ -36,19 +39,25 @@ class Commit:
     stored: int
     stored_epoch: int
     allowed: bool = True
-    _was_stored: bool = attrs.field(default=False, init=False)
+    _whole_at: float = attrs.field(default=-math.inf, init=False)
 
     def unstored(self, *, has_finished: bool, is_whole: bool) -> list[range]:
-        """With transactions: the committed offsets for the next save. The first one begins at 0, as if `is_whole`.
+        """With transactions: the committed offsets for the next save. With `is_whole`, they begin at 0.
 
-        Others have only the new offsets, because PostgreSQL reads the deleted attempts in a range until VACUUM. A slow
-        or paused transaction is committed after the save that has seen its messages finish.
+        Most saves have only the new offsets, because PostgreSQL reads the deleted attempts in a range until VACUUM.
+        A slow or paused transaction is committed after the save that has seen its messages finish.
+
+        Without progress there is no save. A worker that was frozen while an operator reset the group would otherwise
+        store its old offsets again, and the next owner would skip these messages.
         """
-        if not (has_finished or self.stored < self.offset or (is_whole and self._was_stored)):
+        if not has_finished and self.stored >= self.offset:
             return []
-        start = self.stored if self._was_stored and not is_whole else 0
+        start = self.stored
+        now = asyncio.get_running_loop().time()
+        if is_whole or now - self._whole_at >= WHOLE_SAVE_SECONDS:
+            start = 0
+            self._whole_at = now
         self.stored = self.offset
-        self._was_stored = True
         return [range(start, self.offset)] if start < self.offset else []
 
 
