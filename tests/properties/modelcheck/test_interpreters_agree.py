@@ -262,7 +262,10 @@ def test_the_explorer_finds_fair_cycles(first, second, goal):
     second = attrs.evolve(second, name="other")
     text = model(first, second)
     guarantee = Liveness("guarantee", TRUE, goal, (first.name, second.name), "m", "s")
-    graph = reference_graph(text, SIZES)
+    graph = {  # a step that changes nothing neither enables its action nor takes it
+        key: (state, [(act, after) for act, after in steps if after != key])
+        for key, (state, steps) in reference_graph(text, SIZES).items()
+    }
     outside = {key for key, (state, _) in graph.items() if not holds(goal, state)}
     plain = nx.DiGraph()
     plain.add_nodes_from(outside)
