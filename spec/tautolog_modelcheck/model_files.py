@@ -62,9 +62,10 @@ def load_file(name: str, warn: Callable[[str], None]) -> Model:
     with _mistakes_of(path, source) as neighbours, observed_by(created):
         variables = runpy.run_path(str(path))
     model = _chosen(file, variables, variable)
-    _report(file, [*slips_in(source, variables), *unused_definitions(source, variables)], warn)
+    slips = slips_in(source, variables, created.decisions[str(path)])
+    _report(file, [*slips, *unused_definitions(source, variables)], warn)
     for neighbour, its_variables in neighbours.items():
-        _report(neighbour, slips_in(Path(neighbour).read_bytes(), its_variables), warn)
+        _report(neighbour, slips_in(Path(neighbour).read_bytes(), its_variables, created.decisions[neighbour]), warn)
     models = [value for value in variables.values() if isinstance(value, Model)]
     for warning in _warnings(file, source, model, created.unlisted(models)):
         warn(warning)

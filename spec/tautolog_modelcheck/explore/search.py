@@ -15,9 +15,9 @@ from tautolog_modelcheck.explore.compiled import Compiled
 from tautolog_modelcheck.explore.ground import Ground
 from tautolog_modelcheck.explore.symmetry import canonical
 from tautolog_modelcheck.traces import Trace
-from tautolog_spec.language.formulas import Formula, Quantified, both, relations_in
-from tautolog_spec.language.models import Liveness, Model, Reachable
-from tautolog_spec.language.relations import Kind
+from tautolog_spec.language.formulas import FALSE, Formula, Implies, Quantified, Variable, both, either, relations_in
+from tautolog_spec.language.models import BY_CONSTRUCTION, Action, Liveness, Model, Reachable
+from tautolog_spec.language.relations import Kind, Update
 
 
 @attrs.frozen
@@ -121,15 +121,62 @@ def explore(
 
 def with_reachable_actions(model: Model) -> Model:
     """Add a reachability property for each action, because guarantees hold easily if an action never happens."""
-    choices = {relation.name for relation in model.relations if relation.kind is Kind.CHOICE}
+    properties = [
+        Reachable(f"action {action.name}", _for_some(action.parameters, _guard(model, action)), "It never happens.")
+        for action in model.actions
+    ]
+    return attrs.evolve(model, reachable=(*model.reachable, *properties))
+
+
+def with_reachable_effects(model: Model) -> Model:
+    """Add a reachability property for each action with updates, which is as good as absent if they change nothing."""
+    unseen = {relation.name for relation in model.relations if relation.kind in {Kind.CHOICE, Kind.HISTORY}}
     properties = list(model.reachable)
     for action in model.actions:
-        # A choice is no part of the state, so the conjuncts that read one count as true.
-        guard = both(*(conjunct for conjunct in action.requires if choices.isdisjoint(relations_in(conjunct))))
-        if action.parameters:
-            guard = Quantified(every=False, variables=action.parameters, body=guard)
-        properties.append(Reachable(f"action {action.name}", guard, "It never happens."))
+        changes = either(*map(_changes_a_tuple, action.updates))
+        if action.updates and unseen.isdisjoint(relations_in(changes)):
+            formula = _for_some(action.parameters, _guard(model, action) & changes)
+            properties.append(Reachable(f"effect of {action.name}", formula, "Its updates never change the state."))
     return attrs.evolve(model, reachable=tuple(properties))
+
+
+def without_effects_of_unreached_actions(exploration: Exploration) -> Exploration:
+    """An action that never happens is named only once."""
+    implied = {name.replace("action", "effect of", 1) for name in exploration.unreached if name.startswith("action ")}
+    return attrs.evolve(exploration, unreached=tuple(name for name in exploration.unreached if name not in implied))
+
+
+def with_reachable_premises(model: Model) -> Model:
+    """Add a reachability property for each guarantee `forall(…, premise >> conclusion)`, which needs its premise."""
+    properties = list(model.reachable)
+    for guarantee in model.invariants:
+        variables: tuple[Variable, ...] = ()
+        body = guarantee.formula
+        while isinstance(body, Quantified) and body.every:
+            variables += body.variables
+            body = body.body
+        if not guarantee.is_safety or BY_CONSTRUCTION in guarantee.meaning:
+            continue
+        if isinstance(body, Implies) and body.right is not FALSE:  # `a >> FALSE` says that `a` never holds
+            meaning = "The left side of its >> never holds, so the right side is never checked."
+            properties.append(Reachable(f"premise of {guarantee.name}", _for_some(variables, body.left), meaning))
+    return attrs.evolve(model, reachable=tuple(properties))
+
+
+def _guard(model: Model, action: Action) -> Formula:
+    """A choice is no part of the state, so the conjuncts that read one count as true."""
+    choices = {relation.name for relation in model.relations if relation.kind is Kind.CHOICE}
+    return both(*(conjunct for conjunct in action.requires if choices.isdisjoint(relations_in(conjunct))))
+
+
+def _changes_a_tuple(update: Update) -> Formula:
+    old = update.relation(*update.arguments)
+    added, kept = update.new_value()
+    return _for_some(update.ranging, ~old.iff(added | (old & kept)))
+
+
+def _for_some(variables: tuple[Variable, ...], body: Formula) -> Formula:
+    return Quantified(every=False, variables=variables, body=body) if variables else body
 
 
 def with_reachable_triggers(model: Model) -> Model:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import ast
 import itertools
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from tautolog_spec.language import Formula, Relation
+from tautolog_spec.language import Formula, Relation, both, either, exists, forall
+from tautolog_spec.language.origins import Decision
 
 
 class Slip(NamedTuple):
@@ -18,18 +19,71 @@ class Slip(NamedTuple):
     is_certain: bool
 
 
-def slips_in(source: bytes, variables: Mapping[str, object]) -> list[Slip]:
-    r"""The slips of a module that has run, and has left these variables.
+def slips_in(
+    source: bytes, variables: Mapping[str, object], decisions: Collection[tuple[Decision, int]] = ()
+) -> list[Slip]:
+    r"""The slips of a module that has run, has left these variables, and has made these decisions in these lines.
 
     >>> [slip.line for slip in slips_in(b"(a & b) >> c\na & b >> c", {})]
     [2]
 
     """
+    tree = ast.parse(source)
+    slips = set(_decided(tree, decisions))
     relations = {name for name, value in variables.items() if isinstance(value, Relation)}
-    slips: set[Slip] = set()
-    for node in ast.walk(ast.parse(source)):
-        slips.update(_dropped(node, relations), _compared(node, relations), _regrouped(node), _unreachable(node))
+    for node, builders in _with_visible(tree, _formula_builders(variables)):
+        slips.update(_dropped(node, builders & relations), _compared(node, builders))
+        slips.update(_regrouped(node), _unreachable(node))
     return sorted(slips)
+
+
+def _formula_builders(variables: Mapping[str, object]) -> set[str]:
+    """The names whose call gives a formula. The values count, because `exists` may also be that of `os.path`."""
+    return {
+        name
+        for name, value in variables.items()
+        if isinstance(value, Relation) or any(value is builder for builder in (forall, exists, both, either))
+    }
+
+
+def _with_visible(node: ast.AST, names: set[str]) -> Iterator[tuple[ast.AST, set[str]]]:
+    """Each node, with those of the global names that no parameter or local variable hides there."""
+    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
+        parameters = {parameter.arg for parameter in ast.walk(node.args) if isinstance(parameter, ast.arg)}
+        names = names - parameters - _names(node, ast.Store)
+    yield node, names
+    for child in ast.iter_child_nodes(node):
+        yield from _with_visible(child, names)
+
+
+def _names(tree: ast.AST, context: type[ast.expr_context]) -> set[str]:
+    return {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, context)}
+
+
+def _decided(tree: ast.Module, decisions: Collection[tuple[Decision, int]]) -> Iterator[Slip]:
+    """These are never certain, because a variable may hold None or a bool at another time."""
+    for decision, line in decisions:
+        if decision is Decision.FORMULA_EQUALS_BOOL:
+            problem = (
+                "Python compares a formula with True or False; write the formula, use ~, or test a default with `is`"
+            )
+            yield Slip(line, problem, is_certain=False)
+    step_lines = {line for decision, line in decisions if decision is Decision.TRUTH_OF_STEP}
+    for choice in _choices_of_values(tree):
+        is_default = ast.unparse(choice.values[-1]) == "Step()"
+        if not is_default and any(choice.lineno <= line <= (choice.end_lineno or line) for line in step_lines):
+            problem = f"Python keeps only one side of `{ast.unparse(choice)}`; write one action for each alternative"
+            yield Slip(choice.lineno, problem, is_certain=False)
+
+
+def _choices_of_values(node: ast.AST) -> Iterator[ast.BoolOp]:
+    """Each `and` and `or` outside of a condition. In one, such as `if step and flag:`, no Step is the result."""
+    if isinstance(node, ast.BoolOp):
+        yield node
+    conditions = [getattr(node, "test", None), *getattr(node, "ifs", ())]
+    for child in ast.iter_child_nodes(node):
+        if child not in conditions:
+            yield from _choices_of_values(child)
 
 
 def unused_definitions(source: bytes, variables: Mapping[str, object]) -> Iterator[Slip]:
@@ -38,7 +92,10 @@ def unused_definitions(source: bytes, variables: Mapping[str, object]) -> Iterat
     This is only for the model file itself, because other files may use what a neighbour defines.
     """
     tree = ast.parse(source)
-    used = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
+    used = _names(tree, ast.Load)
+    for node, builders in _with_visible(tree, _formula_builders(variables)):
+        if isinstance(node, ast.Module | ast.FunctionDef):
+            yield from _lost_formulas(node, builders)
     for statement in tree.body:
         match statement:
             case ast.FunctionDef(name=name, decorator_list=[]) if name not in used and _builds_a_step(statement):
@@ -52,6 +109,37 @@ def unused_definitions(source: bytes, variables: Mapping[str, object]) -> Iterat
             case _:
                 continue
         yield Slip(statement.lineno, problem, is_certain=False)
+
+
+def _lost_formulas(scope: ast.Module | ast.FunctionDef, builders: set[str]) -> Iterator[Slip]:
+    """A formula whose variable is assigned again before any use, or is a local one without a use."""
+    unread: dict[str, int] = {}
+    # A function may read a variable when it is called, and not where it is defined.
+    functions = [node for node in scope.body if isinstance(node, ast.FunctionDef)]
+    read_later = {name for function in functions for name in _names(function, ast.Load)}
+    for statement in scope.body:
+        for name in _names(statement, ast.Load):
+            unread.pop(name, None)
+        match statement:
+            case ast.Assign(targets=[ast.Name(id=name)], value=value) if name not in read_later:
+                if name in unread:
+                    problem = f"the formula {name} is left out, because line {statement.lineno} replaces it"
+                    yield Slip(unread.pop(name), problem, is_certain=False)
+                if _builds_a_formula(value, builders):
+                    unread[name] = statement.lineno
+    if isinstance(scope, ast.FunctionDef):
+        for name in sorted(unread.keys() - _names(scope, ast.Load)):
+            yield Slip(unread[name], f"the formula {name} is left out, because nothing uses it", is_certain=False)
+
+
+def _builds_a_formula(expression: ast.expr, builders: set[str]) -> bool:
+    """Whether the source alone shows it. The result of a helper may be anything."""
+    match expression:
+        case ast.Call(func=ast.Name(id=name)):
+            return name in builders
+        case ast.UnaryOp(op=ast.Invert(), operand=inner) | ast.BinOp(left=inner):
+            return _builds_a_formula(inner, builders)
+    return False
 
 
 def _builds_a_step(function: ast.FunctionDef) -> bool:
@@ -90,23 +178,28 @@ def _is_always_true(expression: ast.expr) -> bool:
     match expression:
         case ast.Tuple(elts=elements) | ast.List(elts=elements):
             return any(not isinstance(element, ast.Starred) for element in elements)
-        case ast.Call(func=ast.Name(id="Reachable" | "Liveness" | "Model")):
+        case ast.Call(func=ast.Name(id="Step" | "Reachable" | "Liveness" | "Model")):
             return True
     return False
 
 
-def _compared(node: ast.AST, relations: set[str]) -> Iterator[Slip]:
-    """A formula refuses `== True` itself, but it cannot see `is True`, and other comparisons are those of objects."""
-    match node:
-        case ast.Compare(left=ast.Call(func=ast.Name(id=name)) | ast.Name(id=name)) if name not in relations:
-            pass
-        case ast.Compare(left=ast.Call(func=ast.Name()) | ast.Name() as left, comparators=[ast.Constant(value=bool())]):
-            problem = f"`{ast.unparse(node)}` is decided by Python, and not in each state; write the formula, or use ~"
-            # A name without a call may also be a local flag.
-            yield Slip(node.lineno, problem, is_certain=isinstance(left, ast.Call))
-        case ast.Compare(left=ast.Call(func=ast.Name()), ops=[ast.Eq() | ast.NotEq()]):
-            problem = f"`{ast.unparse(node)}` is decided by Python, and not in each state; compare formulas with `iff`"
-            yield Slip(node.lineno, problem, is_certain=False)
+def _compared(node: ast.AST, builders: set[str]) -> Iterator[Slip]:
+    """A comparison of formulas is one of objects, and one of a variable with itself has a constant result."""
+    if not isinstance(node, ast.Compare):
+        return
+    sides = [node.left, *node.comparators]
+    has_formula = any(_builds_a_formula(side, builders) for side in sides)
+    has_bool = any(isinstance(side, ast.Constant) and isinstance(side.value, bool) for side in sides)
+    has_relation = isinstance(node.left, ast.Name) and node.left.id in builders
+    if has_bool and (has_formula or has_relation):
+        problem = f"`{ast.unparse(node)}` is decided by Python, and not in each state; write the formula, or use ~"
+        # A name without a call may have been a flag when this line ran.
+        yield Slip(node.lineno, problem, is_certain=has_formula)
+    elif has_formula and isinstance(node.ops[0], ast.Eq | ast.NotEq):
+        problem = f"`{ast.unparse(node)}` is decided by Python, and not in each state; compare formulas with `iff`"
+        yield Slip(node.lineno, problem, is_certain=False)
+    elif isinstance(node.left, ast.Name) and ast.unparse(sides[1]) == node.left.id:
+        yield Slip(node.lineno, f"`{ast.unparse(node)}` compares a variable with itself", is_certain=False)
 
 
 def _regrouped(node: ast.AST) -> Iterator[Slip]:

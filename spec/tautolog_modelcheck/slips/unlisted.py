@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import traceback
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Final
 
 from tautolog_spec.language import Action, Invariant, Lemma, Liveness, Model, Reachable, Update
-from tautolog_spec.language.origins import Part, identity, originals
+from tautolog_spec.language.origins import Decision, Part, identity, originals
 
 _RUN_NAME: Final = "<run_path>"
 """The `__name__` of a file that `runpy.run_path` runs."""
@@ -20,6 +21,8 @@ class CreatedParts:
         self._file = file
         self._lines: dict[Part, int] = {}
         self._bases: list[Model] = []
+        self.decisions: defaultdict[str, set[tuple[Decision, int]]] = defaultdict(set)
+        """What Python has decided in each file, with the line."""
 
     def created(self, part: Part) -> None:
         """Note the innermost line of the file, which may have called a function of another module."""
@@ -37,14 +40,22 @@ class CreatedParts:
         """Its parts count as listed, even if no variable has the model."""
         self._bases.append(model)
 
+    def decided(self, decision: Decision) -> None:
+        """Note the innermost line outside of the language and this module."""
+        for frame, line in traceback.walk_stack(None):
+            if not frame.f_globals.get("__name__", "").startswith(("tautolog_spec.", __name__)):
+                self.decisions[frame.f_code.co_filename].add((decision, line))
+                return
+
     def unlisted(self, models: Iterable[Model]) -> Iterator[tuple[Part, int]]:
         """Each such part with its line. The original of a copy is left out, because the copy stands for it."""
         listed = {part for model in (*models, *self._bases) for part in _parts_of(model)}
         actions = [part for part in (*listed, *self._lines) if isinstance(part, Action)]
         listed |= {update for action in actions for update in action.updates}
-        copied = {original for part in (*listed, *self._lines) for original in originals(part)}
+        accounted = {original for part in (*listed, *self._lines) for original in originals(part)}
+        accounted |= set(map(identity, listed))  # `copy.copy` keeps the identity
         for part, line in self._lines.items():
-            if part not in listed and identity(part) not in copied:
+            if identity(part) not in accounted:
                 yield part, line
 
 

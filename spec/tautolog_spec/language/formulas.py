@@ -15,6 +15,8 @@ from typing import Any, Final, Protocol
 
 import attrs
 
+from tautolog_spec.language.origins import Decision, report
+
 
 class LanguageError(Exception):
     """A formula, an action or a model is not valid.
@@ -123,7 +125,7 @@ class Formula:
     def __eq__(self, other: object) -> bool:
         """Compare the objects. In a model file, `if free() == False:` would silently drop its branch."""
         if isinstance(other, bool):
-            truth_of(f"the comparison of `{self}` with {other}", "write the formula itself, or negate it with ~")
+            report(Decision.FORMULA_EQUALS_BOOL)
         return self is other
 
     __hash__ = object.__hash__

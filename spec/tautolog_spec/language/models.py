@@ -31,7 +31,7 @@ from tautolog_spec.language.formulas import (
     truth_of,
     walk,
 )
-from tautolog_spec.language.origins import Part, deriving_from
+from tautolog_spec.language.origins import Decision, Part, deriving_from, report
 from tautolog_spec.language.relations import Effect, Kind, Relation, Update
 
 Sizes = Mapping[str, int]
@@ -74,7 +74,8 @@ class Step:
                 raise LanguageError(f"a step's {name} are {parts!r}: {wanted}")
 
     def __bool__(self) -> bool:
-        return truth_of("a Step", "write one action for each alternative")
+        report(Decision.TRUTH_OF_STEP)
+        return True
 
 
 @attrs.frozen(eq=False)

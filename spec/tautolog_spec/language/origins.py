@@ -2,6 +2,8 @@
 
 The variables of a file do not show such a part: a second `def take` replaces the first one, and a part in a list or in
 a function has no variable. Names do not identify it either, because two parts may have the same one.
+
+The loader also learns where Python decides something about a `Step` or a formula, which the source does not show.
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from enum import Enum, auto
 from typing import Any, Final, Protocol
 
 import attrs
@@ -21,6 +24,13 @@ class Origin:
     original: Origin | None
 
 
+class Decision(Enum):
+    """What Python decides while a file runs. Correct helpers need both, so only the source can tell a slip."""
+
+    TRUTH_OF_STEP = auto()
+    FORMULA_EQUALS_BOOL = auto()
+
+
 class Observer(Protocol):
     """Learns what the code of a model creates."""
 
@@ -29,6 +39,9 @@ class Observer(Protocol):
 
     def derives_from(self, model: Any) -> None:
         """The language makes a variant of this model, which may rightly lack some of its parts."""
+
+    def decided(self, decision: Decision) -> None:
+        """The running line has asked for this decision."""
 
 
 _OBSERVER: Final[ContextVar[Observer | None]] = ContextVar("observer", default=None)
@@ -53,12 +66,19 @@ def deriving_from(model: object) -> Iterator[None]:
         yield
 
 
+def report(decision: Decision) -> None:
+    """Tell the observer, if there is one."""
+    if (observer := _OBSERVER.get()) is not None:
+        observer.decided(decision)
+
+
 @attrs.frozen(eq=False)
 class Part:
     """Something that has an effect only if a model lists it."""
 
     # `attrs.evolve` passes the value of the original, so the converter links the copy to it.
-    _origin: Origin = attrs.field(default=None, converter=Origin, kw_only=True, repr=False)
+    # The alias lets the constructor take the keys of `attrs.asdict`.
+    _origin: Origin = attrs.field(default=None, converter=Origin, kw_only=True, repr=False, alias="_origin")
 
     def __attrs_post_init__(self) -> None:
         """Report the part."""

@@ -17,6 +17,7 @@ def steal(node):
     """The node takes the lock from another one."""
     return Step(requires=({},), updates=(holds.insert(node),))
 '''
+OBSERVE = STEAL.format("", "free()").replace("holds.insert(node),", "")
 DOUBLED = [("free = ", 'doubled = ghost("doubled", meaning="")\nfree = '), ("free), (", "free, doubled), (")]
 
 
@@ -69,6 +70,8 @@ def test_violation_keeps_its_exit_code_after_a_warning(command):
         ("never_free = ~free()", "line 22: warning: the formula never_free is left out"),
         ("exists(Node, lambda n: holds(n))", "line 22: warning: this formula is left out"),
         ("def both_ways():\n    return 1\n    return 2", "line 24: warning: this line is left out"),
+        ("rule = ~free()\nrule = free()\nstr(rule)", "line 22: warning: the formula rule is left out, because line 23"),
+        ("def guard(node):\n    idle = ~holds(node)\n    return free()", "line 23: warning: the formula idle is left"),
         ("forgotten = holds.insert(...)", "line 22: warning: an update of holds is left out"),
         (STEAL.format("", "holds(node)").replace("steal", "give_back"), "line 12: warning: the action give_back is"),
     ],
@@ -92,8 +95,21 @@ def test_copy_of_a_model_that_drops_a_part_gets_a_warning():
         ([], "MODEL.without('ASK')"),
         ([before_the_model("members = [node for node in range(3) if 5 >> node & 1]")], ""),
         ([before_the_model("assert one_holder != taken.formula and one_holder in [TRUE, one_holder]")], ""),
+        ([before_the_model("import copy; take = copy.copy(take)")], ""),
+        ([before_the_model("take = Action(**attrs.asdict(take, recurse=False))")], ""),
+        ([before_the_model("step = Step()\nif step and not None: assert [s for s in (None, step) if s]")], ""),
+        ([before_the_model("step = Step((free(),))\nassert (step or Step()).requires\nstep = step or Step()")], ""),
+        ([before_the_model("def names(free):\n    holds = []\n    holds.append(free)\n    free.sort()")], ""),
+        ([], "from os.path import exists\nassert exists('lock.py') == True"),
+        ([before_the_model("rule = free()\nrule = rule & TRUE\nstr(rule)")], ""),
+        ([before_the_model(OBSERVE), ("back),", "back, steal),")], ""),
+        ([("(holds(a) & holds(b)) >> (a == b)", "(holds(a) & holds(b) & (a != b)) >> FALSE")], ""),
     ],
-    ids=["original", "import", "decided fix", "unused variant", "integers", "comparison of objects"],
+    ids=[
+        "original", "import", "decided fix", "unused variant", "integers", "comparison of objects", "shallow copy",
+        "asdict", "optional step", "default step", "hidden relation", "other exists", "extended formula",
+        "no updates", "negation",
+    ],
 )  # fmt: skip
 def test_correct_file_gets_no_warning(edits, end):
     source = "from tautolog_spec.language import *\nextra = safety('extra', TRUE, meaning='', source='')"
@@ -138,6 +154,9 @@ def test_implication_without_parentheses_gets_a_warning(formula, warns, file):
     [
         ("tuple([holds(node)]) or (free(),)", "Python keeps only one side of"),
         ("() if holds(node) == free() else (holds(node),)", "`holds(node) == free()` is decided by Python"),
+        ("([a := Step((holds(node),)), a][0] or Step((free(),))).requires", "Python keeps only one side of"),
+        ("tuple(g for g in (holds(node), False) if g != False)", "Python compares a formula with True or False"),
+        ("(holds(node), node == node)", "`node == node` compares a variable with itself"),
     ],
 )
 def test_choice_that_python_makes_gets_a_warning(guard, warning):
@@ -211,6 +230,9 @@ def test_remark_about_liveness_does_not_fail_a_strict_proof():
     [
         (("(holds(node),), up", "(holds(node), free()), up"), "action give_back"),
         (with_argument("reachable=(Reachable('both', ~one_holder, ''),)"), "both"),
+        (("holds.remove(node), free.insert()", "holds.insert(node),"), "effect of give_back"),
+        (("holds.remove(node), free.insert()", "holds.remove(..., where=lambda n: free()),"), "effect of give_back"),
+        (("(holds(a) & holds(b))", "(holds(a) & holds(b) & free())"), "premise of exclusive"),
         (with_liveness("~one_holder"), "trigger of ends"),
         (with_liveness("free()"), "trigger of ends"),
     ],
@@ -245,9 +267,9 @@ def test_empty_log_gets_a_warning():
     assert_warns(CONFORM, "trace.jsonl: warning: the log has no action")
 
 
-@pytest.mark.parametrize(("formula", "code"), [("t == t", 0), ("t < t", 1)])
+@pytest.mark.parametrize(("formula", "code"), [("TRUE | (s < t)", 0), ("s < t", 1)])
 def test_sort_that_only_a_lemma_uses_needs_no_size(formula, code):
-    source = f"@lemma(take)\ndef step(node): return forall(Sort('Time', ordered=True), lambda t: {formula})"
+    source = f"@lemma(take)\ndef step(node): return forall(*[Sort('Time', ordered=True)] * 2, lambda s, t: {formula})"
     write_lock(before_the_model(source), with_argument("lemmas=(step,)"))
     assert [outcome(*command, "--strict")[0] for command in (PROVE, EXPLORE)] == [code, 0]
 

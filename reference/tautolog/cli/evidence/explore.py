@@ -102,6 +102,8 @@ def explore(
         refuse_empty(model, text, "check", has_guarantee=has_safety or bool(text.liveness or text.reachable))
     if names_a_file(model) or strict:
         text = search.with_reachable_actions(text if safety else search.with_reachable_triggers(text))
+    if names_a_file(model):
+        text = search.with_reachable_premises(search.with_reachable_effects(text))
 
     def searched(instance: dict[str, int]) -> Exploration:
         with sentences():
@@ -109,6 +111,7 @@ def explore(
             found = search.explore(
                 text, instance, symmetric=symmetric, limit=limit, watch_auxiliary=names_a_file(model)
             )
+            found = search.without_effects_of_unreached_actions(found)
             return found if safety else search.with_liveness(found, text, instance, limit=limit)
 
     found = searched(wanted)
