@@ -125,6 +125,7 @@ class KafkaMachine(RuleBasedStateMachine):
             raise InvalidArgument(problem)
         self.transactional = FIRST_TRANSACTIONAL
         self._seed = self._outlasted_faults = 0
+        self._set_up_ms: float = 0
         self._in_transaction = self._deleted = self._has_stock_clients = False
         self._drawn_workload: Workload | None = None
         self._drawn_scenario: SubsystemScenario | None = None
@@ -138,7 +139,9 @@ class KafkaMachine(RuleBasedStateMachine):
         if not self._has_stock_clients:
             cluster, self._has_stock_clients = self._cluster_before_set_up(), True
             if self._needs_stock_topics:
+                before_ms = cluster._session.now_ms()  # noqa: SLF001  # not for users
                 self._set_up(cluster)
+                self._set_up_ms = cluster._session.now_ms() - before_ms  # noqa: SLF001  # same
             self.__start_workload()
         return self._cluster_before_set_up()
 
@@ -615,7 +618,10 @@ class KafkaMachine(RuleBasedStateMachine):
     def __running_scenario(self) -> SubsystemScenario | None:
         """None when its time is over. A precondition cannot say that, because Hypothesis always needs a next rule."""
         scenario, now_ms = self._drawn_scenario, self.cluster._session.now_ms()  # noqa: SLF001  # not for users
-        return scenario if scenario is not None and now_ms < LENGTHS_MS[scenario.rules] else None
+        # The set-up of the stock clients does not count, or a subclass with its own rules would get fewer faults.
+        if scenario is None or now_ms - self._set_up_ms >= LENGTHS_MS[scenario.rules]:
+            return None
+        return scenario
 
     # the start of an example
 

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule, run_state_machine_as_test
 
 from tautolog.testing import KafkaMachine, SimulatedKafka
-from tautolog.testing.stateful.examples.scenarios import KINDS
+from tautolog.testing.stateful.examples.scenarios import KINDS, LENGTHS_MS
 
 
 @pytest.fixture(autouse=True)
@@ -30,6 +30,17 @@ def test_own_rule_sends_as_the_guide_shows_in_each_kind_of_example(example):
     machine = Orders()
     machine.start(0, example)
     machine.order(1)
+    machine.teardown()
+
+
+def test_set_up_of_the_stock_clients_takes_no_time_from_a_narrow_example():
+    machine = Orders()
+    machine.start(0, "narrow log")
+    cluster = machine.cluster
+    cluster.wait(LENGTHS_MS["narrow"] - cluster._session.now_ms())
+    end_ms = cluster._session.now_ms()
+    machine.operate_into_a_fault("cut-off", ("leader", "Produce"), 0, 20, ["writer"])
+    assert cluster._session.now_ms() > end_ms
     machine.teardown()
 
 
