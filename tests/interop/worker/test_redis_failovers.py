@@ -156,6 +156,26 @@ def test_worker_has_each_effect_once_after_a_failover(broker, tmp_path, product,
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("kind", CLUSTERS)
+def test_store_finds_the_next_primary_when_all_nodes_of_its_url_are_gone(kind, tmp_path):
+    async def scenario(setup):
+        async with open_store(f"redis+cluster://127.0.0.1:{setup.primary.port}", "shop") as store:
+            await sell(store, 0)
+            await until(lambda: replicated(setup.primary, setup.other))
+            setup.primary.kill()
+            setup.other.ask("CLUSTER", "FAILOVER", "TAKEOVER")
+            await until(lambda: passes(sell(store, 1)))
+
+    with redis_setups.running(kind, tmp_path, "--cluster-node-timeout", "4000") as setup:
+        setup.other.ask("CLUSTER", "REPLICATE", setup.primary.id)
+        wait_for(lambda: replicated(setup.primary, setup.other))
+        setup.primary.ask("SET", "any", "write")  # a cluster names a replica only when it has copied something
+        wait_for(lambda: setup.other.id in str(setup.primary.ask("CLUSTER", "SLOTS")))
+        asyncio.run(scenario(setup))
+        assert sold(setup.other) == [0, 1]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["redis-sentinel", *size([], ["valkey-sentinel"])])
 def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
     async def scenario(setup):

@@ -180,3 +180,25 @@ def test_controller_soon_knows_the_state_of_the_disk(draws):
     broker.run(RETRY_MS)
     steps = [one for one in broker._events if one not in {"resignation", "retention", "heartbeat"}]
     assert steps == ["wish"] * 3 + ["last report", "stop"], "the steps of a stop"
+
+
+@drawn(size(3, 100))
+def test_late_refusal_of_an_earlier_epoch_does_not_end_the_new_registration(draws):
+    broker = Broker(draws)
+    broker.errors = 0
+    broker.opening = False
+    broker.lifecycle.start()
+    broker.run(4 * RETRY_MS)
+    broker.rest()
+
+    draws.step("the controller forgets the broker, and its response to the next heartbeat is slow")
+    broker.epoch = -1
+    broker.answer_ms = BEAT_MS // 2
+    broker.disk.change(DiskProblem(DiskProblemKind.FULL, "for a moment"))
+    broker.run(0)
+    broker.answer_ms = ANSWER_MS
+    broker.disk.change(None)
+    assert broker.run(BEAT_MS // 4, lambda: broker.lifecycle.epoch == broker.epoch >= 0)
+
+    epoch = broker.epoch
+    assert not broker.run(2 * BEAT_MS, lambda: broker.lifecycle.epoch != epoch), "the broker has given up its epoch"

@@ -107,3 +107,42 @@ def test_message_that_ends_the_process_is_found_behind_a_long_run_of_its_key(dra
             return super().send(0, b"one key", headers)
 
     BehindLongRun.check(draws, ([_FOR_EVER], True))
+
+
+@drawn(size(2, 40))
+def test_suspect_that_is_given_up_at_a_stop_has_not_caused_a_crash(draws):
+    class StoppedAfterCrash(Crashes):
+        """The message never ends a process. It runs during one crash, and then outlasts each of several deployments."""
+
+        def worker(self):
+            worker = Scenario.worker(self)
+
+            @worker.on(SOURCE, retries=0)
+            async def handle(_message):
+                self._runs += 1
+                if self._is_stuck:
+                    await asyncio.Event().wait()
+
+            return worker
+
+        def script(self):
+            self._runs = 0
+            self._is_stuck = True
+            self.send(0, None, [])
+            self.start()
+            (host,) = self.hosts
+            self._wait_for_run(1)
+            host.kill()
+            for run in range(2, 7):
+                self.start(host)
+                self._wait_for_run(run)
+                self.stop(host)
+            self._is_stuck = False
+            self.start(host)
+            self.wait(self.uncommitted, 0)
+            self.expect("the list of the dead letters", self._dead(), [])
+
+        def _wait_for_run(self, run):
+            self.wait(lambda: [] if self._runs >= run else [f"run {run} of the message has not begun"], 0)
+
+    StoppedAfterCrash.check(draws, ([], False))

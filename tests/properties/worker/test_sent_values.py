@@ -157,6 +157,16 @@ class Event(pydantic.BaseModel, Generic[T]):
     body: T
 
 
+@dataclasses.dataclass
+class Invoice:
+    __pydantic_config__ = ConfigDict(extra="forbid")
+    net: int
+    gross: int = dataclasses.field(init=False, default=0)
+
+    def __post_init__(self):
+        self.gross = 2 * self.net
+
+
 DAY = dt.date(2026, 1, 1)
 
 
@@ -170,8 +180,9 @@ DAY = dt.date(2026, 1, 1)
         (deque[Paid], deque([Paid(paid=1)])),
         (tuple[Envelope[Paid], Envelope[dt.date]], (Envelope(Paid(paid=1)), Envelope(DAY, [Envelope(DAY)]))),
         (Envelope[Event[Event[dt.date]]], Envelope(Event[Event[dt.date]](body={"body": DAY}))),
+        (list[Invoice], [Invoice(3)]),
     ],
-    ids=range(7),
+    ids=range(8),
 )
 def test_value_is_read_equal_also_in_another_process(kind, value):
     read = Validator(kind, {}).from_json(encode(value))

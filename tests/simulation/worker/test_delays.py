@@ -7,7 +7,7 @@ import logging
 import time
 
 import pytest
-from aiokafka import AIOKafkaProducer
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
 from support.delays import DAY, DUE, WAIT, YEAR, Shop
 from support.sizes import seeds, size
@@ -90,6 +90,19 @@ async def test_message_waits_a_year_while_records_offsets_and_transactional_ids_
     assert (message.topic, message.partition, message.key) == ("orders", sent.partition, b"k")
     assert (message.timestamp, message.headers) == (sent.timestamp, sent.headers)
     assert message.id.endswith(f":{sent.partition}:{sent.offset}")
+
+
+async def group_that_must_not_reset_its_offsets_needs_none_for_its_due_topic(world):
+    shop = await Shop.create(world, "at-least-once")
+    shop.kafka["auto_offset_reset"] = "none"
+    async with AIOKafkaConsumer(bootstrap_servers=shop.cluster.bootstrap, group_id="shop") as operator:
+        partitions = [TopicPartition("orders", number) for number in range(2)]
+        operator.assign(partitions)
+        await operator.commit(dict.fromkeys(partitions, 0))
+    shop.start()
+    await shop.send([5, None])
+    assert await world.until(lambda: len(shop.runs) == 2, 30)
+    assert shop.numbers == [1, 0]
 
 
 async def wrong_clock_makes_no_message_early_and_holds_up_no_other(world):
@@ -180,6 +193,7 @@ async def idle_delayed_topics_do_not_hold_up_another(world):
 
 QUICK = (
     messages_are_punctual_in_order_and_counted_and_their_records_are_deleted,
+    group_that_must_not_reset_its_offsets_needs_none_for_its_due_topic,
     wrong_clock_makes_no_message_early_and_holds_up_no_other,
     expired_messages_become_dead_letters_and_the_rest_of_their_batch_runs,
     message_that_a_crash_has_written_twice_runs_once,

@@ -198,6 +198,13 @@ def test_json_objects_similar_to_encoded_edn_are_unchanged(tmp_path):
     assert read_history(tmp_path / "a.jsonl").events == listed
 
 
+@pytest.mark.parametrize("name", ["#edn/set", "#edn/tag", "#edn/map", "#edn/decimal"])
+def test_json_object_with_a_special_name_and_other_content_is_unchanged(tmp_path, name):
+    events = [Event(0, 0, "invoke", "write", [{name: content} for content in (5, None, True, "five", {"a": 1})])]
+    write_jsonl(events, tmp_path / "a.jsonl")
+    assert read_history(tmp_path / "a.jsonl").events == events
+
+
 def log_history(count=300):
     listed, log, chance = [], [], random.Random(1)
     for number in range(count):

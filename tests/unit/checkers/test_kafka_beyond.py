@@ -468,6 +468,21 @@ def test_record_after_a_seek_is_not_consumed_twice():
     assert again(("seek", ["x"])) == again(("seek", None)) == again(("seek", None), ("seek", ["y"])) == 0
 
 
+@pytest.mark.parametrize("first", [["subscribe"], ["assigned"], ["subscribe", "assigned"]], ids="-".join)
+@pytest.mark.parametrize("second", [["subscribe"], ["assigned"], ["subscribe", "assigned"]], ids="-".join)
+def test_polls_belong_to_the_group_that_a_subscription_or_an_assignment_names(first, second):
+    def consumed_twice(second_group):
+        history = History().send(9, "x", 0, "a")
+        for process, events, group in ((1, first, "g"), (2, second, second_group)):
+            for f in events:
+                history.do(process, f, ["x"], group=group, generation=process)
+            history.poll(process, {"x": [[0, "a"]]}).do(process, "commit", {"x": 1}, group=group)
+        return history.counts().get("consumed-twice", 0)
+
+    assert consumed_twice("g") == 1
+    assert consumed_twice("another") == 0
+
+
 def test_acks_below_all_imply_a_plain_producer():
     assert "duplicate" not in named_rules("acks=1").forbidden
     assert "nonmonotonic-send" not in named_rules("acks=0").forbidden

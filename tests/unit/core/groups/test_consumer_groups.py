@@ -173,6 +173,18 @@ def test_deleted_group_leaves_no_records():
     assert set(latest.values()) == {None}
 
 
+def test_deleted_group_leaves_no_record_of_a_regular_expression_that_outlasted_its_member(monkeypatch):
+    world = world_of()
+    member = ConsumerMember(world, "a", subscribed_topic_regex="t|u", subscribed_topic_names=None)
+    settle(member)
+    monkeypatch.setattr(patterns, "AVAILABLE", False)  # a broker without the library keeps the topics of expressions
+    world.restart()
+    member.request(-1)
+    assert world.ask("delete_groups", 2, DeleteGroupsRequest(["g"])).results[0].error_code == 0
+    latest = {record.key: record.value for record in world.records()}
+    assert set(latest.values()) == {None}
+
+
 def test_empty_classic_group_becomes_a_consumer_group_and_keeps_its_offsets():
     world = world_of()
     assert ConsumerMember(world, "", "t").commit(5, 0, epoch=-1) == 0

@@ -187,6 +187,13 @@ def test_full_group_refuses_members():
     assert member.beat().error_code == 0
 
 
+@pytest.mark.parametrize(("group_id", "member_id"), [("g" * 40_000, "a"), ("g", "a" * 40_000)], ids=["group", "member"])
+def test_id_that_is_too_long_for_a_record_is_refused(group_id, member_id):
+    world = world_of()
+    assert ShareMember(world, member_id, "t", group_id=group_id).beat().error_code == ErrorCode.INVALID_REQUEST
+    assert world.records() == []
+
+
 def test_deleted_group_leaves_no_records_and_no_states():
     world = world_of()
     member = ShareMember(world, "a", "t")

@@ -5,9 +5,12 @@ import contextlib
 import pytest
 
 from support.storage.logs import FOLDER, TryLog, everything
+from tautolog.common.steps import finish
 from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
 from tautolog.core.log.checkpoints.recovery_work import BATCH_COST
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
+from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.log.log import Log
 from tautolog.core.runtime.ports import StorageError, SyncFailed
 from tautolog.protocol.records.record import build
 
@@ -488,3 +491,20 @@ def test_records_get_their_epochs_back_if_a_power_cut_undoes_their_deletion():
     tried.log.retention.delete_before(4)
     tried.disk.replace(path, before)  # only the new file of the epochs has reached the disk
     assert tried.reopen().epochs.entries == [(1, 0), (2, 2), (3, 3)]
+
+
+@pytest.mark.parametrize(("epoch", "end_offset"), [(1, 11), (0, 10)], ids=["intact", "corrupt"])
+def test_emptied_log_without_a_start_epoch_checks_its_tail_against_the_file_of_epochs(epoch, end_offset):
+    """The checkpoint of an earlier release has no start epoch, and no checksum covers the epoch of a batch."""
+    tried = grown(checkpoint=10)
+    epochs_before_deletion = tried.content(f"{FOLDER}/{EPOCHS_FILE}")
+    tried.delete_before(10)
+    tried.append(b"after the checkpoint", epoch=epoch)
+    checkpoint = Checkpoint.decode(tried.content(f"{FOLDER}/{FILE}"))
+    tried.disk.replace(f"{FOLDER}/{FILE}", checkpoint._replace(start_epoch=NO_EPOCH, last_epoch=1).encode())
+    tried.disk.replace(f"{FOLDER}/{EPOCHS_FILE}", epochs_before_deletion)
+    tried.disk.sync_all()
+    tried.disk.close()
+    log = Log(tried.disk, FOLDER, tried.config, tried.report, tried.waiting.append)
+    finish(log.opening(tried.now, leader_epoch=1))
+    assert (log.start_offset, log.end_offset) == (10, end_offset)
