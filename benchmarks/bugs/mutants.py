@@ -1,7 +1,7 @@
 """Generates mutants: small changes of the source that nobody has chosen. `conditions` and `score` each take some kinds.
 
-Assertions, log lines, marks of coverage and the switches of known bugs get no mutants, because they do not decide what
-the broker does.
+Assertions, the log lines of the core, marks of coverage and the switches of known bugs get no mutants, because they do
+not decide what the broker does.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Mutant(NamedTuple):
 
 
 def mutants_of(file: str, tree: ast.Module) -> Iterator[Mutant]:
-    """Yield all mutants of a file below reference/tautolog/. Their `old` nodes belong to `tree`."""
+    """Yield all mutants of a file, whose path is part of their names. Their `old` nodes belong to `tree`."""
     repeats: Counter[str] = Counter()
     for node, parent, function in _nodes(tree):
         for kind, old, new in _changes(node, parent):
@@ -76,7 +76,7 @@ def _nodes(parent: ast.AST, function: str = "") -> Iterator[tuple[ast.AST, ast.A
             continue
         if function:
             yield node, parent, function
-        if not function and isinstance(node, ast.FunctionDef):
+        if not function and isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             yield from _nodes(node, f"{parent.name}.{node.name}" if isinstance(parent, ast.ClassDef) else node.name)
         else:
             yield from _nodes(node, function)
@@ -86,7 +86,7 @@ def _is_exempt(node: ast.AST) -> bool:
     match node:
         case ast.Assert() | ast.Raise():
             return True
-        case ast.FunctionDef(name=name):
+        case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
             return name.startswith(_CHECKS_AND_TEXTS)
         case ast.If(test=test) | (ast.BoolOp() as test):
             return "Protection." in ast.unparse(test)

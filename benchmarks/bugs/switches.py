@@ -1,44 +1,30 @@
-"""Puts a switch at the place of each mutant while the core is imported, so that one process can become any of them.
+"""Puts a switch at the place of each mutant, so that one process can become any of them.
 
-A switch evaluates the right code, and tells `decide` whether its mutant would differ there. Its result chooses one.
+`install` does that for the imports of this process, and `write_compiled` for each process that imports a copy of the
+source. A switch calls `switching.Switches`.
 """
 
 from __future__ import annotations
 
 import ast
-import operator
+import marshal
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import MAGIC_NUMBER
 from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any
 
 from benchmarks.bugs.mutants import Kind, Mutant
+from benchmarks.bugs.switching import Switches
 
 KINDS = frozenset({Kind.GUARD, Kind.OPERAND, Kind.BOUNDARY, Kind.STATEMENT})
 """For the other kinds, a switch would have to evaluate an expression twice, and with it its side effects."""
 _GLOBAL = "_mutant_switches"
+_UNCHECKED_HEADER = MAGIC_NUMBER + (1).to_bytes(4, "little") + bytes(8)  # PEP 552
 _COMPARISONS = {ast.Lt: "lt", ast.LtE: "le", ast.Gt: "gt", ast.GtE: "ge"}
-
-
-class Switches:
-    """The functions that the changed modules call. `decide` gets the name of a mutant, and whether it differs."""
-
-    def __init__(self, decide: Callable[[str, bool], bool]) -> None:
-        self._decide = decide
-
-    def constant(self, name: str, value: object, wrong: bool) -> object:  # noqa: FBT001  # generated code calls it
-        return wrong if self._decide(name, bool(value) != wrong) else value
-
-    def boundary(self, name: str, left: Any, right: Any, comparison: str, wrong_comparison: str) -> object:
-        value = getattr(operator, comparison)(left, right)
-        wrong = getattr(operator, wrong_comparison)(left, right)
-        return wrong if self._decide(name, value != wrong) else value
-
-    def skips(self, name: str) -> bool:
-        return self._decide(name, True)  # noqa: FBT003  # a statement is taken to have an effect
 
 
 class _Insertion(ast.NodeTransformer):
@@ -101,3 +87,22 @@ def install(trees: Mapping[Path, ast.Module], mutants: Sequence[Mutant], switche
         for path, tree in trees.items()
     }
     sys.meta_path.insert(0, _Finder(codes, switches))
+
+
+def write_compiled(trees: Mapping[Path, ast.Module], mutants: Sequence[Mutant]) -> None:
+    """Write compiled files whose switches call `switching.SHARED`. This changes the trees, as `install` does.
+
+    Python does not compare these files with their source, which stays as it is for the tests that read it.
+    """
+    insertion = _Insertion(mutants)
+    for path, tree in trees.items():
+        insertion.visit(tree)
+        future_imports = [
+            node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"
+        ]
+        position = len(future_imports) if ast.get_docstring(tree) is None else len(future_imports) + 1
+        tree.body.insert(position, ast.ImportFrom(Switches.__module__, [ast.alias("SHARED", _GLOBAL)], 0))
+        code = compile(ast.fix_missing_locations(tree), path, "exec", dont_inherit=True)
+        compiled = path.parent / "__pycache__" / f"{path.stem}.{sys.implementation.cache_tag}.pyc"
+        compiled.parent.mkdir(exist_ok=True)
+        compiled.write_bytes(_UNCHECKED_HEADER + marshal.dumps(code))
