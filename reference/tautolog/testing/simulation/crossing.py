@@ -1,5 +1,9 @@
 """Lets objects pass between the test and a host, although each start has its own modules and classes.
 
+A *start* is one life of a program on a simulated host. It imports the application anew, and these copies are its *own*
+modules. The test and each start count as *processes*, but they take turns in one interpreter. So objects are changed in
+place: `Crossing.enter` puts a start's versions in before its turn, and `Crossing.leave` puts the test's versions back.
+
 For example, `billing.pay` returns a member of the enum `billing.Status`:
 
     status = world.host("shop").run(lambda: billing.pay()).result()
@@ -163,7 +167,10 @@ def _parts(value: Any) -> Iterator[_Variable]:
 def _for_process(
     value: Any, loaded: Mapping[str, Any], modules: Modules, seen: dict[Any, Any], depth: int = DEEPEST
 ) -> Iterator[_Variable]:
-    """What must change so that a host's object has the classes of these modules. `of_test` has the new values."""
+    """Yield the variables that must change so that a host's object has the classes of the modules in `loaded`.
+
+    Each has its present value in `of_host` and its new one in `of_test`, even if `loaded` belongs to another host.
+    """
     kind = type(value)
     if kind in ATOMS or depth < 0 or id(value) in seen or issubclass(kind, type | ModuleType | FunctionType | Enum):
         return
@@ -234,7 +241,11 @@ class Crossing:
     # the exchange
 
     def enter(self, *, has_imports: bool) -> None:
-        """Give the variables the values of this start. One without own modules need not look for new values."""
+        """Give the variables the values of this start, before its turn.
+
+        With `has_imports`, the start has its own modules, so the values that were assigned or added since its last turn
+        are converted too.
+        """
         self._lengths = [len(items) for _, items in self._states]
         new = list(self._new_values()) if has_imports else []
         for variable in self._variables:
@@ -246,7 +257,7 @@ class Crossing:
             self.resolve()
 
     def leave(self, *, has_imports: bool) -> None:
-        """Give them the values of the test."""
+        """Give the variables the values of the test again, after the turn of this start."""
         for (kind, items), length in zip(self._states, self._lengths, strict=True):
             if len(items) != length:
                 self._sharing.gets_object(kind.__module__, f"an object of the class {kind.__qualname__}")

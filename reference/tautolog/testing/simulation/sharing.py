@@ -20,7 +20,8 @@ With `shared=["billing"]` there is no warning, and with `separate=["billing"]` t
 A shared module survives each kill, so the test may miss a bug. It is shared only if the test could not work otherwise:
 
 * the test reads a variable of it that collects results: an empty list, set or dict, or a 0;
-* the test's files change it, and the test reads or fills a variable that changes, itself or through a function;
+* code in the test's file or in a `conftest.py` changes the module, as a patch does, and the test also uses its state:
+  it fills a container there, or it reads a variable that the module's functions change, directly or through a function;
 * it is a library whose classes are in an object that the test gives to a host, or that a shared module uses;
 * it is a library in which the test captures what the hosts log or trace.
 
@@ -151,7 +152,10 @@ class Sharing:
         modules.on_shared_import = self._share_libraries_of
 
     def begin(self) -> None:
-        """The first host starts. Later the variables that collect results would not be empty."""
+        """Decide from the test's source which modules to share. Only the first call has an effect.
+
+        Call it before the first host starts, because a variable that collects results is recognized by being empty.
+        """
         if self._has_begun:
             return
         self._has_begun = True
@@ -215,7 +219,10 @@ class Sharing:
                 self.survives(f"the test's copy of {module}, because {reason}", module)
 
     def _libraries_of(self, name: str, loaded: Mapping[str, Any]) -> list[str]:
-        """The libraries whose names a library has, or a module of the application with those that it uses."""
+        """Return the other libraries from which the library or module `name` has its global variables.
+
+        The search also follows the modules of the application that it meets.
+        """
         modules = self._modules
         waiting = list(modules.of_library(name, loaded)) if modules.kind(name) is ModuleKind.LIBRARY else [name]
         found: dict[str, None] = {}
@@ -228,7 +235,10 @@ class Sharing:
         return [one for one in found if one != name]
 
     def _share_libraries_of(self, name: str, loaded: Mapping[str, Any] | None = None) -> None:
-        """A library imports some of its parts late, and would get those of another copy."""
+        """Share the libraries that `name` uses, too.
+
+        Otherwise the test's copy of a library would get a host's copy of each submodule that it imports late.
+        """
         loaded = self._modules.of_test if loaded is None else loaded
         is_named = self._modules.kind(name) is ModuleKind.LIBRARY and library_of(name) in self._named
         for library in self._libraries_of(library_of(name) if is_named else name, loaded):

@@ -1,5 +1,6 @@
 """Cuts the history of a partition into parts, and samples the records of each.
 
+A run is checked by writing it as a *trace*: a sequence of steps that the formal model `replication-elr` must allow.
 The model is checked with a fixed set of replicas, a fixed minimum ISR and a few records, and it begins with empty logs.
 A real partition has thousands of records, and changes its replicas. So its history is cut into *parts*, and the model
 starts anew in each. For example, a partition on the brokers 1, 2 and 3 has this history:
@@ -56,6 +57,7 @@ class Cut(StrEnum):
     MIN_ISR = "min.insync.replicas has changed"
     SIZE = "the part has reached its maximum size"
     PENDING = "the metadata log does not have this state of the partition"
+    """No decision follows. `replicas.trace_of` also gives this reason for an unchecked change that has no other one."""
 
 
 class End(StrEnum):
@@ -90,7 +92,7 @@ class ReplicaChange(NamedTuple):
 
 
 def changes_of(history: PartitionHistory) -> list[ReplicaChange]:
-    """Return the changes of all replicas, in the order of the trace."""
+    """Return the changes of all replicas in the order of the trace: by leader epoch, and within an epoch by time."""
     changes: list[ReplicaChange] = []
     latest: dict[int, ReplicaChange] = {}
     for view in _without_unheard_records(history.views):
@@ -110,8 +112,9 @@ def changes_of(history: PartitionHistory) -> list[ReplicaChange]:
 def _without_unheard_records(observed: Sequence[ReplicaView]) -> list[ReplicaView]:
     """Leave out the records that a power cut has taken before anybody could rely on them, with `--fsync always`.
 
-    A follower must not have acknowledged them. If it has, the model rejects the commit. A leader's stay in the trace if
-    another replica has kept them, or if their commit has needed one.
+    A follower's lost records are always left out. It should not have acknowledged them before the sync, so the model
+    rejects a commit that has counted on them. A leader's lost records stay in the trace if another replica has a copy
+    of the first one, or if the leader has committed that record with a minimum ISR above 1, which needs such a copy.
     """
     views = list(observed)
     lanes: dict[int, list[int]] = {}

@@ -1,7 +1,8 @@
 """Compares epochs by their order, because the protocol says neither where one begins nor by how much it rises.
 
-For example, a member joins a group. The reference gives it epoch 2, and the broker under test, the *target*, gives it
-epoch 5. Both are right, so the target's response is translated, and shows no difference:
+The same requests go to Tautolog's simulated broker, the *reference*, and to the broker under test, the *target*.
+For example, a member joins a group. The reference gives it epoch 2, and the target gives it epoch 5. Both are right, so
+the target's response is translated, and shows no difference:
 
 >>> epochs = Epochs()
 >>> heartbeat = Request("consumer_group_heartbeat", 1, "consumer-1", {"group_id": "~g", "member_epoch": 2})
@@ -73,13 +74,19 @@ _Change = Callable[[_Owner, tuple[str, _Place], int], float]
 
 
 class Epochs:
-    """For one example on the target. All values are in symbols."""
+    """Translates the epochs of one example, which is one sequence of requests to the target.
+
+    Requests and responses must have the symbols of `requests.py`, such as `~g`, in place of real names and ids.
+    """
 
     def __init__(self) -> None:
         self._pairs: _Pairs = {}
 
     def for_target(self, request: Request) -> Request | None:
-        """The request with the target's epochs. None if it has one that only the reference has skipped."""
+        """Return the request with the target's epochs, or None if one of them would be a half, which cannot be sent.
+
+        For example, the reference went from 2 to 5 and the target from 1 to 2. Then the target has no number for 3.
+        """
         if _are_equal(self._pairs):
             return request
         epochs = []
@@ -145,7 +152,10 @@ def _epochs_in(response: Values, place: _Place) -> dict[Any, int]:
 
 
 def _counterpart(epoch: int, pairs: Mapping[int, int], lowest: int) -> float:
-    """The number on the other side, at the same distance from the next lower pair if the next higher one allows it.
+    """Translate an epoch by the known `pairs`, and keep its order among them.
+
+    An epoch without a pair keeps its distance from the next lower pair, but stays below the next higher one. Below all
+    pairs, it keeps its distance from the first one. It becomes a half where the other side has no whole number for it.
 
     >>> [_counterpart(epoch, {2: 1, 5: 2}, lowest=1) for epoch in range(1, 7)]
     [0.5, 1, 1.5, 1.5, 2, 3]

@@ -1,8 +1,9 @@
 """Runs one example of the stock `KafkaMachine` without some features, and sums it up in an `Example`.
 
 An *example* is Hypothesis's word for one generated sequence of client calls and faults. `test-broker` runs many, also
-in other processes, and needs from each only plain values that it can send and add up (`rows`). Suppose that an earlier
-example has lost a record, and that `suspects` blames the transactions. The next one then runs without them:
+in other processes, and needs from each only plain values that it can send, and that `rows.py` can add up. An example
+ends at its first finding, so one bug could hide all others. Suppose that an earlier example has lost a record, and that
+`suspects.py` blames the transactions. The next one then runs without them:
 
     run_example(PlannedExample(SimulatedKafka(brokers=1), seed=1, left_out={"transactions": "lost-record"}))
 
@@ -16,7 +17,7 @@ It returns an `Example` like this one, whose numbers change with the machine's r
 
 * `work` counts, for each guarantee, the occasions on which it could have been broken. The report says "holds" only for
   a guarantee with some work, because an example without a handover proves nothing about `two-owners`.
-* `used` has the features that the example has reached. It has held, so `suspects` now takes them for innocent.
+* `used` has the features that the example has reached. It broke no guarantee, so `suspects.py` clears them.
 * `skipped` gives the report its reason for "not tested". Offsets in transactions need transactions, so both are there.
 
 An example can end in two other ways. If it breaks a guarantee, `failure` has the cause and the content of its files,
@@ -83,7 +84,8 @@ class Example:
     """What an example has tested and found. `work` is by guarantee and unit, and `skipped` has the reason for each missing feature.
 
     `also_broken` has the kind and the text of each further finding. They may be consequences of its failure, or other bugs.
-    `deviations` are the mistakes behind which it has gone on. The result of a fixed test has its name in `test`.
+    `deviations` are malformed responses that did not end the example, because consumers ignore such mistakes.
+    The result of a fixed test has its name in `test`.
     """
 
     counts: Mapping[str, int]
@@ -115,7 +117,7 @@ class Example:
 
 @attrs.frozen
 class PlannedExample:
-    """An example to run. `left_out` has the kind of failure of which each feature is suspected."""
+    """An example to run. `left_out` maps each feature to avoid to the kind of failure that it may have caused."""
 
     target: Target
     seed: int
@@ -265,7 +267,7 @@ def _evidence(findings: failures.Findings, cause: Anomaly) -> list[str]:
 
 
 def failure_of(findings: failures.Findings, target: Target | None, test: FixedTest | None = None) -> Failure:
-    """The cause of a run, with its files."""
+    """Return the finding that made a run fail, with the files that show it."""
     assert findings.cause is not None
     assert findings.kind is not None
     if isinstance(target, SimulatedKafka):
