@@ -266,3 +266,32 @@ def test_older_epochs_show_another_history_without_the_manifest(lost):
     log.check()
     files.restart(lambda: files.put(moved))
     assert len(log.served()) == log.end_offset
+
+
+# corruption that resembles another history
+
+
+def test_flipped_bit_in_the_file_of_the_epochs_sets_no_segment_aside():
+    log = TwoHistories(Random(5), 8, lambda offset: offset % 4 == 3)
+    files = log.files
+    files.restart()
+    (path,) = files.ending_with(DERIVED["epochs"])
+    position = files.copy([path])[path].index(b" 12\n") + 1
+    files.restart(lambda: files.disk.rot(path, position, 1))  # the new epoch seems to begin at offset 02
+    files.restart()
+    assert not list(aside.entries(files.disk))
+    assert len(log.served()) == log.end_offset
+
+
+def test_flipped_bit_in_the_last_offset_of_a_segment_does_not_set_it_aside():
+    trial = Trial("plain")
+    world, files = trial.world, trial.files
+    first, second, *_ = trial.twin.bases
+    world.flip(1, second - 1, byte=2)
+    world.flip(1, first)
+    world.run(120_000)  # reads check the batches again
+    assert world.consume(first, committed=False) == ([], first)
+    assert world.run(1000, lambda: errors(world))  # the next start compares the epochs of this damaged file
+    files.restart()
+    assert not list(aside.entries(files.disk))
+    assert world.fetch(first + 1)[1][0] == first + 1

@@ -7,6 +7,8 @@ checkpoint (`Checkpoint.shortenings`), and a note with a lower count is out of d
 
 from __future__ import annotations
 
+from itertools import islice
+
 import attrs
 
 from tautolog.core.errors import require
@@ -14,6 +16,7 @@ from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.checkpoints.manifest import Note
 from tautolog.core.log.checkpoints.writer import Checkpoints
 from tautolog.core.log.segments.local import LocalLog
+from tautolog.core.runtime.ports import StorageError
 
 
 @attrs.define(eq=False)
@@ -62,12 +65,26 @@ class ManifestEntry:
         local = self._local
         branches = {entry for entry in map(local.epochs.first_from, self._elections) if entry is not None}
         branches = {(epoch, offset) for epoch, offset in branches if offset < local.high_watermark}
+        branches = {branch for branch in sorted(branches) if branch in self.note.branches or self._confirms(*branch)}
         # The log cannot confirm a branch in a hole, or in a lost end that no new record has replaced.
         is_waiting = local.high_watermark < self.note.lost_end
         for epoch, offset in self.note.branches:
             if local.epochs.guess_at(offset) or (is_waiting and offset >= local.high_watermark):
                 branches.add((epoch, offset))
         local.watch.manifest.note(self.folder, branches=tuple(sorted(branches)))
+
+    def _confirms(self, epoch: int, offset: int) -> bool:
+        """Whether the two batches from `offset` on have no older epoch.
+
+        A recovery sets files aside because of a branch. But no checksum covers the file of the epochs, or the epoch of
+        a batch, so one flipped bit could make intact segments look like those of another history.
+        """
+        segments = (segment for segment in self._local.reader.segments_from(offset) if segment.size)
+        batches = (batch for segment in segments for _, batch, _ in segment.walk(offset))
+        try:
+            return all(batch.leader_epoch >= epoch for batch in islice(batches, 2))
+        except StorageError:  # the next append brings another attempt
+            return False
 
     def announce_truncation(self, end_offset: int, checkpoint: Checkpoint, **changes: object) -> None:
         """`Checkpoints.write` before a truncation to `end_offset`, so that a recovery does not take the truncation for a loss."""

@@ -34,6 +34,8 @@ class FileEnd(NamedTuple):
     """The last two intact batches that `has_own_epoch`."""
     is_certain: bool = True
     """Whether the file has no record from `offset` on. Otherwise corruption may hide where it ends."""
+    last_gap: int = 0
+    """How many offsets the last of `last_batches` skips. Compaction leaves such a gap, and so does a corrupt offset."""
 
     @property
     def last_epoch(self) -> int:
@@ -54,12 +56,14 @@ def read_end(folder: LogFolder, base: int, position: int = 0) -> Steps[FileEnd]:
     """Read the segment `base` from `position` to its end."""
     offset = records_end = base
     is_intact = is_in_order = True
+    last_gap = 0
     epochs: dict[int, int] = {}
     last_batches = deque[Batch](maxlen=2)
     for batch_position, batch, _ in aside.intact(folder.storage, folder.file(base), position):
         is_intact = batch is not None
         if batch is not None:
-            is_in_order = offset <= batch.base_offset  # no checksum covers the offset
+            gap = batch.base_offset - offset
+            is_in_order = gap >= 0  # no checksum covers the offset
             offset = batch.next_offset
             position = batch_position + batch.size
             epochs.setdefault(batch.leader_epoch, batch.base_offset)
@@ -67,9 +71,12 @@ def read_end(folder: LogFolder, base: int, position: int = 0) -> Steps[FileEnd]:
                 records_end = offset
             if has_own_epoch(batch):
                 last_batches.append(batch)
+                last_gap = gap
         yield steps.FILE if batch is None else batch_cost(batch)
     is_certain = is_in_order and (is_intact or ends_early(folder.storage, folder.file(base), position))
-    return FileEnd(offset, is_intact, offset - records_end, [*epochs.items()], tuple(last_batches), is_certain)
+    return FileEnd(
+        offset, is_intact, offset - records_end, [*epochs.items()], tuple(last_batches), is_certain, last_gap
+    )
 
 
 def read_last_batches(folder: LogFolder, base: int) -> Steps[FileEnd]:

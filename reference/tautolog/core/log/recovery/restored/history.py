@@ -54,12 +54,12 @@ def _find_others(
         branch_epochs = [epoch for epoch, offset in facts.branches if offset < next_base]
         with suppress(StorageError):  # a log with a bad sector must open, so that a repair can write the sector
             if base in returned:
-                if _contradicts(folder, facts, stored, (yield from ends.reading(base))):
+                if _contradicts(folder, facts, stored, (yield from ends.reading(base)), next_base):
                     others.add(base)
             elif branch_epochs:
                 yield FILE
                 is_older = _header_epoch(folder, base) < max(branch_epochs)
-                if is_older and _is_given_up(facts.branches, (yield from ends.reading(base))):
+                if is_older and _is_given_up(facts.branches, (yield from ends.reading(base)), next_base):
                     others.add(base)
 
     previous = None
@@ -83,7 +83,7 @@ def _stored_epochs(folder: LogFolder) -> EpochCache:
     return stored if stored.latest >= folder.checkpoint.last_epoch else EpochCache()
 
 
-def _contradicts(folder: LogFolder, facts: LogFacts, stored: EpochCache, end: FileEnd) -> bool:
+def _contradicts(folder: LogFolder, facts: LogFacts, stored: EpochCache, end: FileEnd, next_base: int) -> bool:
     if not end.last_batches:
         return False
     checkpoint, known_to = folder.checkpoint, verdicts.stored_epochs_end(facts)
@@ -95,14 +95,17 @@ def _contradicts(folder: LogFolder, facts: LogFacts, stored: EpochCache, end: Fi
         and NO_EPOCH < stored.epoch_at(batch.last_offset) < batch.leader_epoch <= stored.latest
         for batch in end.last_batches
     )
-    return is_newer or _is_given_up(known, end)
+    return is_newer or _is_given_up(known, end, next_base)
 
 
-def _is_given_up(known: Epochs, end: FileEnd) -> bool:
+def _is_given_up(known: Epochs, end: FileEnd, next_base: int) -> bool:
     if not end.last_batches or not end.is_certain:
         return False
     epoch = max(batch.leader_epoch for batch in end.last_batches)
-    return verdicts.is_given_up(known, epoch, end.last_batches[-1].last_offset)
+    last_offset = end.last_batches[-1].last_offset
+    if last_offset >= next_base:  # a flipped bit may have moved this one batch into a later epoch
+        last_offset -= end.last_gap
+    return verdicts.is_given_up(known, epoch, last_offset)
 
 
 def _header_epoch(folder: LogFolder, base: int) -> int:
