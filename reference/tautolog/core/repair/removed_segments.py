@@ -102,14 +102,17 @@ class RemovedSegments:
                 self._obstacles.pop(local, None)
 
     def close(self) -> None:
-        """Copy the removed segments at a clean stop, which closes them. The caller syncs, and the next start renames."""
+        """Copy the removed segments at a clean stop, which closes them. The caller syncs the new names."""
         for partition in self._replicas.partitions.values():
             if (entry := partition.log.manifest_entry).grows:
                 self._due.setdefault(partition.log.local, entry.noted_end)
         for local, offset in (self._due | dict.fromkeys([self._metadata_log.local, *self._obstacles], 0)).items():
             if _has_removed_segment(local, offset):
                 try:
-                    finish(self._copying_segments(local))
+                    copied = finish(self._copying_segments(local))
+                    local.storage.sync_all()
+                    for segment in copied:
+                        self._rename(segment)
                 except StorageError as error:
                     self._runtime.report("error", f"{local.folder}: the records of a removed file are lost: {error}")
 
@@ -170,11 +173,7 @@ class RemovedSegments:
             if local.reader.version != version:  # a truncation may have changed the segment, or retention removed it
                 local.storage.remove(segment.path(RESCUED))
                 continue
-            local.storage.rename(segment.path(RESCUED), segment.log_path)
-            self.rescued += 1
-            self._last_rescue = segment.log_path, self._runtime.now.monotonic_ms
-            text = f"{segment.log_path} was removed while it was open, and is written again. {_STOP_THE_JOB}"
-            self._runtime.report("error", text)
+            self._rename(segment)
             yield FILE
         del self._copying[local]
         self._check_soon(local)
@@ -183,6 +182,13 @@ class RemovedSegments:
                 self._metadata_log.integrity.suspect(lost[0].base_offset, always=True)
             else:
                 self._open_again(local)
+
+    def _rename(self, segment: Segment) -> None:
+        segment.storage.rename(segment.path(RESCUED), segment.log_path)
+        self.rescued += 1
+        self._last_rescue = segment.log_path, self._runtime.now.monotonic_ms
+        text = f"{segment.log_path} was removed while it was open, and is written again. {_STOP_THE_JOB}"
+        self._runtime.report("error", text)
 
     def _open_again(self, local: LocalLog) -> None:
         for partition in [] if local.abandoned else self._partitions_in(local.folder):

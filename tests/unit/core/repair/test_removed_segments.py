@@ -4,6 +4,7 @@ import pytest
 
 from support.clusters.missing_files import Files, errors, values_from
 from support.clusters.modelled_cluster import ModelledCluster
+from tautolog.core.log.segments.segment import RESCUED
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
@@ -49,8 +50,27 @@ def test_clean_stop_before_the_check_loses_nothing():
     world, files = written()
     unlink(files, [files.segment(8)])
     world.write((b"k", b"new"))
-    files.restart()
+    world.processes[1].stop()
+    assert files.ending_with(".log", RESCUED) == [files.segment(0), files.segment(8)]  # as older releases need it
+    world.start().run(1000)
     assert (offsets(world), errors(world)) == (list(range(17)), [])
+
+
+@pytest.mark.parametrize("copied", ["all", "a part"])
+def test_start_keeps_the_longer_of_an_interrupted_copy_and_a_file_that_was_put_back(copied):
+    world, files = written()
+    path = files.segment(8)
+    earlier = files.copy([path])[path]
+    world.write((b"k", b"new"))
+    world.run(1000)
+
+    def interrupt():
+        whole = files.take([path])[path]
+        copy, put_back = (whole, earlier) if copied == "all" else (earlier, whole)
+        files.put({path.removesuffix(".log") + RESCUED: copy, path: put_back})
+
+    files.restart(interrupt, cleanly=False)
+    assert (offsets(world), errors(world), files.ending_with(RESCUED)) == (list(range(17)), [], [])
 
 
 def test_health_names_a_removed_segment_until_the_disk_has_room_for_its_copy():

@@ -17,6 +17,7 @@ from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import INVALID, LogFolder
 from tautolog.core.log.recovery.restored import file_ends, foreign
+from tautolog.core.log.segments.scan import PIECE
 from tautolog.core.log.segments.segment import (
     INDEX,
     LOG,
@@ -25,6 +26,7 @@ from tautolog.core.log.segments.segment import (
     TIMEINDEX,
 )
 from tautolog.core.log.truncation import marker
+from tautolog.core.runtime.ports import Storage
 from tautolog.core.runtime.slices import Work
 
 _DISCARDED: Final = aside.Reason("the broker stopped while it was emptying this compacted log to replicate it again")
@@ -41,7 +43,7 @@ def complete_rescues(folder: LogFolder) -> None:
     storage = folder.storage
     for base in folder.offsets(RESCUED):
         copy = folder.file(base, RESCUED)
-        if storage.size(folder.file(base)):
+        if not _continues(storage, copy, folder.file(base)):
             folder.remove(base, RESCUED)
             continue
         storage.mark_dirty(copy)
@@ -49,6 +51,18 @@ def complete_rescues(folder: LogFolder) -> None:
         storage.rename(copy, folder.file(base))
         folder.report("warning", f"{folder.file(base)} was removed while it was open, and is restored from its copy")
         folder.refresh()
+
+
+def _continues(storage: Storage, copy: str, path: str) -> bool:
+    """Whether `copy` is a longer state of the file `path`, which may be missing.
+
+    An operator may have put back the file that was moved, which lacks the records that were appended after the move.
+    """
+    size = storage.size(path)
+    if storage.size(copy) <= size:
+        return False
+    start = max(size - PIECE, 0)
+    return not size or storage.read(copy, start, size - start) == storage.read(path, start, size - start)
 
 
 def complete_truncation(folder: LogFolder) -> None:
