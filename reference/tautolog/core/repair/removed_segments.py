@@ -8,6 +8,9 @@ call for each such log, and none for each append. If a file is gone, the log rol
 a name. Each removed segment that is still open is then copied, synced, and renamed. A start completes an interrupted
 copy (`recovery/interrupted.py`).
 
+Such a job seldom removes only one file, and a restart would close the others. So each new removal also brings one check
+of all logs, including the idle ones.
+
 A removed file that was no longer open is lost. Its log is opened again, and the recovery reports a hole or a lost end.
 """
 
@@ -50,7 +53,7 @@ class RemovedSegments:
         self._metadata_log = quorum.log.files
         self._due: dict[LocalLog, int] = {}
         """The logs that wait for a check, each with the offset from which it was written."""
-        self._is_scheduled = False
+        self._is_scheduled = self._are_all_due = False
         self._copying: dict[LocalLog, None] = {}
         self._obstacles: dict[LocalLog, str] = {}
         """The logs with a removed segment that has no new file yet, each with the reason."""
@@ -70,8 +73,7 @@ class RemovedSegments:
                 yield OwnProblem("damaged-segment", text, advice)
         if self._last_rescue is not None and self._runtime.now.monotonic_ms < self._last_rescue[1] + WARN_MS:
             files = f"{count(self.rescued, 'segment')} again that somebody had removed, last {self._last_rescue[0]}"
-            advice = f"{_STOP_THE_JOB} It may have removed other segments, too. A restart finds those."
-            yield OwnProblem("segment-removed", f"has written {files}", advice)
+            yield OwnProblem("segment-removed", f"has written {files}", _STOP_THE_JOB)
 
     # checking
 
@@ -81,10 +83,16 @@ class RemovedSegments:
             self._is_scheduled = True
             self._runtime.after(CHECK_MS, self._begin)
 
+    def _check_all_soon(self) -> None:
+        self._are_all_due = True
+        self._check_soon(self._metadata_log.local)
+
     def _begin(self) -> None:
+        if self._are_all_due:
+            self._due |= {partition.log.local: 0 for partition in self._replicas.partitions.values()}
         due = self._due.copy()
         self._due.clear()
-        self._is_scheduled = False
+        self._is_scheduled = self._are_all_due = False
         self._runtime.slices.start("the check for removed segments", self._checking(due))
 
     def _checking(self, due: dict[LocalLog, int]) -> Work:
@@ -97,6 +105,8 @@ class RemovedSegments:
                 for partition in self._partitions_in(local.folder):
                     self._check_soon(partition.log.local)
             elif _has_removed_segment(local, offset):
+                if local not in self._obstacles and not local.abandoned:  # a deleted topic has no files either
+                    self._check_all_soon()
                 self._start(local, partial(self._rescuing, local))
             else:
                 self._obstacles.pop(local, None)
@@ -194,6 +204,7 @@ class RemovedSegments:
         for partition in [] if local.abandoned else self._partitions_in(local.folder):
             self._runtime.report("error", f"{local.folder} has lost a file while it was open. {_STOP_THE_JOB}")
             self._replicas.reload(partition)
+            self._check_all_soon()
 
     def _partitions_in(self, folder: str) -> list[Partition]:
         return [partition for partition in self._replicas.partitions.values() if partition.log.folder == folder]

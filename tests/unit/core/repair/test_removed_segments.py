@@ -132,3 +132,16 @@ def test_only_logs_with_new_appends_are_checked_and_not_at_each_append(monkeypat
         world.write((b"k", b"new"))
     world.run(10_000)
     assert 1 <= len([path for path in checked if path.startswith(files.folder)]) <= 2
+
+
+def test_one_removed_segment_makes_the_node_check_its_idle_logs():
+    world, files = written()
+    world.create("other")
+    world.ask(1, requests.produce("other", bytearray(build([(b"k", b"v")], timestamp=0))), 9)
+    world.run(5000)
+    idle = [world.log(1, "other").local.active, world.processes[1].broker.quorum.log.files.local.active]
+    unlink(files, [files.segment(8), *(segment.log_path for segment in idle)])
+    world.write((b"k", b"new"))
+    world.run(6000)
+    files.restart(cleanly=False)
+    assert (world.log(1, "other").end_offset, errors(world)) == (1, [])
