@@ -295,3 +295,21 @@ def test_flipped_bit_in_the_last_offset_of_a_segment_does_not_set_it_aside():
     files.restart()
     assert not list(aside.entries(files.disk))
     assert world.fetch(first + 1)[1][0] == first + 1
+
+
+def test_file_of_the_epochs_alone_sets_no_segment_with_one_batch_aside():
+    """The scrubber reports such a batch, because no second batch of its file confirms its epoch."""
+    world = ModelledCluster(1, 1, log_scrub_bytes_per_second=1 << 20, log_scrub_interval_ms=500)
+    files = Files(world)
+    for offset in range(8):
+        if offset == 6:
+            files.restart()
+        world.append()
+        world.roll(1)
+    files.restart()
+    (path,) = files.ending_with(DERIVED["epochs"])
+    position = files.copy([path])[path].index(b" 6\n") + 1
+    files.restart(lambda: files.disk.rot(path, position, 4))  # the new epoch seems to begin at offset 2
+    assert world.run(10_000, lambda: errors(world))
+    files.restart()
+    assert not list(aside.entries(files.disk))

@@ -86,6 +86,8 @@ def _stored_epochs(folder: LogFolder) -> EpochCache:
 def _contradicts(folder: LogFolder, facts: LogFacts, stored: EpochCache, end: FileEnd, next_base: int) -> bool:
     if not end.last_batches:
         return False
+    if len(end.last_batches) == 1:  # the file of the epochs is as likely to be wrong as one batch
+        stored = EpochCache()
     checkpoint, known_to = folder.checkpoint, verdicts.stored_epochs_end(facts)
     known = [*facts.branches, *(entry for entry in stored.entries if entry[1] < known_to)]
     if checkpoint.is_current:
