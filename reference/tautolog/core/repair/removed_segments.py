@@ -180,7 +180,8 @@ class RemovedSegments:
         for segment in copied:
             if local.abandoned:
                 break
-            if local.reader.version != version:  # a truncation may have changed the segment, or retention removed it
+            # A truncation or an append may have changed the segment, or retention may have removed it.
+            if local.reader.version != version or local.storage.size(segment.path(RESCUED)) != segment.size:
                 local.storage.remove(segment.path(RESCUED))
                 continue
             self._rename(segment)

@@ -145,3 +145,19 @@ def test_one_removed_segment_makes_the_node_check_its_idle_logs():
     world.run(6000)
     files.restart(cleanly=False)
     assert (world.log(1, "other").end_offset, errors(world)) == (1, [])
+
+
+def test_copy_does_not_replace_a_segment_that_has_grown_since(monkeypatch):
+    """A log does not roll if its active segment is still empty, or is removed just after the rescue has begun."""
+    world, files = written()
+    world.processes[1].slowest_sync_ms = 500
+    unlink(files, [files.segment(8)])
+    world.write((b"k", b"new"))
+    partition = world.partition
+    with monkeypatch.context() as patch:
+        patch.setattr(type(partition.log.local), "roll", lambda *_: None)
+        assert world.run(5000, lambda: files.ending_with(RESCUED))
+    world.write((b"k", b"new"))
+    world.run(10_000)
+    files.restart(cleanly=False)
+    assert (offsets(world), errors(world)) == (list(range(18)), [])
