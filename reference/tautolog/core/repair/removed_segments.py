@@ -8,8 +8,8 @@ call for each such log, and none for each append. If a file is gone, the log rol
 a name. Each removed segment that is still open is then copied, synced, and renamed. A start completes an interrupted
 copy (`recovery/interrupted.py`).
 
-Such a job seldom removes only one file, and a restart would close the others. So each new removal also brings one check
-of all logs, including the idle ones.
+Such a job seldom removes only one file, and a restart would close the others. So each rescue also brings one check of
+all logs, including the idle ones.
 
 A removed file that was no longer open is lost. Its log is opened again, and the recovery reports a hole or a lost end.
 """
@@ -105,8 +105,6 @@ class RemovedSegments:
                 for partition in self._partitions_in(local.folder):
                     self._check_soon(partition.log.local)
             elif _has_removed_segment(local, offset):
-                if local not in self._obstacles and not local.abandoned:  # a deleted topic has no files either
-                    self._check_all_soon()
                 self._start(local, partial(self._rescuing, local))
             else:
                 self._obstacles.pop(local, None)
@@ -185,6 +183,7 @@ class RemovedSegments:
                 local.storage.remove(segment.path(RESCUED))
                 continue
             self._rename(segment)
+            self._check_all_soon()
             yield FILE
         del self._copying[local]
         self._check_soon(local)
