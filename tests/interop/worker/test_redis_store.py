@@ -14,6 +14,7 @@ from tautolog.worker.errors import Reject
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress, StoreError, StoreUnavailable, open_store
 from tautolog.worker.store.outbox import Entry
 from tautolog.worker.store.redis import store as module
+from tautolog.worker.store.retrying import RetryingStore
 
 ORDERS = Partition("t1", 0)
 DONE = Progress({ORDERS: [range(1)]})
@@ -424,6 +425,17 @@ def test_transaction_sends_its_script_without_comments_and_indentation(store, cl
     before = client.info("stats")["total_net_input_bytes"]
     run(sell(store))
     assert client.info("stats")["total_net_input_bytes"] - before < 10_000
+
+
+def test_concurrent_save_and_lookup_of_ids_are_one_call(store, client, run):
+    async def scenario():
+        retrying = RetryingStore(store)
+        return await asyncio.gather(retrying.save_ids(["a"], {}, join=True), retrying.seen(["b"], join=True))
+
+    run(scenario())  # loads the script
+    client.config_resetstat()
+    assert run(scenario()) == [None, set()]
+    assert client.info("commandstats")["cmdstat_evalsha"]["calls"] == 1
 
 
 def test_no_call_gets_a_connection_that_is_being_closed(store, run):

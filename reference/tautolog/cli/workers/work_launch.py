@@ -127,7 +127,8 @@ def _follow_credentials(workers: Sequence[Worker], path: Path, from_file: dict[s
 
     try:
         files = CredentialFiles(path, from_file)
-    except SettingsError:  # a pipe had the key, and it can be read only once
+    except SettingsError as error:  # somebody is replacing a file that `_configure` has just read
+        printing.problem(f"--command-config: renewed credentials need a restart of this worker: {error}")
         return
     credentials = Credentials(files.latest, files.read)
     for worker in workers:

@@ -4,6 +4,7 @@ import asyncio
 import shutil
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from aiokafka.errors import KafkaError
@@ -42,9 +43,9 @@ class Files:
 
     def worker(self, **options):
         worker = Worker(f"renewed-{self.listener}", store="memory:", kafka=QUICK, **options)
-        from_file = client_config.read(self.config)
-        work_launch._configure(worker, from_file)
-        work_launch._follow_credentials([worker], self.config, from_file)
+        unset = dict.fromkeys(("log_level", "supervisor", "bootstrap", "guarantee", "store", "scale", "metrics"))
+        with patch.object(work_launch, "run"), patch.object(work_launch, "logs"):
+            work_launch.launch(lambda: [worker], [], command_config=self.config, status=False, **unset)
         return worker
 
     async def connect(self, worker):
