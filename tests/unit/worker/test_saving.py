@@ -47,10 +47,14 @@ async def committed_twice(store):
 
 
 @pytest.mark.parametrize("end", [Assigned.revoke, Assigned.lose])
-def test_idle_worker_that_was_frozen_during_a_reset_does_not_undo_it(end):
+@pytest.mark.parametrize("finished", [[], [7]], ids=["idle", "in a handler"])
+def test_worker_that_was_frozen_during_a_reset_does_not_undo_it(end, finished):
     async def scenario():
         saver, partition = await committed_twice(store := MemoryStore("group"))
         await store.forget("orders:0")
+        if finished:  # Kafka refuses their transaction
+            partition.offsets.take(finished)
+            partition.offsets.finish(finished)
         end(partition)
         await saver.save([partition])
         return (await store.load(["orders:0"]))["orders:0"].finished

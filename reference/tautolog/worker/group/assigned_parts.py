@@ -41,20 +41,21 @@ class Commit:
     allowed: bool = True
     _whole_at: float = attrs.field(default=-math.inf, init=False)
 
-    def unstored(self, *, has_finished: bool, is_whole: bool) -> list[range]:
-        """With transactions: the committed offsets for the next save. With `is_whole`, they begin at 0.
+    def unstored(self, *, has_finished: bool, has_new_epoch: bool) -> list[range]:
+        """With transactions: the committed offsets for the next save. The first save of an epoch begins at 0.
 
         Most saves have only the new offsets, because PostgreSQL reads the deleted attempts in a range until VACUUM.
         A slow or paused transaction is committed after the save that has seen its messages finish.
 
-        Without progress there is no save. A worker that was frozen while an operator reset the group would otherwise
+        A later save needs a new commit. Otherwise a worker that was frozen while an operator reset the group would
         store its old offsets again, and the next owner would skip these messages.
         """
-        if not has_finished and self.stored >= self.offset:
+        is_first = has_new_epoch or self._whole_at == -math.inf
+        if self.stored >= self.offset and not (is_first and has_finished):
             return []
         start = self.stored
         now = asyncio.get_running_loop().time()
-        if is_whole or now - self._whole_at >= WHOLE_SAVE_SECONDS:
+        if is_first or now - self._whole_at >= WHOLE_SAVE_SECONDS:
             start = 0
             self._whole_at = now
         self.stored = self.offset

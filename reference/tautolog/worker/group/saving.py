@@ -67,9 +67,7 @@ class Saver:
             has_new_epoch = partition.commit.stored_epoch < partition.read_to.epoch
             finished = partition.offsets.unsaved(everything=progress.unfenced and has_new_epoch)
             if self._transactions:
-                # These saves begin at 0, so that they fill the gap of one that the store has ignored or lost.
-                is_whole = has_new_epoch or partition.revoked
-                finished = partition.commit.unstored(has_finished=bool(finished), is_whole=is_whole)
+                finished = partition.commit.unstored(has_finished=bool(finished), has_new_epoch=has_new_epoch)
             if finished:
                 progress.finished[partition.log] = finished
             partition.unsaved.move_to(progress, partition.log)
