@@ -236,6 +236,16 @@ def test_old_copy_of_the_whole_folder_serves_no_record_that_was_given_up(new_cou
     assert (entry.first_offset, entry.acknowledged) == (log.border, True)
 
 
+def test_old_segment_is_noticed_after_the_first_new_records_are_deleted():
+    log = TwoHistories(Random(1), 12, lambda offset: offset % 4 == 3)
+    files, path = log.files, log.files.segment(log.border + 4)
+    log.world.delete_before(log.border + 1)
+    log.world.write((b"k", b"new"))
+    files.restart(lambda: files.put({path: log.backup[path]}, overwrites=True))
+    assert not values_from(log.world, log.border + 4)
+    assert len(aside.entries(files.disk)) == 1
+
+
 def test_records_that_were_given_up_return_as_long_as_no_new_record_has_their_offsets():
     log = TwoHistories(Random(1), 0, lambda _offset: False)
     files = log.files

@@ -64,8 +64,15 @@ class ManifestEntry:
     def _note_branches(self) -> None:
         local = self._local
         branches = {entry for entry in map(local.epochs.first_from, self._elections) if entry is not None}
-        branches = {(epoch, offset) for epoch, offset in branches if offset < local.high_watermark}
+        branches = {
+            (epoch, offset) for epoch, offset in branches if local.start_offset <= offset < local.high_watermark
+        }
         branches = {branch for branch in sorted(branches) if branch in self.note.branches or self._confirms(*branch)}
+        # The last branch below the start still concerns all later offsets, unless a follower has restarted in another
+        # history. Keeping it spares a read at each deletion.
+        first_epoch = local.epochs.known_epoch_at(local.start_offset)
+        deleted = [(epoch, offset) for epoch, offset in self.note.branches if offset < local.start_offset]
+        branches.update((epoch, offset) for epoch, offset in deleted[-1:] if not 0 <= first_epoch < epoch)
         # The log cannot confirm a branch in a hole, or in a lost end that no new record has replaced.
         is_waiting = local.high_watermark < self.note.lost_end
         for epoch, offset in self.note.branches:
