@@ -42,3 +42,8 @@ def test_batch_reader_that_commits_first_loses_records(survive):
 @pytest.mark.parametrize("check", [{}, COMPARE])
 def test_slow_consumer_with_latest_is_not_blamed_for_the_input_before_its_start(survive, check):
     assert survive("slow-latest", allow=["duplicates", "late-start"], **check)
+
+
+@pytest.mark.parametrize("check", [{}, COMPARE])
+def test_input_waits_for_a_consumer_with_latest_that_has_fetched_only_some_partitions(survive, check):
+    assert survive("latest-in-steps", allow=["duplicates", "late-start"], **check)

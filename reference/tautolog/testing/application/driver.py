@@ -116,6 +116,9 @@ class Driver(Monitor):
         self._may_start_at_end: set[str] = set()
         """The commands whose fetches leave that open. The input waits for them too, unless that was once in vain."""
         self._fetched_at_begin: set[str] = set()
+        """The commands whose fetches show that they have missed no input."""
+        self._polled_at_begin: set[str] = set()
+        """The topics with a partition whose input has not waited for a fetch."""
         self._is_batch_reader = False
         """Whether the program fetches only if records wait, so that the input cannot wait for its fetches."""
         self._used: set[str] = set()
@@ -139,7 +142,9 @@ class Driver(Monitor):
         self.expect_change()
         self.topics_after_error.clear()
         self._until_ready()
-        self._has_begun, self._fetched_at_begin = True, self._consumers
+        self._has_begun = True
+        self._polled_at_begin = {standing.topic for standing in self.progress.backlog if standing.is_only_polled}
+        self._fetched_at_begin = set() if self._polled_at_begin else self._consumers
         self._may_start_at_end &= self._consumers
         self._starts.begin()
         if len(self.state.commands) > 1:
@@ -220,12 +225,17 @@ class Driver(Monitor):
             raise BegunTooEarly
 
     def _until_whole_topics(self) -> None:
-        """A consumer may fetch from one partition before it has asked for the end of the next."""
+        """A consumer may fetch from one partition before it has asked for the end of the next.
+
+        One that was taken for a batch reader gets the rest of its start timeout, and must fetch from all its input.
+        """
         limit = self.now() + giving_up.MOMENT_S
+        if self._polled_at_begin:
+            limit = max(limit, self.began + self.settings.start_timeout_s)
         while self.now() < limit:
             backlog = self.progress.backlog
             read = [standing for standing in backlog if standing.is_read and not standing.is_only_polled]
-            topics = {standing.topic for standing in read}
+            topics = self._polled_at_begin | {standing.topic for standing in read}
             if all(standing in read for standing in backlog if standing.topic in topics):
                 break
             self.pause()
