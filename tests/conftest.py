@@ -4,14 +4,13 @@ import fcntl
 import gc
 import itertools
 import os
-import re
 import sys
 import zlib
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
-from support import early_failures, reports, sampling
+from support import early_failures, quick, reports, sampling
 from support.forking import Served
 from support.sizes import FIRST_SEED, size
 from tautolog.common.descriptors import raise_limit
@@ -21,7 +20,6 @@ from tautolog.core.runtime.runtime import Runtime
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
 collect_ignore_glob += ["interop/docs/checks/*"]  # programs that the guides' tests run
-ALL_SLOW = re.compile(r"(?m)^pytestmark = .*pytest\.mark\.slow")
 OPTIONAL_PLUGINS = {"timeout": ("timeout", ("timeout", "timeout_method")), "rerunfailures": ("flaky", ())}
 """The marker and the settings of each plugin that the README's installation lacks. Tests must run there, too."""
 PORT_IS_TAKEN = r"(?is)^(StartError|Refused|OSError): .*address already in use"
@@ -70,8 +68,7 @@ def pytest_configure(config):
     reports.configure(config)
     sampling.configure(config)
     early_failures.configure(config)
-    if config.option.markexpr == "not slow and not apache_kafka":
-        config.pluginmanager.register(OnlyFastFiles())
+    quick.configure(config)
     config.option.hypothesis_seed = size(config.option.hypothesis_seed, str(FIRST_SEED))
     if getattr(config.option, "timeout", 0) is None:
         config.option.timeout = size(None, 1800)
@@ -88,11 +85,6 @@ def pytest_collection():
         gc.enable()
 
 
-def starts_processes(name):
-    """Such tests are slow. Those of `core` share one broker."""
-    return name.startswith("tests/interop/") and not name.startswith("tests/interop/core/")
-
-
 def place_in_parallel_run(item):
     """The longest tests begin first. The other files get a fixed shuffle, so that some compute while others wait.
 
@@ -100,21 +92,6 @@ def place_in_parallel_run(item):
     """
     file = item.nodeid.partition("::")[0]
     return not file.startswith(("tests/year/", "tests/interop/docs/")), zlib.crc32(file.encode())
-
-
-class OnlyFastFiles:
-    """`make test` does not import files without a fast test or a doctest, because each of its processes would need seconds for them.
-
-    This is a plugin, because a hook of this file would not see the folders of the source.
-    """
-
-    def pytest_ignore_collect(self, collection_path, config):
-        if collection_path.suffix != ".py":
-            return None
-        name, text = collection_path.relative_to(config.rootpath).as_posix(), collection_path.read_text("utf-8")
-        if collection_path.match("test_*.py"):
-            return True if starts_processes(name) or ALL_SLOW.search(text) else None
-        return None if ">>> " in text else True
 
 
 @pytest.hookimpl(tryfirst=True)  # before pytest selects by markers
@@ -128,8 +105,7 @@ def pytest_collection_modifyitems(config, items):
     for item in items:
         if item.nodeid.startswith(("tests/interop/", "tests/conformance/")):
             item.add_marker(pytest.mark.flaky(reruns=1, only_rerun=[PORT_IS_TAKEN]))
-        if starts_processes(item.nodeid):
-            item.add_marker(pytest.mark.slow)
+    quick.mark_slow_tests(items)
 
 
 @pytest.fixture(scope="module", autouse=True)
