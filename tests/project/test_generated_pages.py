@@ -35,6 +35,7 @@ def test_page_names_every_served_api():
     assert len(re.findall(r"^\| \d+ \|", api_reference.render(), re.MULTILINE)) == len(api.CLIENTS + api.CONTROLLER)
 
 
+@pytest.mark.slow
 def test_each_option_is_described_for_its_command_unless_it_is_hidden():
     sections = dict(re.findall(r"^##+ (.+?)\n(.+?)(?=^##|\Z)", cli_reference.render(), re.MULTILINE | re.DOTALL))
     waiting, seen = [("tautolog", tautolog)], []

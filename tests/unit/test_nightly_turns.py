@@ -36,6 +36,7 @@ def night(path, tests, seconds_of, *, seconds=3600, jobs=2, only=""):
     return whole, turns.search_share()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_searches_get_a_third_and_each_test_of_twelve_hours_has_a_turn_within_eleven_nights(tmp_path, seed):
     random.seed(seed)

@@ -207,6 +207,7 @@ def test_invalid_envelope_closes_the_connection(run):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_refused_forwarded_request_gets_an_error_and_keeps_the_connection(run):
     async def scenario():
         async with SmallServer(listeners={CONTROLLERS: Limits()}) as server:
@@ -254,6 +255,7 @@ def test_call_that_cannot_be_sent_fails_alone(run):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio-net.server.answers.encode_response")
 @pytest.mark.parametrize("place", ["net.server.answers.encode_response", "protocol.repeats.decode_request"])
 def test_bug_in_a_codec_ends_only_its_connection_and_is_logged_once(run, monkeypatch, place):
     async def scenario():
@@ -333,6 +335,7 @@ def test_call_after_a_timeout_uses_a_new_connection(run):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_closing_drops_all_outcomes(run):
     async def scenario():
         async with SmallServer() as server:
@@ -386,6 +389,7 @@ def test_invalid_answer_closes_the_connection(run, name):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_call_effect_of_a_node_is_executed(run):
     async def scenario():
         async with SmallServer() as one, SmallServer() as other:
@@ -611,6 +615,7 @@ def test_call_after_a_timeout_tries_the_next_address_first(run, monkeypatch):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio-errors0-FailureKind.REFUSED")
 @pytest.mark.parametrize(
     ("errors", "kind"),
     [

@@ -193,6 +193,7 @@ def test_only_the_requested_folder_is_synced():
     run(scenario())
 
 
+@pytest.mark.quick
 def test_one_sync_covers_several_answers():
     async def scenario():
         async with SmallServer(fsync=Fsync.ALWAYS) as server:
@@ -269,6 +270,7 @@ def test_nothing_is_acknowledged_after_a_failed_sync():
     run(scenario())
 
 
+@pytest.mark.quick
 def test_exception_stops_the_node_and_sends_nothing_more():
     async def scenario():
         async with SmallServer() as server:
@@ -284,6 +286,7 @@ def test_exception_stops_the_node_and_sends_nothing_more():
     run(scenario())
 
 
+@pytest.mark.quick
 def test_answer_that_cannot_be_encoded_ends_only_its_connection():
     async def scenario():
         async with SmallServer() as server:

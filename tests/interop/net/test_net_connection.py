@@ -146,6 +146,7 @@ def test_acks_0_sends_no_answer(run):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio-turns")
 @pytest.mark.parametrize("wait", ["turns", "quota", "answers"])
 def test_produce_requests_are_served_after_their_producer_has_closed(run, wait):
     """A producer with `acks=0` closes as soon as it has sent its last request (KAFKA-3703)."""
@@ -197,6 +198,7 @@ def test_peer_that_has_closed_its_side_gets_its_answers_if_they_come_in_time(run
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_unknown_api_versions_version_is_answered_as_version_0(run):
     async def scenario():
         async with SmallServer() as server:
@@ -239,6 +241,7 @@ def test_invalid_frame_closes_its_connection_with_one_warning(run, name):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_node_can_close_a_connection(run):
     async def scenario():
         async with SmallServer() as server:
@@ -257,6 +260,7 @@ def test_node_can_close_a_connection(run):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_large_frames_are_complete(run):
     async def scenario():
         async with SmallServer() as server:

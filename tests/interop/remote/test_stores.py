@@ -43,6 +43,7 @@ def listed(store, folder):
     return keys
 
 
+@pytest.mark.quick("directory")
 def test_reads_are_ranged_and_a_missing_object_is_no_failure(url):
     store = open_store(url, create=True)
     run(store, Put("a/b+c=2E", b"old"), Put("a/b+c=2E", b"0123456789"))
@@ -58,6 +59,7 @@ def test_large_object_is_stored_whole(url):
     assert run(open_store(url, create=True), Put("large", data), Get("large")) == data
 
 
+@pytest.mark.quick("directory")
 def test_conditional_put_stores_only_over_the_expected_content(url):
     store = open_store(url, create=True)
     tries = [(b"0", b"x"), (None, b"1"), (None, b"x"), (b"1", b"2"), (b"1", b"x"), (b"2", b"3")]
@@ -147,6 +149,7 @@ def test_throttled_put_is_repeated_and_is_one_request_at_any_size(point_at):
     assert server.requests == [("PUT", "/history/prefix/key")] * 3
 
 
+@pytest.mark.quick("compares-Swapped.YES")
 @pytest.mark.parametrize(
     ("server", "outcome"),
     [
@@ -330,6 +333,7 @@ def test_wrong_variable_is_named_before_any_request(point_at, monkeypatch, name,
     assert not any(secret in str(raised.value) for secret in (KEY, SECRET))
 
 
+@pytest.mark.quick
 def test_kind_of_google_credentials_that_does_not_work_is_named(tmp_path, monkeypatch):
     (tmp_path / "key.json").write_text('{"type": "external_account"}')
     monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(tmp_path / "key.json"))
@@ -354,6 +358,7 @@ def test_broker_that_has_used_its_store_starts_although_it_is_refused(
     assert len(warnings) == starts
 
 
+@pytest.mark.quick("status 403")
 @pytest.mark.parametrize("each_key", [False, True], ids=["status 403", "status 200 with an error for the key"])
 def test_start_is_refused_without_the_permission_to_delete(point_at, tmp_path, each_key):
     def answer(method, path, _headers):
@@ -371,6 +376,7 @@ def test_start_is_refused_without_the_permission_to_delete(point_at, tmp_path, e
     assert [method for method, _ in server.requests] == ["GET", "PUT", "GET", "POST"]
 
 
+@pytest.mark.quick
 def test_list_of_a_directory_reads_each_folder_once(tmp_path, monkeypatch):
     monkeypatch.setattr(directory, "MOST_KEYS", 3)
     names = [f"top/{folder}/{number}" for folder in "ab" for number in range(10)]
@@ -445,7 +451,6 @@ def test_start_does_not_create_a_used_directory_again_below_its_mount_point(serv
     assert not (tmp_path / "store").exists()
 
 
-@pytest.mark.slow
 def test_broker_with_data_starts_while_the_store_is_down(serve):
     broker = serve()
     broker.arguments = ["--remote-storage", S3]

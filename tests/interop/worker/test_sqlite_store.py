@@ -57,12 +57,14 @@ def known(store, run):
     return run(store.load([ORDERS]))[ORDERS].finished
 
 
+@pytest.mark.quick
 def test_effect_and_progress_are_committed_together(store, path, run):
     run(sell(store, take_one))
     assert apples(path) == 9
     assert known(store, run) == [range(1)]
 
 
+@pytest.mark.quick
 def test_exception_saves_neither_effect_nor_progress(store, path, run):
     def fail(connection):
         with connection:
@@ -118,6 +120,7 @@ def test_cancelled_handler_saves_nothing_and_releases_the_database(store, path, 
     assert apples(path) == 9
 
 
+@pytest.mark.quick
 def test_handler_cancelled_before_its_start_leaves_no_transaction(store, path, run):
     async def cancelled():
         held = await store.lease([str(ORDERS)], "worker", 10)
@@ -132,6 +135,7 @@ def test_handler_cancelled_before_its_start_leaves_no_transaction(store, path, r
     assert apples(path) == 9
 
 
+@pytest.mark.quick
 def test_groups_in_one_file_are_independent(store, path, run):
     run(store.save(Progress({ORDERS: [range(5)]}, ids=["a"])))
     other = open_store(f"sqlite:///{path}", "billing")

@@ -33,6 +33,7 @@ def test_finished_offsets_are_merged_for_each_partition(store, run):
     assert finished(store, run, OTHER) == [range(100, 101)]
 
 
+@pytest.mark.quick("sqlite")
 def test_reserved_names_keep_their_owners_and_agree_with_leases(store, run):
     """Earlier releases take such names with `lease`, one by one."""
     run(store.lease(["old", "kept"], "0:1", 1000))
@@ -65,6 +66,7 @@ def test_attempts_and_dead_letters_are_kept_until_their_offset_is_finished(store
     assert run(store.load([ORDERS]))[ORDERS] == Known([range(4, 5)], {3: 2}, {})
 
 
+@pytest.mark.quick("sqlite")
 def test_reopened_offset_keeps_its_dead_letter(store, run):
     letter = DeadLetter("orders.dead", 1, "WRONGTYPE")
     run(store.save(Progress({ORDERS: [range(5), range(7, 9)]})))
@@ -124,6 +126,7 @@ async def work(store, progress, held, error=None):
             raise error
 
 
+@pytest.mark.quick("sqlite")
 def test_failed_transaction_saves_no_progress(store, run):
     held = run(store.lease(["x"], "a", 10))
     with pytest.raises(ZeroDivisionError):
@@ -134,6 +137,7 @@ def test_failed_transaction_saves_no_progress(store, run):
     assert run(store.seen(["a"])) == {"a"}
 
 
+@pytest.mark.quick("memory")
 def test_transaction_without_its_lease_is_refused(store, run):
     old = run(store.lease(["x"], "a", 10))
     run(store.lease(["x"], "b", 10, force=True))
@@ -142,6 +146,7 @@ def test_transaction_without_its_lease_is_refused(store, run):
     assert finished(store, run) == []
 
 
+@pytest.mark.quick("memory", "sqlite")
 def test_worker_status_expires_without_new_reports(stores, store, run):
     first = WorkerStatus(
         "host:1", "processing 3 messages", 12.5, 0.4, {"orders-0": 7}, {"orders-0": 107}, 100, 2, 1, 8.0

@@ -125,6 +125,7 @@ def verdicts(seed, rules):
         yield story, linearizable(Log(), as_operations(story)), forbidden
 
 
+@pytest.mark.quick("idempotent-0")
 @pytest.mark.parametrize("seed", seeds(1, 20))
 @pytest.mark.parametrize("rules", ["idempotent", "linearizable-simulation,forbid=unexplained-hole"])
 def test_rules_reject_exactly_the_histories_without_an_order(rules, seed):

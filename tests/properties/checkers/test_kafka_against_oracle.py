@@ -182,6 +182,7 @@ def test_checker_that_ignores_events_is_found(name, known):
     assert caught(known, IGNORED_PARTS[name])
 
 
+@pytest.mark.quick
 def test_correct_checker_agrees_with_the_oracle(known):
     assert not caught(known)
 

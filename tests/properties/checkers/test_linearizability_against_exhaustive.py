@@ -124,7 +124,7 @@ def polynomial_agrees(name, count, salt, monkeypatch):
     raise AssertionError
 
 
-@pytest.mark.slow
+@pytest.mark.quick("log", "queue")
 @pytest.mark.parametrize("name", POLYNOMIAL)
 def test_fast_algorithms_agree_with_the_exhaustive_search(name, monkeypatch):
     applicable = polynomial_agrees(name, POLYNOMIAL_EACH, size("", f"{FIRST_SEED}-"), monkeypatch)
@@ -143,7 +143,7 @@ def test_queue_can_be_empty_between_two_adjacent_times(late):
     assert (answer is None) is linearizable(load_model("queue"), ops) is not late
 
 
-@pytest.mark.slow
+@pytest.mark.quick("multi-register", "set", "stack")
 @pytest.mark.parametrize("name", MODELS)
 def test_linearizable_history_gets_a_confirmed_order(name):
     model = load_model(name)
@@ -158,7 +158,7 @@ def test_linearizable_history_gets_a_confirmed_order(name):
             assert greedy is None
 
 
-@pytest.mark.slow
+@pytest.mark.quick("register", "set")
 @pytest.mark.parametrize("name", MODELS)
 def test_witnesses_are_minimal_violations(name):
     model = load_model(name)

@@ -221,6 +221,7 @@ def compare_connections(kind, seed):
     return together.bundles
 
 
+@pytest.mark.quick("plain-0")
 @pytest.mark.parametrize("seed", seeds(1, 20))
 @pytest.mark.parametrize("kind", ["plain", "idempotent", "acls", "full disk", "small segments"])
 def test_connections_that_share_a_bundle_get_the_same_answers_and_files(kind, seed):

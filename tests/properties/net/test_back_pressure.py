@@ -11,7 +11,6 @@ from functools import partial
 from typing import Any
 
 import attrs
-import pytest
 
 from support.broker.played_socket import PlayedSocket
 from support.broker.runtime import FakeNode
@@ -420,7 +419,6 @@ class Crowd:
             assert (queue.held, gone) == ({}, set()), f"what the queue `{name}` has at rest"
 
 
-@pytest.mark.slow
 @drawn(size(10, 500))
 def test_server_stays_within_its_queues_and_answers_each_healthy_client(draws):
     Crowd(draws).run()

@@ -306,7 +306,6 @@ async def read(reader, burst):
     return waiting
 
 
-@pytest.mark.slow
 @drawn(size(12, 600))
 def test_each_request_is_served_once_in_its_order_and_gets_its_own_answer(draws):
     Servers(draws).run()

@@ -86,6 +86,7 @@ class Crashes(Scenario):
                 self.broken(f"message {number} has ended {count} processes, with {self._retries} retries")
 
 
+@pytest.mark.quick("[100, 100]-False", "[100]-False")
 @pytest.mark.parametrize(
     "variant",
     [([_FOR_EVER], False), ([2], False), ([_FOR_EVER, _FOR_EVER], False), ([_FOR_EVER], True), ([2, 2], False)],
@@ -109,6 +110,7 @@ def test_message_that_ends_the_process_is_found_behind_a_long_run_of_its_key(dra
     BehindLongRun.check(draws, ([_FOR_EVER], True))
 
 
+@pytest.mark.quick
 @drawn(size(2, 40))
 def test_suspect_that_is_given_up_at_a_stop_has_not_caused_a_crash(draws):
     class StoppedAfterCrash(Crashes):

@@ -193,6 +193,9 @@ class Delays(Scenario):
         self.expect("the list of the dead letters that could run", sorted(dead.keys() - self._unfit), [])
 
 
+@pytest.mark.quick(
+    "inbox-kill-kill-kill-pause-stop-kafka", "transactional-kafka", "transactional-kill-kill-kill-pause-stop-kafka"
+)
 @pytest.mark.parametrize("variant", _VARIANTS, ids=named)
 @drawn(size(3, 40))
 def test_delayed_message_runs_once_and_never_early(variant, draws):
@@ -205,6 +208,7 @@ def test_the_same_with_aiokafka_and_a_broker(variant, draws):
     Delays.check(draws, variant, ServedKafka)
 
 
+@pytest.mark.quick
 @drawn(2)
 def test_shared_store_keeps_its_ids_when_the_clocks_of_the_workers_jump(draws):
     class CopyAfterJump(Delays):

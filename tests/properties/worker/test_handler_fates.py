@@ -410,6 +410,7 @@ def _middleware(name: str) -> Callable[[list[Message], Callable[[], Awaitable[No
     return around
 
 
+@pytest.mark.quick("at-least-once-sqlite-kill", "inbox-model-store", "transactional-model-None")
 @sweep(each=["guarantee", "store"])
 @pytest.mark.parametrize(("guarantee", "store", "fault"), _VARIANTS)
 @drawn(size(3, 30))

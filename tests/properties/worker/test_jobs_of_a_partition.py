@@ -444,6 +444,7 @@ class Jobs(PartScenario):
                 self.broken(f"message {number} is finished without an effect or a dead letter")
 
 
+@pytest.mark.quick("at-least-once-3", "inbox-4")
 @pytest.mark.parametrize(
     "variant", [(name, batch) for name in ("inbox", "at-least-once", "lease") for batch in (None, 3, 4)], ids=named
 )

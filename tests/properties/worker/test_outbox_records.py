@@ -134,12 +134,14 @@ class Outbox(Scenario):
         self.expect("the number of different ids", len(set(ids.values())), len(ids))
 
 
+@pytest.mark.quick("model-kafka-store", "model-kill-kill-pause-stop-kafka-store", "sqlite-no fault")
 @pytest.mark.parametrize("variant", _VARIANTS, ids=named)
 @drawn(size(3, 40))
 def test_target_gets_the_records_of_committed_runs_in_order(variant, draws):
     Outbox.check(draws, variant)
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("variant", size(_VARIANTS[2:3], _VARIANTS[:3]), ids=named)
 @drawn(size(3, 20))
 def test_the_same_with_aiokafka_and_a_broker(variant, draws):

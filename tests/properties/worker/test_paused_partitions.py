@@ -193,6 +193,7 @@ class Pauses(PartScenario):
             )
 
 
+@pytest.mark.quick("no leader-cut off")
 @pytest.mark.parametrize(
     "variant",
     [(one, end) for one in ("denied", "missing", "no leader") for end in ("taken", "fenced", "cut off", "revoked")],

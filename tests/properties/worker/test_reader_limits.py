@@ -174,6 +174,7 @@ class Readers(PartScenario):
         await self._read(SOURCE, 3 * _PROMPT_MS)
 
 
+@pytest.mark.quick("count-messages")
 @pytest.mark.parametrize(
     "variant", [(limit, what) for limit in ("count", "bytes") for what in ("records", "messages")], ids=named
 )

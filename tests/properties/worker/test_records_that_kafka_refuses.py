@@ -171,6 +171,7 @@ class Refusals(Scenario):
             )
 
 
+@pytest.mark.quick("large-transactional", "letters-at-least-once", "missing-transactional", "no leader-at-least-once")
 @pytest.mark.parametrize(
     "variant", [(one, it) for one in _PROBLEMS for it in ("transactional", "at-least-once")], ids=named
 )

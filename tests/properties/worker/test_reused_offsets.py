@@ -223,12 +223,14 @@ class EqualDelayedRecords(Scenario):
         self.expect("the timestamps", self._timestamps, [record.timestamp for _, record in self.sent.values()])
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("guarantee", size(["inbox"], GUARANTEES))
 @drawn(1)
 def test_a_delayed_record_that_equals_a_lost_one_runs(guarantee, draws):
     EqualDelayedRecords.check(draws, guarantee)
 
 
+@pytest.mark.quick("expired-transactional-model", "running-at-least-once-model")
 @pytest.mark.parametrize(
     "variant",
     [
@@ -249,6 +251,7 @@ def test_new_records_at_reused_offsets_run_once(variant, draws):
     ReusedOffsets.check(draws, variant)
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("guarantee", size(["inbox"], GUARANTEES))
 @pytest.mark.parametrize("situation", ["power_cut", "start_after_power_cut"])
 @drawn(size(1, 5))

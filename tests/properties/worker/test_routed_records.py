@@ -210,12 +210,14 @@ class Routes(Scenario):
                 last[copy.key] = number
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("variant", ["no fault", "faults"], ids=named)
 @drawn(size(4, 100))
 def test_targets_have_exactly_the_committed_records(variant, draws):
     Routes.check(draws, variant)
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("variant", size(["faults"], ["no fault", "faults"]), ids=named)
 @drawn(size(3, 20))
 def test_the_same_with_aiokafka_and_a_broker(variant, draws):

@@ -345,6 +345,7 @@ async def _take(outbox: StoredOutbox, topic: str, after: int = 0) -> list[Row]:
     return rows
 
 
+@pytest.mark.quick("sqlite")
 @pytest.mark.parametrize("variant", ["sqlite", "redis"], ids=named)
 @drawn(size(5, 200))
 def test_store_keeps_exactly_what_its_group_has_committed(variant, draws):

@@ -377,6 +377,7 @@ def _number(record: Record) -> int:
     return int((record.value or b"")[:4])
 
 
+@pytest.mark.quick("foreign", "kafka", "truncation")
 @pytest.mark.parametrize("variant", _ENDS, ids=named)
 @drawn(size(3, 30))
 def test_each_copy_reaches_the_due_topic_once_and_never_early(variant, draws):

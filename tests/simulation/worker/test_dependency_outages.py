@@ -121,6 +121,7 @@ class Expiry(Dependency):
 PLAIN, BATCHES = ("at-least-once", None), ("at-least-once", 10)
 
 
+@pytest.mark.quick("lease-None")
 @pytest.mark.parametrize(
     "variant", [PLAIN, BATCHES, ("lease", None), ("inbox", None), ("transactional", None)], ids=named
 )
@@ -139,6 +140,7 @@ def test_each_message_gets_its_turn_as_a_probe(draws):
     Turns.check(draws, PLAIN)
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("variant", [PLAIN, BATCHES], ids=named)
 @drawn(size(1, 10))
 def test_waiting_messages_expire_on_time(variant, draws):

@@ -421,6 +421,7 @@ async def test_rebalance_and_stop_during_throttling_lose_nothing(world, monkeypa
     assert not await service.read("orders.dead", 0)
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("guarantee", size(WRITERS[1:2], WRITERS[:2]))
 @calm
 async def test_worker_starts_at_the_connection_rate_of_the_smallest_msk_broker(world, monkeypatch, caplog, guarantee):

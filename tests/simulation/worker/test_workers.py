@@ -125,7 +125,7 @@ def play(seed, guarantee):
             return list(shop.store.effects) if complete else None
 
 
-@pytest.mark.slow
+@pytest.mark.quick("0-at-least-once")
 @pytest.mark.parametrize("guarantee", every(2, ["at-least-once", "lease", "inbox"]))
 @pytest.mark.parametrize("seed", seeds(1, 10))
 def test_orders_are_processed_in_order_despite_crashes(seed, guarantee):

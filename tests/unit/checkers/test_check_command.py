@@ -90,6 +90,7 @@ def test_the_json_document(call):
     assert set(entry) == set(re.findall(r'"(\w+)"', documented)), "exactly what the reference says"
 
 
+@pytest.mark.quick
 def test_a_certificate_is_an_order_of_invocations(call):
     _, text = call("good.jsonl", "--json", "--certificate")
     assert json.loads(text)["files"][0]["certificate"] == [0, 2]
@@ -117,6 +118,7 @@ def test_rules_are_printed_for_each_file(call):
     assert "holds (kafka, 2 operations; default, assign (allows effect-applied-twice))" in text
 
 
+@pytest.mark.quick
 def test_verdict_says_in_words_what_was_checked(call):
     def first_line(name):
         return call(name)[1].splitlines()[0].partition(".jsonl: ")[2]
@@ -188,6 +190,7 @@ def test_malformed_line_in_one_of_many_files(call):
     assert (code, [entry["skipped"] for entry in json.loads(text)["files"]]) == (0, [0, 1])
 
 
+@pytest.mark.quick
 def test_the_other_files_are_checked_if_one_is_malformed(call):
     (call.folder / "odd.jsonl").write_text(register(1) + "{\n")
     (call.folder / "strange.jsonl").write_text(line(0, 0, "invoke", "read", None) + "\n")
@@ -248,6 +251,9 @@ class WrongHint:
 """
 
 
+@pytest.mark.quick(
+    "Raises-64-faulty_for_check.py:11: KeyError: 'write'", "WrongHint-2-but the exhaustive search disagrees"
+)
 @pytest.mark.parametrize(
     ("name", "code", "words"),
     [
@@ -315,6 +321,7 @@ FORMS = [
 ]
 
 
+@pytest.mark.quick("multi-register-right7-wrong7", "mutex-right2-wrong2", "queue-right5-wrong5")
 @pytest.mark.parametrize(("model", "right", "wrong"), FORMS)
 def test_each_model_is_recognised_in_its_documented_form(call, model, right, wrong):
     (call.folder / "h.jsonl").write_text(history(*right))
@@ -336,6 +343,7 @@ def test_output_shows_operations_as_the_history_writes_them(call):
     assert "not allowed in any other state: 4 read → null" in text
 
 
+@pytest.mark.quick
 def test_kv_is_recognised_by_its_keys(call):
     right = [("put", "a", "a"), ("append", "b", "b"), ("get", None, "ab")]
     (call.folder / "h.jsonl").write_text(history(*right, key="k"))
@@ -377,6 +385,7 @@ def test_key_1_and_key_text_1_are_checked_separately(call):
     assert (code, json.loads(text)["files"][0]["partitions"]) == (1, {"1": "violated"})
 
 
+@pytest.mark.quick
 def test_reads_alone_do_not_identify_the_model(call):
     (call.folder / "h.jsonl").write_text(history(("read", None, None)))
     assert "name one with --model" in call("h.jsonl")[1]
@@ -384,6 +393,7 @@ def test_reads_alone_do_not_identify_the_model(call):
     assert call("h.jsonl")[0] == 0
 
 
+@pytest.mark.quick('rows4-4-"end": true|false')
 @pytest.mark.parametrize(
     ("rows", "number", "words"),
     [
@@ -437,6 +447,7 @@ def test_closed_output_pipe_keeps_the_exit_code_of_check(call, closed, name, cod
     assert (ended.returncode, ended.stderr) == (code, "")
 
 
+@pytest.mark.quick
 def test_history_can_come_from_a_pipe(call):
     reading, writing = os.pipe()
     os.write(writing, (call.folder / "bad.jsonl").read_bytes())
@@ -487,6 +498,7 @@ def test_table_does_not_interpret_markup_in_values(call):
     assert "'[/x]' was read and never written" in shown
 
 
+@pytest.mark.quick
 def test_convert_chooses_the_format_by_suffix(call):
     for target in ("a.edn", "a.packed", "b.jsonl"):
         assert call("good.jsonl", target, command=convert)[0] in {0, None}
@@ -497,6 +509,7 @@ def test_convert_chooses_the_format_by_suffix(call):
     assert code == 64, text
 
 
+@pytest.mark.quick
 def test_html_option_writes_a_page(call):
     page = call.folder / "page.html"
     code = (
@@ -516,6 +529,7 @@ def test_completion_without_invocation_is_malformed(call):
     assert call("alone.jsonl", "--lenient")[0] == 2
 
 
+@pytest.mark.quick
 def test_unknown_function_is_refused_with_its_line(call):
     (call.folder / "odd.jsonl").write_text(register(1) + line(4, 2, "invoke", "frobnicate", 1) + "\n")
     code, text = call("odd.jsonl")
@@ -527,6 +541,7 @@ def test_unknown_function_is_refused_with_its_line(call):
     assert json.loads(text)["files"][0]["skipped"] == 1
 
 
+@pytest.mark.quick
 def test_initial_state_of_a_kv_store(call):
     rows = [
         (number, 0, kind, "get", {"key": key, **({"value": value} if kind == "ok" else {})})
@@ -541,6 +556,7 @@ def test_initial_state_of_a_kv_store(call):
     assert call("store.jsonl", "--initial", '"q"')[0] == 1
 
 
+@pytest.mark.quick
 def test_add_and_read_are_recognised_as_set_or_counter(call):
     def added_and_read(read):
         rows = [(0, 0, "invoke", "add", 1), (1, 0, "ok", "add", 1), (2, 0, "invoke", "read", None)]

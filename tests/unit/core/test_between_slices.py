@@ -344,6 +344,7 @@ def test_no_batch_is_appended_in_a_leader_epoch_after_its_verification():
     assert errors == [0] * (WIDE - 1) + [ErrorCode.NOT_ENOUGH_REPLICAS]
 
 
+@pytest.mark.quick
 def test_changes_during_a_snapshot_get_the_next_one_although_no_change_follows(world, monkeypatch):
     world.create("wide", 60)
     quorum = world.controller().broker.quorum

@@ -67,6 +67,7 @@ def keys_of(count, kinds):
     return [None if kinds is None else str(offset % kinds) for offset in range(count)]
 
 
+@pytest.mark.quick("Reject-5-1-300-None", "Reject-5-1-300-20")
 @pytest.mark.parametrize("kinds", [None, 1, 20])
 @pytest.mark.parametrize("bad", [0, 300, 499])
 @pytest.mark.parametrize(("error", "retries", "whole_calls"), [(Reject, 5, 1), (Reject, 2, 1), (OSError, 0, 1)])
@@ -111,6 +112,7 @@ def test_batch_without_retries_that_fails_only_in_its_first_attempt_has_no_dead_
     assert not letters
 
 
+@pytest.mark.quick("2-300-None", "2-300-20")
 @pytest.mark.parametrize("kinds", [None, 1, 20])
 @pytest.mark.parametrize("bad", [0, 300, 499])
 @pytest.mark.parametrize("retries", [2, 5])

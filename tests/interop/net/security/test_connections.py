@@ -38,6 +38,7 @@ def test_large_records_reach_a_slow_reader_through_tls(secured, tmp_path):
             assert value in bytes(client.receive(sent).responses[0].partitions[0].records)
 
 
+@pytest.mark.quick
 def test_batch_above_the_limit_of_its_fetch_arrives_whole_before_the_end_of_tls(secured, tmp_path):
     value = random.Random(1).randbytes(9_000_000)
     with secured.admin() as client:
@@ -50,6 +51,7 @@ def test_batch_above_the_limit_of_its_fetch_arrives_whole_before_the_end_of_tls(
             assert value in bytes(client.receive(sent).responses[0].partitions[0].records)
 
 
+@pytest.mark.quick
 def test_requests_just_before_the_end_of_tls_are_served(secured, tmp_path):
     with secured.admin() as client, secured.admin() as other:
         client.create(tmp_path.name)
@@ -136,6 +138,7 @@ def test_login_lasts_as_long_as_its_token_and_keeps_its_user(secured):
             assert log_in(sub=name).error_code == FAILED
 
 
+@pytest.mark.quick("claims1")
 @pytest.mark.parametrize("claims", [{"sub": None}, {"sub": ""}, {"aud": "other"}])
 def test_refused_token_gets_the_error_challenge(secured, claims):
     with secured.connect() as client:
@@ -164,6 +167,7 @@ def test_negative_idle_time_means_no_limit(serve):
             client.exactly(1)
 
 
+@pytest.mark.quick
 def test_deleted_user_cannot_log_in_again(secured):
     with secured.admin() as admin, secured.connect("BRIEF") as client:
         alter_users(admin, upsertion("a,b=c"))
@@ -172,6 +176,7 @@ def test_deleted_user_cannot_log_in_again(secured):
         assert client.log_in("a,b=c", "secret").error_code == FAILED
 
 
+@pytest.mark.quick
 def test_requests_behind_a_wrong_password_are_not_served(secured):
     with secured.connect() as client:
         client.handshake("PLAIN")
@@ -182,6 +187,7 @@ def test_requests_behind_a_wrong_password_are_not_served(secured):
             client.exactly(1)
 
 
+@pytest.mark.quick
 def test_secrets_are_not_described(secured):
     with secured.admin() as admin:
         configure(admin, "listener.name.brief.scram-sha-512.sasl.jaas.config", f'M required password="{PASSWORD}";')

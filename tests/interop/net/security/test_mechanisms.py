@@ -89,6 +89,7 @@ def test_wrong_token_is_refused(issuer, wrong):
         tokens.check(issuer.token(**wrong).encode())
 
 
+@pytest.mark.quick
 def test_tokens_and_rotated_keys_come_from_an_identity_provider(tmp_path):
     class Provider(BaseHTTPRequestHandler):
         def do_GET(self):
@@ -134,11 +135,13 @@ def test_key_without_an_algorithm_has_each_one_of_its_kind(tmp_path):
         assert tokens.check(issuer.token(key, algorithm).encode())[0] == "ann"
 
 
+@pytest.mark.quick
 def test_any_exception_of_a_mechanism_refuses_the_login():
     refusal = advance(with_token({}.__getitem__, b"n,,\x01auth=Bearer secret\x01\x01"), None)
     assert str(refusal) == "the login cannot be checked: KeyError"
 
 
+@pytest.mark.quick("stored1")
 @pytest.mark.parametrize(
     "stored", [{}, {"listener.name.ssl.ssl.keystore.location": "missing.pem"}, {"ssl.cipher.suites": "X"}]
 )
@@ -165,6 +168,7 @@ def test_replication_without_the_requested_tls_is_refused():
         Security(config, ["PLAINTEXT"], "CONTROLLER", print, replicates=True)
 
 
+@pytest.mark.quick
 def test_logins_without_a_listener_for_them_cause_a_warning():
     config, lines = BrokerConfig({"ssl.client.auth": "required", "sasl.enabled.mechanisms": "PLAIN"}), []
     Security(config, ["PLAINTEXT"], None, lambda _, text: lines.append(text)).attach(config, dict)
@@ -212,6 +216,7 @@ def test_wrong_config_is_explained_without_its_secret(issuer, name, value, reaso
     assert "hidden" not in str(refusal.value)
 
 
+@pytest.mark.quick("SASL_SSL")
 @pytest.mark.parametrize("listener", ["SSL", "SASL_SSL"])
 def test_config_of_a_running_listener_may_have_the_white_space_of_java(issuer, listener):
     config = BrokerConfig(issuer.settings())
@@ -220,6 +225,7 @@ def test_config_of_a_running_listener_may_have_the_white_space_of_java(issuer, l
     assert policy.current().tls.verify_mode.name == "CERT_REQUIRED"
 
 
+@pytest.mark.quick("ssl.client.auth-required")
 @pytest.mark.parametrize(
     ("name", "value"),
     [

@@ -246,7 +246,6 @@ class Leader(KnownCluster):
         assert (part.error_code, part.offset) == right, f"the offset of the time {time_ms}"
 
 
-@pytest.mark.slow
 @drawn(size(6, 300))
 def test_batch_is_confirmed_when_it_is_safe(draws):
     leader = Leader(draws)

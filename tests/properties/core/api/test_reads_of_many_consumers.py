@@ -310,7 +310,7 @@ class Consumers(KnownCluster):
         return offsets
 
 
-@pytest.mark.slow
+@pytest.mark.quick("warm")
 @pytest.mark.parametrize("kind", ["warm", "follower", "restart", "stuck file"])
 @drawn(size(2, 60))
 def test_consumer_gets_the_answer_that_it_would_get_alone(kind, draws):
@@ -335,7 +335,7 @@ def test_consumer_gets_the_answer_that_it_would_get_alone(kind, draws):
     cluster.rounds(2)
 
 
-@pytest.mark.slow
+@pytest.mark.quick("small")
 @pytest.mark.parametrize("segments", ["small", "large"])
 @drawn(size(1, 60))
 def test_cleaner_keeps_the_newest_values_of_a_log_on_the_disk(segments, draws):

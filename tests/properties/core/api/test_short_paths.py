@@ -410,6 +410,7 @@ def compare(seed):
         assert short == long, "the files, the metrics or the logs differ"
 
 
+@pytest.mark.quick("0")
 @sweep()
 @pytest.mark.parametrize("seed", seeds(4, 30))
 def test_short_paths_give_the_same_responses_files_and_metrics(seed):

@@ -70,9 +70,9 @@ def test_survivors_share_the_partitions_of_a_stopped_leader(rack_count, brokers,
         assert max(successors.values(), default=0) <= math.ceil(successors.total() / survivors) + 1
 
 
+@pytest.mark.quick("1-3000-aaaaaaaaaaaa")
 @pytest.mark.parametrize("racks", ["aaaaaaaaaaaa", "abcabcabcabc", "aaaaaaabbbcc", "abbbb"])
 @pytest.mark.parametrize(("topics", "partitions"), [(1, 3000), (1500, 1), (500, 3)])
-@pytest.mark.slow
 def test_brokers_of_a_rack_get_equally_much_of_one_large_topic_and_of_many_small_ones(racks, topics, partitions):
     chance = SeededStream(0, "placement")
     candidates = candidates_of(dict(enumerate(racks)))

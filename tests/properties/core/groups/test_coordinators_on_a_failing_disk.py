@@ -56,7 +56,7 @@ class Cluster(ScriptedCluster):
         self._disk.heal()
 
 
-@pytest.mark.slow
+@pytest.mark.quick("BadMembers-80")
 @pytest.mark.parametrize(("kind", "steps"), [(BadMembers, 80), (BusyTransactors, 20), (BusySharers, 50)])
 @drawn(size(3, 50))
 def test_coordinators_keep_their_rules_and_their_logs_give_their_state(kind, steps, draws):

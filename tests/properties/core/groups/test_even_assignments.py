@@ -104,6 +104,7 @@ def test_no_standby_task_could_move_to_an_emptier_member(sizes, generations, sta
             assert all(diversity(copies - {holder} | {name}) < diversity(copies) for name in emptier)
 
 
+@pytest.mark.quick("sizes0")
 @pytest.mark.parametrize("sizes", [[48], [12] * 4])
 def test_each_new_instance_gets_its_share_of_the_standby_tasks(sizes):
     """Apache Kafka gives 24, 16 and 12 to each of two, three and four instances."""

@@ -194,6 +194,7 @@ def test_lost_end_of_an_old_segment_is_damage(draws):
     stored.check(lost)
 
 
+@pytest.mark.quick
 @drawn(size(10, 1000))
 def test_truncation_beside_damage_is_exact(draws):
     """A truncation right before or after a damaged batch is exact, and the log remembers only the damage that it still has."""
@@ -212,6 +213,7 @@ def test_truncation_beside_damage_is_exact(draws):
     stored.append_and_crash()
 
 
+@pytest.mark.quick
 @drawn(size(10, 1000))
 def test_batches_behind_damage_above_the_recovery_point_are_set_aside(draws):
     stored = StoppedLog(draws)
@@ -241,6 +243,7 @@ def test_batches_behind_damage_above_the_recovery_point_are_set_aside(draws):
     stored.append_and_crash()
 
 
+@pytest.mark.quick
 @drawn(size(10, 1000))
 def test_loss_of_synced_segments_is_remembered_until_the_records_are_back(draws):
     stored = StoppedLog(draws)
@@ -282,6 +285,7 @@ def test_log_continues_after_the_loss_of_its_checkpointed_end(draws):
     stored.append_and_crash()
 
 
+@pytest.mark.quick
 @drawn(size(15, 1000))
 def test_missing_segment_is_damage(draws):
     """Neither retention nor the cleaner may be blamed for the gap."""

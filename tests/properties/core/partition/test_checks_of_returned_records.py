@@ -18,6 +18,7 @@ pytestmark = pytest.mark.slow
 RECORDS = tuple(Record(offset, 1_000_000, None, b"%d" % offset, []) for offset in range(3))
 
 
+@pytest.mark.quick
 def test_only_the_deletion_that_the_absent_replica_has_missed_may_be_undone(monkeypatch):
     monkeypatch.setattr("support.draws.note", lambda _text: None)
     cluster = ScriptedCluster(Draws(Random(0)), 2, {"min.insync.replicas": 2})

@@ -241,7 +241,6 @@ class Follower(Placed):
         return data
 
 
-@pytest.mark.slow
 @drawn(size(8, 500))
 def test_copy_goes_on_after_each_failure_and_keeps_to_its_throttle(draws):
     follower = Follower(draws)

@@ -25,7 +25,7 @@ def moving(cluster, topic):
     return [f"{topic} still moves" for state in cluster.image.topics[topic].partitions if state.adding]
 
 
-@pytest.mark.slow
+@pytest.mark.quick("leader.replication.throttled.rate")
 @pytest.mark.parametrize("side", [throttles.LEADER_RATE, throttles.FOLLOWER_RATE])
 @drawn(size(2, 100))
 def test_only_the_listed_new_replicas_keep_to_the_rate_and_they_take_turns(side, draws):

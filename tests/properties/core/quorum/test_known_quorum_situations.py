@@ -33,6 +33,7 @@ def test_voter_with_a_wrong_address_is_not_added(host, port):
     assert world.controller().broker.quorum.voters.ids == [1, 2, 4]
 
 
+@pytest.mark.quick
 def test_next_controller_adds_the_voter_if_the_first_resigns_while_it_tries_the_address():
     world = OperatedCluster(voters=3)
     first, answers = world.controller(), []
@@ -75,6 +76,7 @@ def test_observer_follows_the_same_leader_again_after_a_long_cut():
     assert world.run(5000, lambda: TOPIC in world.processes[4].broker.image.topics)
 
 
+@pytest.mark.quick
 def test_leader_that_removes_itself_counts_for_no_majority():
     """KAFKA-16530 and KAFKA-16531."""
     world = OperatedCluster(3, voters=3)

@@ -70,6 +70,7 @@ def test_remaining_replica_keeps_its_records_although_the_empty_disks_start_firs
     assert all_vote(world)
 
 
+@pytest.mark.quick
 def test_losses_are_named_and_each_partition_gets_a_leader():
     world = cluster(min_insync_replicas=1)
     place(world, "behind", 1, 3)
@@ -123,6 +124,7 @@ def test_node_without_a_vote_can_continue_the_cluster():
     assert world.acknowledged["orders", 0] == {0: b"before", 1: b"after"}
 
 
+@pytest.mark.quick("False")
 @pytest.mark.parametrize("already_run", [False, True])
 def test_disks_that_were_given_up_stop_for_ever(already_run):
     world = cluster()
@@ -147,6 +149,7 @@ def test_disks_that_were_given_up_stop_for_ever(already_run):
             process.start()
 
 
+@pytest.mark.quick("lost0-remains: start 2, 3")
 @pytest.mark.parametrize(
     ("lost", "complaint"),
     [([1], "remains: start 2, 3"), ([1, 3], "so that node is not lost"), ([1, 7], "has no node 7")],
@@ -156,6 +159,7 @@ def test_needless_or_wrong_recovery_is_refused(lost, complaint):
         recovery(cluster(), 3, lost)
 
 
+@pytest.mark.quick
 def test_voter_whose_new_disk_has_no_vote_yet_is_no_part_of_a_majority():
     world = cluster(controller_quorum_fetch_timeout_ms=20_000)
     kept = world.controller().node_id

@@ -7,8 +7,6 @@
 
 from typing import NamedTuple
 
-import pytest
-
 from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
@@ -191,7 +189,6 @@ class Node(FakeRuntime):
         )
 
 
-@pytest.mark.slow
 @drawn(size(20, 1500))
 def test_reader_applies_each_committed_batch_once_and_catches_up(draws):
     node = Node(draws)

@@ -84,6 +84,7 @@ def test_there_is_no_spare_voter_until_the_new_vote_is_committed():
     assert (described(world).spare, described(world).observers) == (1, {})
 
 
+@pytest.mark.quick("0")
 @pytest.mark.parametrize("delay_ms", [0, 3, 6, 12])
 def test_next_controller_finishes_the_replacement(delay_ms):
     world = cluster(metadata_log_max_record_bytes_between_snapshots=1)
@@ -98,6 +99,7 @@ def test_next_controller_finishes_the_replacement(delay_ms):
     assert world.run(20_000, lambda: votes(world, replaced))
 
 
+@pytest.mark.quick("before")
 @pytest.mark.parametrize("when", ["before", "between the two changes"])
 def test_removed_voter_does_not_come_back(when):
     world = cluster(controller_quorum_auto_join_enable=True, metadata_log_max_record_bytes_between_snapshots=1)
@@ -169,6 +171,7 @@ def test_two_of_five_disks_are_replaced_together():
     assert world.run(20_000, lambda: all(votes(world, process) for process in replaced))
 
 
+@pytest.mark.quick
 def test_old_disk_keeps_its_vote_while_the_others_could_not_commit_its_removal():
     world = cluster()
     leader, other, replaced = roles(world)

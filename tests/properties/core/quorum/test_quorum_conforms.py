@@ -39,7 +39,6 @@ def test_quorum_conforms_to_its_model(monkeypatch, seed):
     assert found.events > 100
 
 
-@pytest.mark.slow
 def test_quorum_conforms_to_its_model_in_random_runs(monkeypatch):
     found = {seed: traced(monkeypatch, seed) for seed in seeds(1, 50)}
     assert {seed: one.reason for seed, one in found.items() if one.verdict != "holds"} == {}

@@ -164,6 +164,7 @@ def test_voter_records_contain_directory_ids():
         assert process.broker.quorum.voters.complete
 
 
+@pytest.mark.quick
 def test_voter_can_be_removed_and_added_again():
     world = ClusterWorld(4).start()
     leader = world.controller()
@@ -189,6 +190,7 @@ def test_voter_can_be_removed_and_added_again():
     assert all(len(process.broker.quorum.voters) == 3 for process in world.processes.values())
 
 
+@pytest.mark.quick
 def test_leader_that_removes_itself_resigns():
     world = ClusterWorld(5).start()
     leader = world.controller()
@@ -238,6 +240,7 @@ def test_node_with_a_new_disk_does_not_count_as_the_voter_that_it_was():
     assert not world.run(20_000, lambda: replaced.quorum.leader_id == replaced.node_id)
 
 
+@pytest.mark.quick
 def test_removed_voter_returns_to_a_leader_that_is_no_voter_in_its_own_log():
     """Each has removed the other one, and only the second removal is committed. So the leader never calls this node."""
     world = QuorumWorld(1)

@@ -156,7 +156,6 @@ def test_reads_and_searches_find_what_was_written(cache_bytes, draws):
     broker.check_all()
 
 
-@pytest.mark.slow
 @drawn(size(8, 500))
 def test_search_returns_no_record_that_is_deleted_while_it_waits_for_the_store(draws):
     broker = Broker(draws.noise)

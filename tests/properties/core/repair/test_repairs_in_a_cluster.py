@@ -45,7 +45,7 @@ def unrepaired(cluster):
     yield from (f"a broker reports {kind}" for kind in cluster.problems())
 
 
-@pytest.mark.slow
+@pytest.mark.quick("False")
 @pytest.mark.parametrize("compacts", [False, True])
 @drawn(size(2, 40))
 def test_each_replica_gets_its_records_back(compacts, draws):

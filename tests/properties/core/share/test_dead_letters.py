@@ -136,7 +136,7 @@ class Group(KnownCluster):
         assert found == [(one, owed[one].value) for one in dead], "the list of the dead letters"
 
 
-@pytest.mark.slow
+@pytest.mark.quick("none")
 @pytest.mark.parametrize("trouble", TROUBLES)
 @drawn(size(2, 100))
 def test_each_record_is_accepted_or_gets_one_dead_letter(trouble, draws):

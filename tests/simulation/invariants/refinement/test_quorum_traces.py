@@ -67,6 +67,7 @@ def after_vote(own, candidates):
     return script
 
 
+@pytest.mark.quick("1-3-True")
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(("own", "candidates"), [(0, 3), (1, 3), (1, 2), (0, 0)])
 def test_snapshot_may_become_durable_after_a_vote(own, candidates, restarts):
@@ -112,6 +113,7 @@ def lose_epoch(script, node_id):
     script.show(node_id, 1, 3, vote=1 if node_id == 2 else NOBODY, leader=1)
 
 
+@pytest.mark.quick("False")
 @pytest.mark.parametrize("restarts_first", [False, True])
 def test_trace_ends_where_a_candidate_needs_a_lost_pre_vote(restarts_first):
     script = with_candidate()

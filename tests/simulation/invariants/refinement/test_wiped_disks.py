@@ -21,6 +21,7 @@ def test_follower_may_lose_its_disk_after_a_new_part_has_begun_within_the_epoch(
     assert not report.ended
 
 
+@pytest.mark.quick("replication-elr")
 @pytest.mark.parametrize("model", ["replication-elr", "transactions", "groups-848"])
 def test_traces_end_when_all_disks_are_wiped_and_a_new_cluster_begins(model):
     def work(topic, transactions):

@@ -137,6 +137,7 @@ def test_records_are_set_aside_if_the_short_leader_has_deleted_their_offsets(sta
     assert (world.values(1), world.set_aside(1)) == (world.values(3), kept)
 
 
+@pytest.mark.quick
 def test_follower_whose_log_begins_behind_the_end_of_the_leader_gets_in_sync():
     world = World(min_insync_replicas=1)
     world.write(2)
@@ -430,6 +431,7 @@ def test_many_partitions_are_reported_in_several_requests():
     assert all(one.leader > 0 for one in world.processes[OTHER].broker.image.topics["t"].partitions)
 
 
+@pytest.mark.quick
 def test_leader_does_not_reuse_the_epochs_of_a_replica_that_is_away():
     world = World((1, 2), min_insync_replicas=1)
     world.write(2)
@@ -494,6 +496,7 @@ def test_operator_gives_up_the_only_replica():
     assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"]), "now the other disk has records, too"
 
 
+@pytest.mark.quick
 def test_unregistered_broker_with_the_only_replica_needs_its_old_disk():
     world = World((1,))
     world.write(1)
@@ -845,6 +848,7 @@ def reload(world, node_id):
     world.run(500)
 
 
+@pytest.mark.quick
 def test_only_replica_stops_leading_at_each_loss_that_a_reload_finds():
     world = World((1,))
     for _ in range(2):
@@ -885,6 +889,7 @@ def test_only_replica_stops_leading_if_a_reload_ends_before_the_high_watermark(l
     assert (world.values(1), world.problems(1)) == (numbers(4), [])
 
 
+@pytest.mark.quick
 def test_only_replica_goes_on_without_the_records_that_a_reload_sets_aside():
     world = World((1,))
     world.write(4)
@@ -1018,6 +1023,7 @@ def test_follower_that_has_not_heard_that_it_is_in_sync_remembers_the_loss_of_a_
     assert (world.values(1), world.values(2)) == (numbers(4), numbers(4))
 
 
+@pytest.mark.quick
 def test_follower_that_has_lost_only_uncommitted_records_leads_after_a_move_to_it(monkeypatch):
     world = World((2, 1))
     world.write(3)
@@ -1088,6 +1094,7 @@ def test_no_loss_is_named_if_another_replica_was_eligible(change):
     assert (problems_of_all(world), world.values(1)) == ([], numbers(2))
 
 
+@pytest.mark.quick
 def test_tail_of_a_follower_may_be_acknowledged_in_an_epoch_without_records():
     """Broker 2 has never led, and the winner's last record is newer than its own. That does not prove that its own was not committed."""
 

@@ -56,6 +56,7 @@ def test_new_partition_does_not_count_the_replicas_that_a_move_removes(replicas)
     assert len(world.image.partition(TOPIC, 1).replicas) == 2
 
 
+@pytest.mark.quick
 def test_log_directory_of_a_replica_on_another_broker_is_not_available():
     world = cluster((2, 3))
     directory = AlterReplicaLogDir(

@@ -128,6 +128,7 @@ def test_moves_are_few_and_throttled_and_survive_the_controller():
     assert [log.end_offset for log in logs] == [10] * 6
 
 
+@pytest.mark.quick("cordon")
 @pytest.mark.parametrize("cause", ["cordon", "failure", "switch", "operator"])
 def test_move_is_cancelled(cause):
     world = moving_slowly(auto_replica_rebalance_rate=100)
@@ -144,6 +145,7 @@ def test_move_is_cancelled(cause):
     assert replicas(world) == {1: 3, 2: 3}
 
 
+@pytest.mark.quick
 def test_nothing_moves_that_an_operator_has_decided():
     world = without_a_broker()
     create(world, "assigned", -1, -1, [[1], [1], [1]])

@@ -52,6 +52,7 @@ def test_target_assignment_is_split_into_batches():
     assert_each_partition_has_one_owner(members, 80)
 
 
+@pytest.mark.quick
 def test_group_recovers_from_a_part_of_a_target_assignment():
     world = world_of(("t", 4), ("u", 2))
     first, second = ConsumerMember(world, "a", "u"), ConsumerMember(world, "b", "t")
@@ -84,6 +85,7 @@ def test_classic_members_get_the_error_for_an_assignment_that_cannot_be_stored()
     assert world.groups.groups["g"].state_name() == "PreparingRebalance"
 
 
+@pytest.mark.quick("False")
 @pytest.mark.parametrize("restarts", [False, True])
 def test_share_group_forgets_a_deleted_topic_after_a_full_disk(restarts):
     world = world_of(("t", 2), ("u", 1))

@@ -112,7 +112,7 @@ def test_work_between_two_pauses_does_not_grow_with_members_times_topics(name):
     assert longest(100) < 6 * longest(20)
 
 
-@pytest.mark.slow
+@pytest.mark.quick("zones")
 @pytest.mark.parametrize("unequal", ["zones", "processes"])
 def test_standby_tasks_that_cannot_be_even_do_not_cost_members_times_tasks(unequal):
     """A quarter of the members must keep the copies of all others, so they cannot give any to an emptier member."""

@@ -72,6 +72,7 @@ def check_keeps_new_record(tried):
     assert everything(tried.reopen()) == before
 
 
+@pytest.mark.quick("empty-kill")
 @pytest.mark.parametrize("seed", ["kill", *seeds(2, 50)])
 @pytest.mark.parametrize("act", [empty, start])
 def test_crash_at_each_point(cleaned, act, seed):

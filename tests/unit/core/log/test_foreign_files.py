@@ -103,6 +103,7 @@ def during_a_swap(tried):
     return older
 
 
+@pytest.mark.quick
 def test_rewritten_file_of_an_earlier_round_replaces_nothing():
     tried, older = merged_twice(during_a_swap)
     records = everything(tried.log)
@@ -113,6 +114,7 @@ def test_rewritten_file_of_an_earlier_round_replaces_nothing():
     assert (everything(log), set_aside) == (records, stale)
 
 
+@pytest.mark.quick
 def test_merged_file_stays_if_the_start_offset_is_in_a_segment_that_it_has_replaced():
     tried, older = merged_twice()
     records, path = everything(tried.log), f"{FOLDER}/{FILE}"
@@ -199,6 +201,7 @@ def test_power_cut_in_a_round_of_the_cleaner_leaves_no_foreign_or_missing_file(s
         calls += 1
 
 
+@pytest.mark.quick
 def test_copy_with_the_new_list_but_without_the_merged_file_is_damaged():
     """`rsync` copies the segments of a running node before its checkpoint, and the cleaner may merge them in between."""
     tried = compacted()

@@ -227,7 +227,7 @@ def test_files_of_data_version_4_become_the_first_notes():
         assert node.disk.list("") == ["manifest-1", f"{FOLDER}/"]
 
 
-@pytest.mark.slow
+@pytest.mark.quick("0-delete")
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 @pytest.mark.parametrize("seed", seeds(1, 20))
 def test_crashes_and_truncations_are_never_a_loss(seed, policy):

@@ -62,6 +62,7 @@ def test_paused_follower_leaves_the_isr():
     assert world.run(3500, lambda: world.acknowledged)
 
 
+@pytest.mark.quick
 def test_truncation_on_a_follower_does_not_delay_the_new_leader():
     """After the leader's death, one follower has a record that the new leader never got."""
     world = ClusterWorld(1).start()
@@ -95,6 +96,7 @@ def move_log_that_starts_inside_a_batch():
     return world, leader, new
 
 
+@pytest.mark.quick("0")
 @pytest.mark.parametrize("write_errors", [0, 1])
 def test_new_replica_copies_a_log_that_starts_inside_a_batch(write_errors):
     world, leader, new = move_log_that_starts_inside_a_batch()

@@ -87,6 +87,7 @@ def test_returning_replica_copies_all_records_that_were_written_after_give_up(de
     assert not world.said("cannot be appended")
 
 
+@pytest.mark.quick("8-14")
 @pytest.mark.parametrize(("deleted_below", "written"), [(8, 14), (10, 3)])
 def test_log_without_a_start_epoch_lowers_its_start_if_the_rest_proves_the_divergence(
     deleted_below, written, monkeypatch
@@ -99,6 +100,7 @@ def test_log_without_a_start_epoch_lowers_its_start_if_the_rest_proves_the_diver
     assert world.values(1) == [1, *range(11, 11 + written)]
 
 
+@pytest.mark.quick
 def test_replica_that_was_given_up_does_not_win_a_later_election_with_its_deleted_records():
     world = given_up(8)
     world.write(3)
@@ -358,6 +360,7 @@ def test_deleted_marker_still_fences_the_old_epoch():
     assert append(world, 1, transactional=True) == (ErrorCode.INVALID_PRODUCER_EPOCH, -1)
 
 
+@pytest.mark.quick
 def test_transaction_whose_records_are_deleted_stays_open_until_its_marker():
     world = without_follower()
     append(world, 0, transactional=True)
@@ -393,6 +396,7 @@ def test_producers_are_durable_before_the_log_restarts(monkeypatch):
     assert f"{world.replica(2).log.folder}/{2:020d}.snapshot" in durable
 
 
+@pytest.mark.quick
 def test_follower_that_is_elected_during_its_restart_keeps_its_log():
     world, syncs = without_follower(), []
     append(world, 0)

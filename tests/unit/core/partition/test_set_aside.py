@@ -104,6 +104,7 @@ class TestCut:
         world.finish()
         assert (world.ended, aside_offsets(world.disk)) == ([0], list(range(6, 12)))
 
+    @pytest.mark.quick
     def test_full_disk_cuts_nothing(self):
         world = Cutting()
         world.broker.wait(1000)
@@ -139,6 +140,7 @@ class TestCut:
         world.broker.replicas.aside.discard(entry.folder)
         assert kinds(world.broker) == []
 
+    @pytest.mark.quick
     def test_entry_outlives_its_description_and_its_topic(self):
         world = Cutting()
         world.cut(6)
@@ -185,6 +187,7 @@ class TestStart:
         world.fill()
         return world
 
+    @pytest.mark.quick
     def test_batches_behind_damage_are_set_aside(self, alone):
         alone.flip(1, 4)
         alone.restart(1, cleanly=False)
@@ -339,6 +342,7 @@ class TestStart:
         world.run(6000)
         assert [world.stored(node_id) for node_id in world.processes] == [intact] * 3
 
+    @pytest.mark.quick
     def test_torn_last_batch_needs_no_operator(self, alone):
         alone.flip(1, 22)
         alone.restart(1, cleanly=False)
@@ -381,6 +385,7 @@ class TestStart:
         assert world.run(5000, lambda: len(folders(world, world.second)) == 1)
         assert world.problems(world.second) == []
 
+    @pytest.mark.quick
     def test_records_that_the_leader_has_compacted_meanwhile_are_released(self):
         world = DamagedCluster(log_cleanup_policy="compact", log_cleaner_backoff_ms=2000)
         world.fill()
@@ -440,6 +445,7 @@ class TestStart:
         world.run(3000)
         assert (world.log(world.second).start_offset, world.stored(world.second)) == (0, world.stored(world.first))
 
+    @pytest.mark.quick
     def test_missing_segment_of_a_compacted_log_is_repaired(self):
         world = DamagedCluster(log_cleanup_policy="compact", log_cleaner_enable="false")
         world.fill()
@@ -559,6 +565,7 @@ class TestMove:
         world.run(500)
         assert entries(world, world.first) == [(24, 25, False)]
 
+    @pytest.mark.quick("True-1")
     @pytest.mark.parametrize(("away", "others"), [(True, 1), (False, 1), (False, 2)])
     def test_move_back_does_not_cut_what_the_only_replica_has_lost(self, world, away, others):
         targets = [world.first, world.second][:others]
@@ -616,6 +623,7 @@ class TestMove:
         assert entries(world, world.third) == [(8, 24, False)]
         assert world.stored(world.third) == world.stored(world.first)
 
+    @pytest.mark.quick("24")
     @pytest.mark.parametrize("start", [24, 26])
     def test_move_back_keeps_lacked_records_whose_offsets_the_leader_has_deleted(self, world, start):
         world.restart(world.third, cleanly=False, meanwhile=lambda: self.lose_as_only_replica(world))
@@ -628,6 +636,7 @@ class TestMove:
         kept = [(8, 24, True)] if start > 24 else [(22, 24, True), (8, 22, True)]  # a truncation, and then a restart
         assert (entries(world, world.third), world.log(world.third).end_offset) == (kept, 28)
 
+    @pytest.mark.quick("False")
     @pytest.mark.parametrize("loses", [False, True])
     def test_move_back_keeps_the_records_that_differ_from_the_remote_ones(self, loses):
         world = TieredCluster(3).create_tiered()
@@ -702,6 +711,7 @@ class TestUnknownTopic:
         assert list(restored.deleted_topics) == list(image.copy().deleted_topics) == expected
 
 
+@pytest.mark.quick
 def test_requests_need_permissions_on_the_topic_of_the_folder():
     world, folder = GuardedBroker(), f"secret-0@{'A' * 22}-aside1"
     world.disk.append(f"{folder}/{0:020d}.log", batch())

@@ -109,6 +109,7 @@ def test_batches_above_the_rate_pass_one_by_one_without_a_busy_loop(side, monkey
     assert len(fetches) < 25
 
 
+@pytest.mark.quick("higher rate-leader")
 @BOTH_SIDES
 @pytest.mark.parametrize("change", ["higher rate", "no rate", "no list"])
 def test_change_of_the_configs_ends_the_wait(side, change):

@@ -127,6 +127,7 @@ def test_outage_does_not_fill_the_smaller_disk_of_a_follower():
     assert world.run(30_000, lambda: len(world.partition.isr) == 3 and not broker.problems.now())
 
 
+@pytest.mark.quick
 def test_outage_does_not_throttle_while_the_disk_has_room():
     world = TieredCluster(remote_upload_backlog_bytes=1000).create_tiered()
     world.store.fails = lambda _request: True

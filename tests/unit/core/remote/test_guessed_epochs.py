@@ -77,6 +77,7 @@ def test_newest_records_stay_if_the_uploaded_segments_are_removed(brokers, tail)
     assert_whole(world)
 
 
+@pytest.mark.quick
 def test_newest_records_stay_if_the_high_watermark_is_lost_too():
     world = ModelledCluster(brokers=1, **WITH_STORE)
     fill(world)
@@ -89,6 +90,7 @@ def test_newest_records_stay_if_the_high_watermark_is_lost_too():
     assert_whole(world)
 
 
+@pytest.mark.quick
 def test_gap_across_the_remote_end_keeps_the_records_after_it():
     world = ModelledCluster(brokers=1, **WITH_STORE)
     fill(world)

@@ -117,6 +117,7 @@ def test_session_reads_all_partitions_in_turn():
     assert set(order[:6]) == {"a", "b", "c"}
 
 
+@pytest.mark.quick
 def test_aborted_transactions_span_segments_and_the_local_log():
     world = TieredCluster().create_tiered()
     kept = []
@@ -164,6 +165,7 @@ def shorten(data, key):
     data[key] = data[key][:30]
 
 
+@pytest.mark.quick("False-remove")
 @pytest.mark.parametrize("spoil", [remove, flip, shorten])
 @pytest.mark.parametrize("index", [False, True])
 def test_damaged_object_is_an_error_until_it_is_restored(spoil, index):

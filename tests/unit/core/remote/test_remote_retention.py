@@ -67,6 +67,7 @@ def test_store_has_the_new_start_before_it_loses_segments():
     assert set(starts) == {7}
 
 
+@pytest.mark.quick
 def test_first_upload_does_not_bring_deleted_records_back():
     world = TieredCluster().create_tiered()
     world.store.fails = lambda _request: True
@@ -104,6 +105,7 @@ def test_switching_off_removes_the_remote_part():
     assert (world.store.data, [one.log_start_offset for one in world.replicas]) == ({}, [12] * 3)
 
 
+@pytest.mark.quick
 def test_switching_on_again_keeps_only_the_new_uploads():
     world = filled(configs={"local.retention.bytes": "-2"})
     before = world.uploads()
@@ -188,6 +190,7 @@ def test_problem_ends_soon_after_the_object_is_back():
     assert world.run(1500, lambda: not world.problems())
 
 
+@pytest.mark.quick
 def test_leader_keeps_the_segments_of_another_cluster_and_warns_once():
     world = filled()
     world.processes[1].kill()

@@ -48,6 +48,7 @@ def test_records_are_delivered_and_delivered_again():
     assert take_all(member) == [(0, value_of(0), 2)]
 
 
+@pytest.mark.quick
 def test_group_begins_at_a_remote_time():
     world = new_world()
     for minutes in range(10, 0, -1):
@@ -56,6 +57,7 @@ def test_group_begins_at_a_remote_time():
     assert [offset for offset, _, _ in take_all(member)] == list(range(4, 10))
 
 
+@pytest.mark.quick
 def test_aborted_records_are_not_delivered():
     world = new_world()
     kept = []
@@ -84,6 +86,7 @@ def test_dead_letters_have_copies_of_remote_records():
     assert [letter.value for letter in letters] == [value_of(number) for number in range(10)]
 
 
+@pytest.mark.quick
 def test_dead_letters_go_on_behind_a_marker_although_the_cache_holds_one_range():
     world = TieredCluster(share_coordinator_state_topic_num_partitions=1, remote_read_cache_bytes=1).create_tiered()
     world.send_as(1, 0, transactional=True)
@@ -98,6 +101,7 @@ def test_dead_letters_go_on_behind_a_marker_although_the_cache_holds_one_range()
     assert world.run(30_000, lambda: world.broker.replicas.get("dlq.events", 0).log.end_offset == 8)
 
 
+@pytest.mark.quick
 def test_members_pass_the_empty_batches_of_a_topic_that_was_compacted():
     world = TieredCluster(share_coordinator_state_topic_num_partitions=1, log_cleaner_backoff_ms=2000)
     world.try_create({"cleanup.policy": "compact", "internal.segment.bytes": "1024", "min.cleanable.dirty.ratio": "0"})

@@ -204,6 +204,7 @@ def test_replica_that_has_diverged_inside_a_gap_does_not_lead_with_its_tail():
     assert set_aside_by(world, follower) == [(9, 10, True)]
 
 
+@pytest.mark.quick
 def test_unclean_leader_commits_the_records_that_it_holds_for_a_sync():
     world, leader, follower = new_world(UNCLEAN | {"flush.messages": "1"})
     world.stop(follower)
@@ -242,6 +243,7 @@ def test_unclean_leader_leads_although_the_last_index_is_lost():
     assert world.delete_records(remote_end) == (0, remote_end)
 
 
+@pytest.mark.quick
 def test_leader_that_has_missed_the_epoch_of_another_one_continues_at_the_remote_end():
     """Its metadata jumps from its old epoch to its new one, as after a snapshot."""
     world, leader, follower = new_world(UNCLEAN)
@@ -383,6 +385,7 @@ def test_snapshots_go_with_their_local_segments():
     assert 1 <= sum(name.endswith(".snapshot") for name in names) <= 4
 
 
+@pytest.mark.quick
 def test_local_damage_without_a_copy_is_left_to_the_store():
     world = TieredCluster(log_scrub_bytes_per_second=0).create_tiered({"local.retention.bytes": "-2"})
     world.write(10)

@@ -67,6 +67,7 @@ def test_one_prefix_does_not_hold_back_other_topics(trouble):
     assert len(objects(world, ".published")) == 10
 
 
+@pytest.mark.quick("refuse-1000")
 @pytest.mark.parametrize(("trouble", "milliseconds"), [(refuse, 1000), (swallow, STUCK_MS + 2000)])
 def test_stuck_partitions_do_not_hold_back_the_others_of_their_topic(trouble, milliseconds):
     world = TieredCluster()
@@ -190,6 +191,7 @@ def test_lost_state_is_written_again():
     assert world.run(10_000, lambda: objects(world, keys.STATES))
 
 
+@pytest.mark.quick
 def test_state_names_no_end_whose_mark_is_not_written():
     world = TieredCluster().create_tiered()
     world.write(4)

@@ -19,6 +19,7 @@ def follower_of(world):
     return next(replica for replica in world.replicas if not replica.leads)
 
 
+@pytest.mark.quick
 def test_new_replica_copies_the_whole_local_log_and_keeps_it_as_leader():
     world = TieredCluster(3).create_tiered({"local.retention.bytes": "3000"})
     leader, late = world.partition.node_id, follower_of(world).node_id
@@ -50,6 +51,7 @@ def test_leader_begins_where_a_follower_with_fewer_segments_begins():
     assert (starts(world), len(world.partition.isr)) == ([24] * 3, 3)
 
 
+@pytest.mark.quick
 def test_follower_cannot_make_its_leader_give_up_records_from_after_the_switch():
     world = TieredCluster(3).create_tiered({"local.retention.bytes": "-2"})
     world.write(4)

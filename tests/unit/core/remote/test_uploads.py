@@ -179,6 +179,7 @@ def test_existing_topic_is_uploaded_from_its_start():
     assert world.remote_values() == [value_of(number) for number in range(4, 9)]
 
 
+@pytest.mark.quick
 def test_damaged_batch_is_not_uploaded():
     world = TieredCluster().create_tiered()
     world.write(3)
@@ -214,6 +215,7 @@ def test_snapshot_has_the_remote_segments():
     assert (len(world.partition.remote.segments), world.partition.remote.segments[0].newest_ms) == (51, WALL_MS)
 
 
+@pytest.mark.quick
 def test_full_disk_gives_up_only_its_copies():
     world = TieredCluster().create_tiered({"local.retention.bytes": "-2"})
     world.write(7)
@@ -260,6 +262,7 @@ def test_follower_with_another_history_deletes_nothing():
     assert tiering._deletable_below(follower) == -1
 
 
+@pytest.mark.quick
 def test_refused_segment_is_reported_once_and_stays_on_the_disk(monkeypatch):
     world = TieredCluster().create_tiered()
     with monkeypatch.context() as refusing:
@@ -271,6 +274,7 @@ def test_refused_segment_is_reported_once_and_stays_on_the_disk(monkeypatch):
     world.uploaded(3)
 
 
+@pytest.mark.quick
 def test_store_that_never_answers_holds_only_a_few_parts():
     """Retention ends each upload after a moment, but its puts keep their memory."""
     world = TieredCluster().create_tiered({"retention.bytes": "1500"})

@@ -11,6 +11,7 @@ pytestmark = pytest.mark.slow
 MONTH_MS = 30 * 86_400_000
 
 
+@pytest.mark.quick
 def test_moved_segment_is_read_when_it_returns():
     world = DamagedCluster(brokers=1, log_retention_check_interval_ms=200)
     for age_ms in (0, MONTH_MS):

@@ -59,6 +59,7 @@ def advice_of(world, node_id):
     return problem.advice
 
 
+@pytest.mark.quick("first")
 @pytest.mark.parametrize("role", ["first", "second"])
 def test_log_without_its_epochs_is_repaired(role):
     world = DamagedCluster()
@@ -86,6 +87,7 @@ def with_wrong_epochs():
     return world, victim, intact
 
 
+@pytest.mark.quick
 def test_advice_keeps_the_records_if_the_epochs_are_wrong():
     world, victim, intact = with_wrong_epochs()
     advice, folder, disk = advice_of(world, victim), world.log(victim).folder, world.processes[victim].disk
@@ -109,6 +111,7 @@ def test_no_discard_is_advised_before_the_other_replicas_have_responded():
     assert "log.damage.discard" not in advice_of(world, victim)
 
 
+@pytest.mark.quick("[0]-False-1")
 @pytest.mark.parametrize("brokers", [1, 3])
 @pytest.mark.parametrize("cleanly", [False, True])
 @pytest.mark.parametrize("returned", [[0], [0, 8], [0, 8, 16]], ids=str)

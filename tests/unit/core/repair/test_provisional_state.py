@@ -156,6 +156,7 @@ def test_discard_of_several_segments_ends_each_transaction():
     assert world.consume(0, committed=True) == ([4, 6], None)
 
 
+@pytest.mark.quick
 def test_discard_of_one_marker_spares_a_transaction_whose_marker_follows():
     world = with_segments([1, 2], [(2, ABORT)], [(1, COMMIT), 2, (2, COMMIT)])
     remove(world, 1, ".snapshot", bases=(2,))
@@ -163,6 +164,7 @@ def test_discard_of_one_marker_spares_a_transaction_whose_marker_follows():
     assert world.consume(0, committed=True) == ([0, 4, 6], None)
 
 
+@pytest.mark.quick("later0")
 @pytest.mark.parametrize("later", [[], [1, (1, ABORT)]])
 def test_discarded_commit_outlasts_the_snapshots(later):
     world = with_segments([1], [(1, COMMIT)], [2, (2, ABORT), *later])
@@ -235,6 +237,7 @@ def test_one_closed_gap_is_read_while_another_one_stays():
     assert world.consume(GAP, committed=True) == ([7, 8, 12], None)
 
 
+@pytest.mark.quick
 def test_two_provisional_replicas_repair_each_other():
     world = with_three_segments(brokers=2, min_insync_replicas=1)
     world.holds_repairs = True
@@ -245,6 +248,7 @@ def test_two_provisional_replicas_repair_each_other():
     world.check_leader()
 
 
+@pytest.mark.quick
 def test_copy_of_a_compacted_log_keeps_the_batches_of_the_gap():
     settings = {"log_cleanup_policy": "compact", "log_cleaner_enable": "false", "log_cleaner_min_cleanable_ratio": 0}
     world, _ = with_gap(**settings)

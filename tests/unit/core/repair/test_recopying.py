@@ -164,6 +164,7 @@ def test_committed_records_stay_if_their_marker_is_damaged_too():
     assert table(world, world.first) == {b"a": b"new", b"b": b"stays"}
 
 
+@pytest.mark.quick
 def test_batch_is_not_replaced_by_an_equal_one_in_the_gap_before_it():
     world = DamagedCluster(**COMPACTED)
 
@@ -220,6 +221,7 @@ def test_random_histories_keep_their_values(seed):
     assert (world.log(victim).end_offset, table(world, victim)) == (end_offset, expected)
 
 
+@pytest.mark.quick("t-0:2-3")
 @pytest.mark.parametrize("named", ["t-0:2-3", "t-0:2-2"])
 def test_operator_gives_up_only_the_named_range(named):
     world = DamagedCluster(brokers=1, min_insync_replicas=1, log_damage_discard=f"other-0:2-3,{named}")
@@ -294,6 +296,7 @@ def test_copies_of_two_replicas_keep_each_transaction_whole(monkeypatch):
         assert table(world, own) == {b"a": b"stays", b"b": b"new"}, offset
 
 
+@pytest.mark.quick
 def test_copy_is_not_used_if_the_other_cleaner_has_run_meanwhile(monkeypatch):
     world = DamagedCluster(**COMPACTED)
     world.write((b"a", b"old"), (b"b", b"stays"))

@@ -123,6 +123,7 @@ def test_batch_inside_a_value_does_not_end_the_damage():
     assert "offsets 1 to 1" in world.said("a log is damaged")[0]
 
 
+@pytest.mark.quick("a part of a batch")
 @pytest.mark.parametrize("loss", ["a part of a batch", "whole batches", "the file", "more bytes"])
 def test_segment_that_has_lost_its_end_gets_it_back(loss):
     world, intact = filled(**SCRUB)
@@ -181,6 +182,7 @@ def test_diverging_replica_is_no_copy():
     assert world.stored(new) == damaged
 
 
+@pytest.mark.quick
 def test_earlier_release_gives_no_copy(monkeypatch):
     world, _ = filled(brokers=2)
     old = world.processes[world.second].broker

@@ -121,6 +121,7 @@ def test_old_producer_aborts_a_transaction_that_markers_have_kept_from_beginning
     assert end(commit=False) == ErrorCode.INVALID_TXN_STATE
 
 
+@pytest.mark.quick("partitions")
 @pytest.mark.parametrize("offsets", [False, True], ids=["partitions", "offsets"])
 def test_next_transaction_of_an_old_producer_waits_in_the_coordinator_for_the_markers(offsets):
     """An error would cost librdkafka 20 ms in each transaction. A late copy on another connection begins nothing."""
@@ -141,6 +142,7 @@ def test_first_batch_waits_in_the_broker_for_the_marker_of_the_transaction_befor
     assert producer.stable_offset == 20
 
 
+@pytest.mark.quick
 def test_transaction_ends_if_its_coordinator_leaves_and_returns_while_a_marker_is_missing(producer, monkeypatch):
     """KAFKA-16352."""
     first = producer.coordinator

@@ -76,6 +76,7 @@ def without_shrinking(monkeypatch):
     monkeypatch.setattr("tautolog.testing.application.equality.experiment.SHRINK_S", -1)
 
 
+@pytest.mark.quick("number-number", "generated id-number")
 @pytest.mark.parametrize(("rows", "events"), list(product(SHAPES, repeat=2)))
 def test_only_a_dead_letter_excuses_a_row_without_its_event(rows, events):
     Shop(rows, events).check()
