@@ -209,7 +209,7 @@ class TestStart:
         assert entries(alone, 1) == [(offset, 24, True)]
         assert alone.processes[1].broker.replicas.get("t", 0).leads
 
-    def test_segments_behind_a_missing_one_are_set_aside(self, alone):
+    def test_unsynced_segments_behind_a_missing_one_are_set_aside(self, alone):
         path, disk = alone.place(1, 8)[0], alone.processes[1].disk
         alone.restart(1, cleanly=False, meanwhile=lambda: disk.remove(path))
         alone.run(100)
@@ -218,8 +218,16 @@ class TestStart:
     @pytest.mark.parametrize(
         ("kept_bytes", "flips"), [(None, False), (0, False), (30, False), (70, False), (None, True)]
     )
-    def test_synced_records_that_no_file_has_are_lost_and_not_set_aside(self, alone, kept_bytes, flips):
-        alone.run(3000)
+    def test_synced_records_that_no_file_has_are_lost_and_not_set_aside(self, kept_bytes, flips):
+        """The gap ends beyond the synced end, so it is no hole."""
+        alone = DamagedCluster(brokers=1, min_insync_replicas=1)
+        for number in range(12):
+            alone.write((b"k", b"v" * 700), (b"l", b"x"))
+            if number in {3, 7}:
+                alone.roll(1)
+            if number == 5:
+                alone.run(3000)
+        assert alone.log(1).manifest_entry.note.synced_end == 12
         path, disk = alone.place(1, 8)[0], alone.processes[1].disk
         if flips:
             alone.flip(1, 4)
@@ -253,7 +261,7 @@ class TestStart:
         alone.run(1000)
         assert (alone.fetch(8), entries(alone, 1)) == ((0, list(range(8, 16))), [])
         assert alone.write((b"k", b"next")) == 24
-        assert kinds(alone.processes[1].broker) == ["damaged-segment"], "nothing shows that the first ones were deleted"
+        assert kinds(alone.processes[1].broker) == [], "the manifest shows that the first ones were deleted"
 
     def test_damaged_offset_hides_no_batch(self, alone):
         alone.flip(1, 4, byte=7, mask=8)
@@ -313,9 +321,9 @@ class TestStart:
         disk.heal()
         assert alone.run(10_000, lambda: not alone.processes[1].broker.replicas.failures)
         alone.run(300)
-        alone.restart(1, cleanly=False, meanwhile=lambda: disk.truncate(path, position + 12))
+        alone.restart(1, cleanly=False, meanwhile=lambda: disk.spoil(path, position + 20, bytes(40), 4))
         alone.run(100)
-        assert entries(alone, 1) == [(8, 24, True)]
+        assert entries(alone, 1) == [(4, 24, True)]
 
     def test_uncommitted_records_behind_damage_are_only_a_warning(self):
         world = DamagedCluster()
