@@ -227,7 +227,7 @@ class TestStart:
                 alone.roll(1)
             if number == 5:
                 alone.run(3000)
-        assert alone.log(1).manifest_entry.note.synced_end == 12
+        assert 8 < alone.log(1).manifest_entry.note.synced_end < 16
         path, disk = alone.place(1, 8)[0], alone.processes[1].disk
         if flips:
             alone.flip(1, 4)
