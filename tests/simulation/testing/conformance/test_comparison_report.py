@@ -218,6 +218,24 @@ def test_known_difference_is_not_printed_as_new_for_another_one_of_its_cause():
     ]
 
 
+@pytest.mark.parametrize(("label", "fails"), [("wrong-data:", True), ("difference", False)])
+def test_pasted_name_excuses_only_its_own_api_unlike_a_part_of_a_name(label, fails):
+    hooks = defects.response(keys.CONSUMER_GROUP_HEARTBEAT, member_epoch=2)
+    steps = plain_steps("consumer_group_heartbeat consumer-1, consumer_group_heartbeat consumer-2")
+    compared = searched(hooks, steps, f"{label} Heartbeat member_epoch: is too low")
+    assert compared.has_new_failure == fails
+
+
+def test_listing_of_a_minor_difference_does_not_excuse_a_later_failure_of_that_name():
+    hooks = defects.response(keys.FETCH, defects.FETCHED, preferred_read_replica=9)
+    [minor] = searched(hooks, [requests.fetch(9)]).causes
+    listing = Path("all-differences.txt").read_text(encoding="utf-8")
+    [later] = searched(hooks, WRITE_AND_READ, listing).causes
+    assert minor.finding.kind == "minor"
+    assert minor.finding.name in listing
+    assert (later.finding.name, later.fails) == (minor.finding.name, True)
+
+
 def test_printed_request_has_its_cause_and_not_its_plain_fields():
     def refuse(key, request, response):
         for sent in entries(request, "topic_data.partition_data") if key == keys.PRODUCE else ():

@@ -111,7 +111,8 @@ def test_pasted_verdict_of_a_fixed_test_is_expected():
 @pytest.mark.parametrize("name", ["Fetch responses.partitions.high_watermark: is too high", "Fetch: does not respond"])
 def test_pasted_difference_is_its_name(keyword, printed, name):
     line = keyword + printed.format(name)
-    assert (known.differences(line), known.parse(line)) == ([name], [])
+    assert known.differences(line) == [known.KnownDifference(name, is_pasted=not keyword)]
+    assert known.parse(line) == []
 
 
 @pytest.mark.parametrize("line", ["difference", "difference:  # to do"])

@@ -16,6 +16,7 @@ from tautolog.testing.conformance.compare import report
 from tautolog.testing.conformance.compare.differences import Kind
 from tautolog.testing.conformance.compare.findings import RepeatedDifference, causes
 from tautolog.testing.conformance.compare.search import Search
+from tautolog.testing.conformance.report.known import KnownDifference
 from tautolog.testing.stateful.brokers.features import api_name
 
 _SHOWN_FAILURES: Final = 5
@@ -39,12 +40,12 @@ class Cause(NamedTuple):
         return self.finding.kind != Kind.MINOR and not self.is_known
 
 
-def is_known(name: str, known: Sequence[str]) -> bool:
-    """A line of `--known` has a part of the name of a difference."""
-    return any(text in name for text in known)
+def is_known(name: str, known: Sequence[KnownDifference]) -> bool:
+    """Whether a line of `--known` excuses the difference with this name."""
+    return any(line.matches(name) for line in known)
 
 
-def save(finding: RepeatedDifference, stem: Path, command: str, known: Sequence[str] = ()) -> Cause:
+def save(finding: RepeatedDifference, stem: Path, command: str, known: Sequence[KnownDifference] = ()) -> Cause:
     """Write the report and the requests of a finding. `command` begins a line that tests the same Kafka."""
     text, steps = stem.with_name(f"{stem.name}.txt"), stem.with_name(f"{stem.name}.json")
     repeat = f"{command} {shlex.join(['--replay', str(steps)])}"
@@ -62,7 +63,7 @@ def progress_of(search: Search) -> str:
 class Compared:
     """A search that has ended. It writes the files of its findings to `out`."""
 
-    def __init__(self, search: Search, out: Path, command: str, known: Sequence[str]) -> None:
+    def __init__(self, search: Search, out: Path, command: str, known: Sequence[KnownDifference]) -> None:
         self._search = search
         self._known = known
         # A known difference does not stand for a new one of the same cause, which would seem to ignore its line.
@@ -100,7 +101,7 @@ class Compared:
         }
 
     def _known_but_not_shown(self) -> list[str]:
-        return [text for text in self._known if not any(text in name for name in self._search.sightings)]
+        return [line.text for line in self._known if not any(map(line.matches, self._search.sightings))]
 
     def _not_compared(self) -> dict[str, list[str]]:
         """The APIs by the reason why they were left out."""
@@ -132,7 +133,10 @@ class Compared:
             )
 
     def _all_lines(self) -> Iterator[str]:
-        """Each name has a line that the file of `--known` takes as it is. The other lines are comments there."""
+        """Each name has a line that the file of `--known` takes as it is. The other lines are comments there.
+
+        So are the minor differences, because their lines would excuse a later failure with the same name.
+        """
         failing = [cause for cause in self.causes if cause.finding.kind != Kind.MINOR]
         sections = {
             "new failures, the worst first": [cause for cause in failing if cause.fails],
@@ -143,7 +147,8 @@ class Compared:
             if listed:
                 yield f"# {title}"
             for cause in listed:
-                yield f"{_title(cause.finding)}  # {cause.report.name}"
+                line = f"{_title(cause.finding)}  # {cause.report.name}"
+                yield line if cause in failing else f"# {line}"
                 yield from (f"  also shows as: {other.name}" for other in cause.finding.others)
         if unrepeated := self._unrepeated():
             yield "# differences that did not return when their requests were repeated, which fail nothing"

@@ -36,7 +36,7 @@ class KnownFile:
             raise Usage(f"--known {path}: {obstacle}")
         self.failures, self.differences, self.expected = self._read()
 
-    def _read(self) -> tuple[list[known.KnownFailure], list[str], ExpectedVerdicts]:
+    def _read(self) -> tuple[list[known.KnownFailure], list[known.KnownDifference], ExpectedVerdicts]:
         path = self._path
         content = "" if path is None or (self.is_updated and not path.exists()) else read_text(path)
         try:

@@ -37,6 +37,7 @@ from tautolog.testing.conformance.compare.sides.sockets import SocketBrokers
 from tautolog.testing.conformance.fixed.definition import FixedTest
 from tautolog.testing.conformance.report.examples import Example, Failure, PlannedExample, failure_of, run_example
 from tautolog.testing.conformance.report.fixed_tests import failed_handshake, run_tests
+from tautolog.testing.conformance.report.known import KnownDifference
 from tautolog.testing.conformance.report.options import in_options
 from tautolog.testing.conformance.report.repeating import Repeating
 from tautolog.testing.conformance.report.rows import Totals
@@ -289,7 +290,9 @@ class Run:
         self._on_turn()
         return BrokerComparison(SocketBrokers(self._target), self._target.max_versions)
 
-    def _compare(self, seconds: float, examples: int | None, seed: int, known: Sequence[str], totals: Totals) -> None:
+    def _compare(
+        self, seconds: float, examples: int | None, seed: int, known: Sequence[KnownDifference], totals: Totals
+    ) -> None:
         assert isinstance(self._target, ExternalKafka)
         search = self._search = Search(self._comparison(), seed, partial(compared.is_known, known=known))
         totals.advertised.update(search.comparison.layout.advertised)

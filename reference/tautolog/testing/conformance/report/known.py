@@ -79,23 +79,36 @@ class KnownFailure(NamedTuple):
         return self.text if self.is_pasted else f"{self.kind} {self.text}".strip()
 
 
-def differences(content: str) -> list[str]:
-    r"""The texts of the lines about `--compare`, each a part of the name of a difference. Raises `ValueError`.
+class KnownDifference(NamedTuple):
+    """One line about `--compare`. Its text is any part of a name. If it `is_pasted`, it begins with the API."""
 
-    >>> differences("lost-record\ndifference Fetch session_id  # bug 7\nnew failure: refused: Fetch: … (2 examples)")
-    ['Fetch session_id', 'Fetch: …']
+    text: str
+    is_pasted: bool
+
+    def matches(self, name: str) -> bool:
+        """A pasted difference of OffsetCommit must not excuse the same one of TxnOffsetCommit, which is another bug."""
+        return name.startswith(self.text) if self.is_pasted else self.text in name
+
+
+def differences(content: str) -> list[KnownDifference]:
+    r"""The lines about `--compare`. Raises `ValueError`.
+
+    >>> for known in differences("lost-record\ndifference session_id  # bug 7\nrefused: Fetch: … (2 examples)"):
+    ...     print(known)
+    KnownDifference(text='session_id', is_pasted=False)
+    KnownDifference(text='Fetch: …', is_pasted=True)
     """
-    texts = []
+    known = []
     for number, line in enumerate(content.splitlines(), 1):
-        text = _difference_in(line)
-        if text == "":
+        if (difference := _difference_in(line)) is None:
+            continue
+        if not difference.text:
             raise ValueError(f"line {number}: write '{_DIFFERENCE} NAME', with a name that --compare has printed")
-        if text is not None:
-            texts.append(text)
-    return texts
+        known.append(difference)
+    return known
 
 
-def _difference_in(line: str) -> str | None:
+def _difference_in(line: str) -> KnownDifference | None:
     """The name in a line, without what the command prints around it. None if the line is about something else."""
     entry = " ".join(without_comment(line).split())
     keyword, _, rest = entry.partition(" ")
@@ -103,7 +116,7 @@ def _difference_in(line: str) -> str | None:
     name = _KIND.sub("", _without_label(rest if has_keyword else entry))
     api = re.split("[ :]", name)[0]
     if has_keyword or (api in API_KEYS and ": " in name):
-        return _EXAMPLES.sub("", name)
+        return KnownDifference(_EXAMPLES.sub("", name), is_pasted=not has_keyword)
     return None
 
 
