@@ -68,6 +68,7 @@ def with_aiokafka(config, topic):
     asyncio.run(send())
 
 
+@pytest.mark.quick("SASL_PLAINTEXT-{'mechanism': 'SCRAM-SHA-256'}-with_aiokafka")
 @pytest.mark.parametrize("send", [with_librdkafka, with_kafka_python, with_aiokafka])
 @pytest.mark.parametrize(
     ("listener", "options"),

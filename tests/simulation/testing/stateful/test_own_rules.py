@@ -59,7 +59,7 @@ def by_hypothesis(machine):
     run_state_machine_as_test(machine, settings=options)
 
 
-@pytest.mark.quick("value-by_search", "value-by_hypothesis")
+@pytest.mark.quick("value-by_search")
 @pytest.mark.parametrize("run", [by_search, by_hypothesis])
 @pytest.mark.parametrize(
     ("call", "error", "text"),
