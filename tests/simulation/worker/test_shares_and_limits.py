@@ -247,11 +247,13 @@ async def test_calls_that_a_decoder_releases_together_stay_within_the_rate(world
 async def test_repeats_after_a_rollback_use_the_rate_and_come_to_an_end(world, monkeypatch):
     cluster, worker = await worker_with(world, {"texts": 1})
     calls = []
+    call = Effects.call
 
-    async def roll_back(*_):
+    async def roll_back(*arguments):
+        await call(*arguments)
         raise RolledBack(OSError("deadlock"))
 
-    monkeypatch.setattr(Effects, "deliver", roll_back)
+    monkeypatch.setattr(Effects, "call", roll_back)
     worker.on("texts", rate=1, retries=0, id=lambda message: message.value)(lambda _: calls.append(world.now))
     await fill(cluster, "texts", [1])
     async with running(worker):
