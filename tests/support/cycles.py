@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from traceback import walk_tb
 
 BROKER = ("tautolog.core.", "tautolog.net.", "tautolog.common.lookups")
-FATAL = ("contain", "recover")
+FATAL = ("contain", "end_request", "interrupted", "recover")
 """These functions raise an exception again only if it ends the node."""
 
 
