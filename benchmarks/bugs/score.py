@@ -13,7 +13,7 @@ The search runs once for all mutants, and forks wherever one would first differ 
 anything.
 
 With `--quick-tests`, the mutants come from the core, the worker, `net` and the checkers, in fixed shares, and the
-report has a score for each (`quick_tests.py`). 200 mutants need about 15 CPU minutes. A test that fails without a
+report has a score for each (`quick_tests.py`). 200 mutants need about 7 CPU minutes. A test that fails without a
 mutant is listed and left out.
 """
 
