@@ -5,7 +5,7 @@ import subprocess
 import threading
 from contextlib import ExitStack, suppress
 
-from support.served import TIMEOUT_S, Program
+from support.served import TIMEOUT_S, Program, wait_for
 from support.sizes import size
 from tautolog.local.python import TAUTOLOG
 
@@ -58,6 +58,8 @@ class Recording(ExitStack):
         options = ["--out", history, "--seconds", "86400", "--rate", str(RECORDED_A_SECOND), "--json"]
         command = [*TAUTOLOG, "record", "--bootstrap", bootstrap, *options]
         self._process = self.enter_context(Program(command, stdout=subprocess.PIPE))
+        # The command exits if a broker stops while it creates its topic.
+        wait_for(lambda: history.exists() and history.stat().st_size)
 
     def finish(self):
         """Return the exit code and the report of the checkers."""
