@@ -80,6 +80,8 @@ Files without records:
   `core/log/recovery/corrupt/lost_segments.py`, `core/log/recovery/producers.py`
 * at startup, the empty file of a hole that a returned segment has filled, or whose checkpoint is lost:
   `core/log/recovery/corrupt/holes.py`, `core/log/recovery/corrupt/lost_checkpoint.py`
+* at startup, a checkpoint of records that were given up, with its epochs and snapshots:
+  `core/log/recovery/restored/history.py`
 * an unfinished copy of a segment that somebody has removed while it was open: `core/repair/removed_segments.py`
 * the marker files and the reserve of the data directory: `net/disk/directory.py`, `net/disk/reserve.py`
 """

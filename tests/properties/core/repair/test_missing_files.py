@@ -236,6 +236,21 @@ def test_old_copy_of_the_whole_folder_serves_no_record_that_was_given_up(new_cou
     assert (entry.first_offset, entry.acknowledged) == (log.border, True)
 
 
+def test_checkpoint_from_before_give_up_truncates_no_new_record():
+    world = ModelledCluster(1, 1)
+    files = Files(world)
+    world.write((b"k", b"old" * 30))
+    files.restart()
+    old_checkpoint = files.copy(files.ending_with("log-checkpoint"))
+    files.restart(lambda: files.take(files.ending_with("")))
+    give_up(world)
+    for _ in range(5):
+        world.write((b"k", b"new"))
+    world.run(1000)
+    files.restart(lambda: files.put(old_checkpoint, overwrites=True), cleanly=False)
+    assert (errors(world), values_from(world, 0)) == ([], dict.fromkeys(range(5), b"new"))
+
+
 def test_old_segment_is_noticed_after_the_first_new_records_are_deleted():
     log = TwoHistories(Random(1), 12, lambda offset: offset % 4 == 3)
     files, path = log.files, log.files.segment(log.border + 4)

@@ -20,7 +20,7 @@ from tautolog.core.log.recovery.epochs import restore_start
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder, advice, containing
 from tautolog.core.log.recovery.producers import producers_at_end, read_producers
-from tautolog.core.log.recovery.restored import foreign
+from tautolog.core.log.recovery.restored import foreign, history
 from tautolog.core.log.recovery.restored.file_ends import FileEnds
 from tautolog.core.log.recovery.scanner import TailScanner
 from tautolog.core.log.recovery.tail import discard_segments, remove_all, truncate_tail
@@ -153,6 +153,8 @@ def _read_checkpoint(folder: LogFolder) -> bool:
     """Return whether the folder has a valid checkpoint."""
     if CHECKPOINT_FILE in folder.names:
         if checkpoint := Checkpoint.decode(folder.read(CHECKPOINT_FILE)):
+            if history.remove_old_checkpoint(folder, checkpoint):
+                return False
             folder.checkpoint = checkpoint
             return True
         folder.report("warning", f"{folder.path}/{CHECKPOINT_FILE} is damaged: scanning the whole log")

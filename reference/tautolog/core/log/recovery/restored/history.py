@@ -23,15 +23,43 @@ from contextlib import suppress
 from itertools import islice, pairwise
 
 from tautolog.common.steps import FILE, Steps
+from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
+from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.corruption import aside
+from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import NO_EPOCH, EpochCache
 from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder
 from tautolog.core.log.recovery.restored.file_ends import Epochs, FileEnd, FileEnds, has_own_epoch
-from tautolog.core.log.segments.segment import MAX_OFFSET
+from tautolog.core.log.segments.segment import MAX_OFFSET, SNAPSHOT
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch
+
+
+def remove_old_checkpoint(folder: LogFolder, checkpoint: Checkpoint) -> bool:
+    """Remove a checkpoint whose last record was given up, and what may have come with it. Return whether it was.
+
+    Its position can lie inside a new batch, where the scan would truncate the log.
+    """
+    note = folder.watch.manifest.of(folder.path)
+    knows_epoch = checkpoint.last_epoch > 0 or checkpoint.position > 0
+    given_up = [
+        offset
+        for epoch, offset in note.branches
+        if verdicts.is_given_up([(epoch, offset)], checkpoint.last_epoch, checkpoint.recovery_point - 1)
+    ]
+    if not given_up or not knows_epoch or checkpoint.shortenings > note.shortenings:
+        return False
+    folder.report("warning", f"{folder.path}/{CHECKPOINT_FILE} describes records that were given up: scanning the log")
+    for offset in folder.offsets(SNAPSHOT):
+        if offset > min(given_up):
+            folder.remove(offset, SNAPSHOT)
+    for name in (EPOCHS_FILE, CHECKPOINT_FILE):  # the checkpoint goes last, because it is the evidence
+        folder.storage.remove(f"{folder.path}/{name}")
+        folder.storage.sync_all()
+    folder.refresh()
+    return True
 
 
 def find_others(
