@@ -53,7 +53,13 @@ def remove_unannounced_swaps(folder: LogFolder) -> None:
 def set_unlisted_aside(folder: LogFolder) -> Steps[listing.Differences]:
     """Set aside the foreign segments below the recovery point, and return how the files differed from the list."""
     differences = yield from listing.compare(folder)
-    _set_aside(folder, differences.foreign, LOG, _UNCOVERED if differences.uncovered else _FOREIGN)
+    with_bytes = []
+    for base in differences.foreign:
+        if folder.storage.size(folder.file(base)):
+            with_bytes.append(base)
+        else:  # such as the placeholder of a former hole, which somebody has moved away and put back
+            folder.remove(base, LOG)
+    _set_aside(folder, with_bytes, LOG, _UNCOVERED if differences.uncovered else _FOREIGN)
     return differences
 
 
