@@ -58,6 +58,10 @@ class Holes:
         if not facts.restorable and not folder.watch.sets_aside:
             return
         files = yield from self._files()
+        for base in folder.offsets(LOG)[:-1] if facts.restorable else ():
+            # A former placeholder has no entry, and would hide the file that has the start offset.
+            if folder.checkpoint.segment < base <= facts.start_offset and not folder.storage.size(folder.file(base)):
+                folder.remove(base, LOG)
         first = verdicts.first_needed_segment(facts, folder.checkpoint, list(files))
         listed, missing = self._listed(files), self._known_missing()
         if facts.restorable and folder.watch.sets_aside:
@@ -69,6 +73,13 @@ class Holes:
                 foreign.set_other_history_aside(folder, others)
             for base in others:
                 del files[base]
+            # A checkpoint behind a hole has no last epoch, which would show that a returned file of epochs is too old.
+            checkpoint = folder.checkpoint
+            is_behind_hole = checkpoint.snapshot == checkpoint.segment and not (
+                checkpoint.position or checkpoint.last_epoch
+            )
+            if is_behind_hole and checkpoint.rewritten and checkpoint.segment in files:
+                self._remove_outdated_epochs(checkpoint.segment)
         if facts.restorable and not folder.checkpoint.swapping and folder.checkpoint.segment in listed:
             yield from self._filling_holes(facts, files, listed, missing)
         if folder.watch.sets_aside:
@@ -185,7 +196,9 @@ class Holes:
         That is too late once the log has begun a new segment, whose records have the same offsets.
         """
         folder, checkpoint = self._folder, self._folder.checkpoint
-        base = checkpoint.absent_segment(folder.offsets(LOG))
+        base = checkpoint.absent_segment([*files, *checkpoint.rewritten])
+        if base in checkpoint.rewritten and base not in files:  # the name of a placeholder is a guess
+            base = max((base for base in files if base < checkpoint.segment), default=None)
         listed = self._listed(files)
         ends_with_hole = checkpoint.segment in listed and checkpoint.segment not in files and not checkpoint.position
         if ends_with_hole and not checkpoint.swapping:
@@ -194,6 +207,8 @@ class Holes:
             return
         end = yield from self._ends.reading(base)
         if end.offset > checkpoint.segment:
+            if not folder.storage.size(folder.file(checkpoint.segment)):
+                folder.remove(checkpoint.segment, LOG)
             sizes = {earlier: size for earlier, size in listed.items() if earlier < base}
             yield from self._writing_list(checkpoint.scanning_from(base, snapshot=checkpoint.snapshot), listed, sizes)
 
@@ -219,8 +234,7 @@ class Holes:
             producers = yield from read_producers(folder, facts)
             if producers is not None:
                 folder.write_snapshot(facts.producers_end, producers.encode())
-        if not self._has_epochs_up_to(resumed):
-            folder.storage.remove(f"{folder.path}/{EPOCHS_FILE}")
+        self._remove_outdated_epochs(resumed)
         folder.storage.mark_dirty(folder.file(resumed))
         # Unless this snapshot happens to exist, the producers are replayed from the newest one.
         moved = checkpoint.scanning_from(resumed, snapshot=resumed)._replace(
@@ -254,12 +268,15 @@ class Holes:
                 reached = max(reached, end.offset if end.is_certain else following)
         return resumed
 
-    def _has_epochs_up_to(self, base: int) -> bool:
-        """Whether the file of the epochs agrees with the first batch of a segment, and so with all records before it."""
+    def _remove_outdated_epochs(self, base: int) -> None:
+        """Keep the file of the epochs only if it agrees with the first batch of a segment, and so with all before it."""
         folder = self._folder
-        for _, batch, _ in aside.intact(folder.storage, folder.file(base), 0):
-            return batch is not None and folder.read_epochs().epoch_at(batch.base_offset) == batch.leader_epoch
-        return False
+        if EPOCHS_FILE not in folder.names:
+            return
+        first = next((batch for _, batch, _ in aside.intact(folder.storage, folder.file(base), 0)), None)
+        if first is None or folder.read_epochs().epoch_at(first.base_offset) != first.leader_epoch:
+            folder.storage.remove(f"{folder.path}/{EPOCHS_FILE}")
+            folder.refresh()
 
     # the checkpoint
 

@@ -53,13 +53,7 @@ def remove_unannounced_swaps(folder: LogFolder) -> None:
 def set_unlisted_aside(folder: LogFolder) -> Steps[listing.Differences]:
     """Set aside the foreign segments below the recovery point, and return how the files differed from the list."""
     differences = yield from listing.compare(folder)
-    with_bytes = []
-    for base in differences.foreign:
-        if folder.storage.size(folder.file(base)):
-            with_bytes.append(base)
-        else:  # such as the placeholder of a former hole, which somebody has moved away and put back
-            folder.remove(base, LOG)
-    _set_aside(folder, with_bytes, LOG, _UNCOVERED if differences.uncovered else _FOREIGN)
+    _set_aside(folder, differences.foreign, LOG, _UNCOVERED if differences.uncovered else _FOREIGN)
     return differences
 
 
@@ -113,7 +107,12 @@ def _take_out(folder: LogFolder, segments: list[Segment], index: int, stop: int,
 def _set_aside(
     folder: LogFolder, bases: list[int], suffix: str, reason: aside.Reason = _FOREIGN, *, from_offset: int = 0
 ) -> None:
-    if not bases:
+    # An empty file may be the placeholder of a former hole, which somebody has moved away and put back.
+    empty = [base for base in bases if not folder.storage.size(folder.file(base, suffix))]
+    for base in empty:
+        folder.remove(base, suffix)
+        folder.needs_sync = True
+    if not (bases := [base for base in bases if base not in empty]):
         return
     files = folder.file(bases[0], suffix) + (f" and {count(len(bases) - 1, 'more file')}" if bases[1:] else "")
     folder.report("warning", f"{files}: {reason.why}")

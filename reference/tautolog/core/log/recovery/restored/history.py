@@ -79,7 +79,7 @@ def _find_others(
     stored = _stored_epochs(folder) if returned else EpochCache()
     others = set()
     for base, next_base in pairwise([*bases, MAX_OFFSET]):
-        branch_epochs = [epoch for epoch, offset in facts.branches if offset < next_base]
+        branch_epochs = [epoch for epoch, offset in facts.branches if offset <= next_base]
         with suppress(StorageError):  # a log with a bad sector must open, so that a repair can write the sector
             if base in returned:
                 if _contradicts(folder, facts, stored, (yield from ends.reading(base)), next_base):
