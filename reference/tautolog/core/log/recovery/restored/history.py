@@ -25,7 +25,7 @@ from itertools import islice, pairwise
 from tautolog.common.steps import FILE, Steps
 from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
-from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption import aside, integrity
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import NO_EPOCH, EpochCache
 from tautolog.core.log.recovery import verdicts
@@ -43,7 +43,9 @@ def remove_old_checkpoint(folder: LogFolder, checkpoint: Checkpoint) -> bool:
     Its position can lie inside a new batch, where the scan would truncate the log.
     """
     note = folder.watch.manifest.of(folder.path)
-    knows_epoch = checkpoint.last_epoch > 0 or checkpoint.position > 0
+    # The epoch 0 also stands for an unknown one: without a position, in an early release, or after a guess.
+    is_first_epoch = checkpoint.position > 0 and checkpoint.number > 0 and integrity.FILE not in folder.names
+    knows_epoch = checkpoint.last_epoch > 0 or is_first_epoch
     given_up = [
         offset
         for epoch, offset in note.branches
