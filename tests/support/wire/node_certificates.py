@@ -13,7 +13,7 @@ PEM = serialization.Encoding.PEM
 
 
 class Pair:
-    """A key and its certificate, which is `age` days old and has `left` days more. Without an issuer, it is a root CA."""
+    """A key and its certificate, which is `age` days old and has `left` days more. A root CA has no issuer."""
 
     def __init__(self, name, issuer=None, *, age=1, left=365, host="localhost", only_server=False, is_ca=False):
         now = datetime.now(UTC).replace(microsecond=0)

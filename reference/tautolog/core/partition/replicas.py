@@ -183,7 +183,7 @@ class Replicas:
                     self.maintenance.complete_checkpoint(partition)
 
     def _give_up_lost_end(self, partition: Partition) -> None:
-        """The partition continues without the lost end of this log. It gets its role when no snapshot of that is left."""
+        """The partition continues without this log's lost end. It gets its role when those snapshots are gone."""
 
         def place() -> None:
             if self._state_of(partition) is not None:

@@ -220,7 +220,7 @@ class Checkpoints:
                 self._start_has_moved()
 
     def _start_has_moved(self) -> None:
-        """The manifest's start offset may lag, but must never be ahead, because a recovery deletes the records below it."""
+        """The manifest's start offset may lag but never lead, because a recovery deletes the records below it."""
         offset = self.written.start_offset
         if offset < self._local.watch.manifest.of(self._local.folder).start_offset:
             self.note_start(offset)

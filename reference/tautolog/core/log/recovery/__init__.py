@@ -23,7 +23,7 @@ be interrupted, so it makes a loss durable before it removes the evidence, and a
 | recovery finds | verdict | then |
 |---|---|---|
 | valid batches and segments in the tail | valid | They belong to the log. |
-| missing offsets below the synced end, and a later segment | hole | The recovery point moves behind them, and they wait for a repair. |
+| missing offsets below the synced end, and a later segment | hole | They wait for a repair (`corrupt/holes.py`). |
 | an unlisted segment that fits into a hole | returned | It joins the list. |
 | a segment whose leader epochs the log does not have at its offsets | other history | It is set aside. |
 | an invalid batch or the end of the log below the synced end | loss | The log is truncated there. |
@@ -44,8 +44,8 @@ the synced end. For a leader with followers the whole log does, because it must 
 
 A loss stays in the manifest until the log has these offsets again, or its replica is in sync without them. It concerns this log alone, so
 the broker stays eligible for its other partitions. A sole replica waits for its files or for an operator. But it goes on if the records that
-it has set aside reach the synced end, because health names them and the corrupt batches among them. A missing file beyond the synced
-end ends the log in the same way.
+it has set aside reach the synced end, because health names them and the corrupt batches among them.
+A missing file beyond the synced end ends the log in the same way.
 
 The last acknowledged batches are beyond the synced end, because no response waits for a second sync. If they are corrupted during a power
 cut, or removed after a crash, that passes for a torn write (`docs/reference/losses.md` says for how long). After a power cut, a replica
@@ -64,12 +64,15 @@ keeps their writes in memory. Read the modules in this order:
 
 That covers a healthy disk. Skip the calls of these modules at first:
 
-* `headers`, `salvage`, `lost_segments`, `holes` and `lost_checkpoint` in `corrupt/`: bit rot, and files that were durable but are missing.
-* `foreign` and `history` in `restored/`: directories that somebody has copied, so that they mix files of different ages.
+* `headers`, `salvage`, `lost_segments`, `holes` and `lost_checkpoint` in `corrupt/`: bit rot, and files that were
+  durable but are missing.
+* `foreign` and `history` in `restored/`: directories that somebody has copied, so that they mix files of
+  different ages.
 
 The two files can themselves be lost:
 
-* Without its checkpoint, a log is scanned from its start, which the manifest notes. A file is then foreign if the segment before it has its offsets, and a later one
+* Without its checkpoint, a log is scanned from its start, which the manifest notes.
+  A file is then foreign if the segment before it has its offsets, and a later one
   continues that segment. For this scan, the cleaner keeps the last batch of each segment, if necessary without its records: a gap between
   two segments is then always a loss. Consumers do not get these batches. A checkpoint from before data version 5 has no list of segments, so
   the first recovery trusts the files.

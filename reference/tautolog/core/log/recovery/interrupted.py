@@ -39,7 +39,7 @@ def complete_swaps(folder: LogFolder) -> None:
 
 
 def complete_rescues(folder: LogFolder) -> None:
-    """Let the copy of a removed segment take its place (`core/repair/removed_segments.py`). A part is better than none."""
+    """Let the copy of a removed segment take its place, even if it is partial (`core/repair/removed_segments.py`)."""
     storage = folder.storage
     for base in folder.offsets(RESCUED):
         copy = folder.file(base, RESCUED)

@@ -59,7 +59,7 @@ def stored_epochs_end(facts: LogFacts) -> int:
 
 
 def is_given_up(known: Iterable[tuple[int, int]], epoch: int, offset: int) -> bool:
-    """Whether a record has a leader epoch that had ended before its offset. The log has the `known` epochs and offsets."""
+    """Whether a record's epoch had ended before its offset. The log has the `known` epochs and offsets."""
     return any(NO_EPOCH < epoch < later_epoch and first_offset <= offset for later_epoch, first_offset in known)
 
 

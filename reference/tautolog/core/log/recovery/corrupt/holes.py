@@ -269,7 +269,7 @@ class Holes:
         return resumed
 
     def _remove_outdated_epochs(self, base: int) -> None:
-        """Keep the file of the epochs only if it agrees with the first batch of a segment, and so with all before it."""
+        """Keep the file of the epochs only if it agrees with a segment's first batch, and so with all before it."""
         folder = self._folder
         if EPOCHS_FILE not in folder.names:
             return

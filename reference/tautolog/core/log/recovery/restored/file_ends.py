@@ -48,7 +48,7 @@ class FileEnd(NamedTuple):
 
 
 def has_own_epoch(batch: Batch) -> bool:
-    """Whether a leader has written this batch. A discard writes empty batches and markers, and may guess their epoch."""
+    """Whether a leader has written this batch. A discard may guess the epoch of its empty batches and markers."""
     return batch.record_count > 0 and not batch.is_control
 
 
