@@ -214,11 +214,13 @@ def check_usage(site, operator):
         quarter = len(samples) // 4
         early, late = samples[quarter : 2 * quarter], samples[-quarter:]
         memory = [min(sample.resident_mb for sample in part) for part in (early, late)]
-        files = [median(sample.open_files for sample in part) for part in (early, late)]
-        operator.say(f"broker {node}: {memory[0]:.1f} then {memory[1]:.1f} MB, {files[0]:g} then {files[1]:g} files")
+        others = [median(sample.other_descriptors for sample in part) for part in (early, late)]
+        operator.say(f"broker {node}: {memory[0]:.1f} then {memory[1]:.1f} MB")
+        operator.say(f"broker {node}: {others[0]:g} then {others[1]:g} descriptors outside of its data directory")
         course = " ".join(f"{one.at - operator.diary[0][0]:.0f}s:{one.resident_mb:.1f}" for one in samples[::3])
         assert memory[1] < 1.05 * memory[0], f"broker {node} grows (MB): {course}"
-        assert files[1] < files[0] + 10  # it has connections to more brokers now
+        assert min(sample.leaked_files for sample in late) == 0  # a sync or a read may hold a deleted file briefly
+        assert others[1] < others[0] + 10  # it may be the controller now, to which each other node connects
 
 
 @needs_minutes(35)

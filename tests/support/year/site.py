@@ -3,7 +3,7 @@
 import signal
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -34,7 +34,18 @@ SETTINGS = {
 class Usage(NamedTuple):
     at: float
     resident_mb: float
-    open_files: int
+    leaked_files: int
+    """Descriptors of deleted files in the data directory, and second descriptors of its other files."""
+    other_descriptors: int
+    """Those outside of the data directory, which are mostly sockets."""
+
+
+def _targets_of_descriptors(pid):
+    targets = []
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):  # the process has closed it meanwhile
+            targets.append(str(link.readlink()))
+    return targets
 
 
 class Deployment(ExitStack):
@@ -85,8 +96,12 @@ class Deployment(ExitStack):
     def sample(self):
         for node, broker in self.running.items():
             assert not broker.process.ended(), f"broker {node} has ended by itself:\n{broker.log_text()[-3000:]}"
-            open_files = len(list(Path(f"/proc/{broker.pid}/fd").iterdir()))
-            self.usage[node, broker.pid].append(Usage(time.monotonic(), broker.resident_mb(), open_files))
+            targets = _targets_of_descriptors(broker.pid)
+            files = [target for target in targets if target.startswith(f"{self._folder / str(node)}/data/")]
+            # The storage keeps any file open that it has read, up to a limit, so one descriptor for each is no leak.
+            cached = {file for file in files if not file.endswith(" (deleted)")}
+            usage = Usage(time.monotonic(), broker.resident_mb(), len(files) - len(cached), len(targets) - len(files))
+            self.usage[node, broker.pid].append(usage)
 
     def segments(self, node, topic, partition):
         """The files of the records of a replica, oldest first."""
