@@ -1,4 +1,4 @@
-"""Keeps a test working that needs one copy of a module, but does not name it in `shared=`. Such a test is warned.
+"""Shares a module between a test and its hosts, with a warning, if the test needs that but omits `shared=`.
 
 Each start of a simulated host imports the application anew, so that a kill loses its memory, as a real one does. The
 test has yet another copy. That would break this test, in which `billing.bill` appends to the list `billing.invoices`:
@@ -9,9 +9,9 @@ test has yet another copy. That would break this test, in which `billing.bill` a
         assert billing.invoices == [7]
 
 The host would fill its own list, and the test's list would stay empty. Worse, an assertion that no invoice is written
-would always hold. So before the first host starts, `Sharing.begin` looks up each name that the test reads (`source`
-finds them). `billing.invoices` is an empty list, which can only be meant to collect results. So the host gets the
-test's copy of `billing`, and the test passes with this warning:
+would always hold. So before the first host starts, `Sharing.begin` looks up each name that the test reads
+(`source.py` finds them). `billing.invoices` is an empty list, which can only be meant to collect results. So the host
+gets the test's copy of `billing`, and the test passes with this warning:
 
     No kill resets the module billing: the hosts share it with the test, because the test reads billing.invoices. …
 
@@ -20,8 +20,10 @@ With `shared=["billing"]` there is no warning, and with `separate=["billing"]` t
 A shared module survives each kill, so the test may miss a bug. It is shared only if the test could not work otherwise:
 
 * the test reads a variable of it that collects results: an empty list, set or dict, or a 0;
-* code in the test's file or in a `conftest.py` changes the module, as a patch does, and the test also uses its state:
-  it fills a container there, or it reads a variable that the module's functions change, directly or through a function;
+* the test's file or a `conftest.py` patches the module, and the test also uses its state: it fills a container there,
+  or it reads a variable that the module's functions change, directly or through a function. A patch alone is not
+  enough, because `patches.py` repeats it on each host;
+* the test makes an assignment in the module that `patches.py` cannot repeat when a host starts;
 * it is a library whose classes are in an object that the test gives to a host, or that a shared module uses;
 * it is a library in which the test captures what the hosts log or trace.
 
@@ -186,7 +188,7 @@ class Sharing:
                 behind = _names_behind(values[0], parts, values[-1])
                 is_passed_on = type(values[-1]) is FunctionType and name not in self._source.called
                 if is_passed_on and behind & _changed_names(values[0], behind):
-                    continue  # the function does work, so it is for a host: a program, or the original behind a patch
+                    continue  # the test only passes this function on, and it changes state, so a host will run it
                 if changed & behind or (parts[1:] and parts[-1] in _CHANGING):
                     return name
         return ""

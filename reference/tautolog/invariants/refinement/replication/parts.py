@@ -18,11 +18,14 @@ That gives two parts, with these records in `PartitionPart.selected`:
 * The election of broker 2 stays inside the first part, because elections are what the model must check. The removal of
   broker 3 ends the part (`Cut.REPLICAS`), because the model has no such step.
 * The offsets 99 and 100 are selected because they lie on both sides of the election, where a bug would lose a record
-  or let the logs diverge. The others are a thin sample. The model numbers the selected records from 0, so it sees
-  broker 2's log as five records of epoch 0 and five of epoch 1 (`log_of`).
+  or let the logs diverge. The others are the first record, and an evenly spaced sample of the rest. The model numbers
+  the selected records from 0, so it sees broker 2's log as five records of epoch 0 and five of epoch 1 (`log_of`).
 * The second part has only the offsets from 200 on, which is where its leader's log ended when the part began. No
   replica has any of these yet, so all logs are empty, as the model needs. The price is that the trace does not show
   what happens later to the offsets below 200.
+
+A part ends at a planned border (`Cut`), or early at a step that the model lacks (`Stop`, `End`). `replicas.trace_of`
+builds the parts one after another.
 
 `changes_of` puts the observed states of the replicas into the order of the trace, and `can_begin` says at which
 decisions a part may begin. The rest of this module handles the borders: a replica learns of a decision some time after
@@ -57,7 +60,7 @@ class Cut(StrEnum):
     MIN_ISR = "min.insync.replicas has changed"
     SIZE = "the part has reached its maximum size"
     PENDING = "the metadata log does not have this state of the partition"
-    """No decision follows. `replicas.trace_of` also gives this reason for an unchecked change that has no other one."""
+    """The history ends here. `replicas.trace_of` also uses this as the default reason for an unchecked change."""
 
 
 class End(StrEnum):
@@ -83,7 +86,10 @@ class Stop(Exception):  # noqa: N818  # it is no error
 
 
 class ReplicaChange(NamedTuple):
-    """A state of a replica, with the one before it. `epoch` is the highest leader epoch that the replica has known."""
+    """A state of a replica, with the one before it.
+
+    `epoch` is the highest leader epoch that the replica has known. `number` counts the changes in the observed order.
+    """
 
     epoch: int
     number: int
@@ -189,7 +195,7 @@ class PartitionPart:
         self._logs: dict[tuple[object, ...], list[int]] = {}
 
     def _without_later_leadership(self, changes: Iterable[ReplicaChange]) -> list[ReplicaChange]:
-        """Leave out what the last leader does once it knows a decision behind the part, except that it begins to lead.
+        """Leave out what the last leader does once it knows a decision after the part, except that it begins to lead.
 
         It may learn of its election together with that decision. Its followers still compare their logs with its log.
         """
@@ -213,7 +219,7 @@ class PartitionPart:
         return kept
 
     def _is_later(self, view: ReplicaView) -> bool:
-        """Whether this is a leader that already knows a decision behind the part."""
+        """Whether this is a leader that already knows a decision after the part."""
         if view.leader != view.node_id:
             return False
         is_informed = self.following is not None and view.metadata_end >= self.following.metadata_end
@@ -259,7 +265,7 @@ class PartitionPart:
 def _before_later_loss(changes: list[ReplicaChange], decisions: Sequence[Decision], end: int) -> list[ReplicaChange]:
     """End the changes of a part where a process acts that may have lost records, and registers only in a later part.
 
-    The followers of the last leader go on behind the part. But the model needs the registration to express a loss.
+    The followers of the last leader go on after the part. But the model needs the registration to express a loss.
     """
     following = decisions[end]
     earlier = {started[:2] for decision in decisions[:end] for started in decision.registered}
@@ -315,7 +321,7 @@ def _leadership(view: ReplicaView) -> tuple[object, ...]:
 
 
 def _end_of_epochs_before(epoch: int, view: ReplicaView) -> int:
-    """The offset behind the last record of this log that an earlier leader has written, or 0."""
+    """The offset after the last record of this log that an earlier leader has written, or 0."""
     if not view.epochs or view.epochs[0][0] >= epoch:
         return 0
     return next((offset for later, offset in view.epochs if later >= epoch), view.end)

@@ -1,4 +1,4 @@
-"""Compares epochs by their order, because the protocol says neither where one begins nor by how much it rises.
+"""Compares epochs by their order, because the protocol fixes neither their first value nor the size of a step.
 
 The same requests go to Tautolog's simulated broker, the *reference*, and to the broker under test, the *target*.
 For example, a member joins a group. The reference gives it epoch 2, and the target gives it epoch 5. Both are right, so
@@ -19,12 +19,13 @@ If only the reference now raises the epoch to 3, the target's 5 still means 2, a
 >>> epochs.for_reference(heartbeat, actual={"member_epoch": 5}, expected={"member_epoch": 3})
 {'member_epoch': 2}
 
-Each group, producer id and partition has its own epochs. When the two sides first give out a new epoch, and it has the
-same place among the earlier ones on both, these two numbers mean the same from then on. Requests are translated into
-the target's numbers, and responses into the reference's. So an epoch still differs if it stays, rises or falls on one
-side only, or if two responses disagree about it.
+Each group, producer id and partition has its own epochs. When both sides respond to a request with a new epoch, the two
+numbers become a *pair*, unless that would contradict the order of the earlier pairs. Requests are translated into the
+target's numbers, and responses into the reference's. So an epoch still differs if it stays, rises or falls on one side
+only, or if two responses disagree about it.
 
-An epoch without a counterpart becomes a half: 2.5 lies between those that the reference calls 2 and 3.
+An epoch without a pair keeps its distance from a neighbouring pair. If the other side has no whole number there, it
+becomes a half, such as 2.5. A request with a half cannot be sent, so the example ends before it.
 """
 
 from __future__ import annotations

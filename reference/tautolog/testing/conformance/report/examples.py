@@ -15,14 +15,17 @@ It returns an `Example` like this one, whose numbers change with the machine's r
     skipped    {"transactions": "left out after lost-record", "offsets in transactions": "left out after lost-record"}
     failure    None
 
+* `counts` has the successful operations and the injected faults, including those of client applications.
 * `work` counts, for each guarantee, the occasions on which it could have been broken. The report says "holds" only for
-  a guarantee with some work, because an example without a handover proves nothing about `two-owners`.
+  a guarantee with some work. A *handover* moves a partition from one member of a group to another, and an example
+  without one proves nothing about `two-owners`.
 * `used` has the features that the example has reached. It broke no guarantee, so `suspects.py` clears them.
 * `skipped` gives the report its reason for "not tested". Offsets in transactions need transactions, so both are there.
 
 An example can end in two other ways. If it breaks a guarantee, `failure` has the cause and the content of its files,
 and `work` leaves out each broken guarantee. If it cannot go on, as with a dead broker, it has only a `problem` and no
-verdict (`without_verdict`). The fixed tests return an `Example` too, so that one report adds up both kinds.
+verdict (`without_verdict`). The *fixed tests*, which are the scripted ones in `conformance.fixed`, return an `Example`
+too, so that one report adds up both kinds.
 """
 
 from __future__ import annotations
@@ -66,7 +69,7 @@ _RULES: Final = {
     "topic changes": ["set_retention", "set_cleanup_policy", "set_min_insync_replicas", "delete_topic"],
     "compaction": ["set_cleanup_policy"],
 }
-"""The features that each broker has, with the rules that use them."""
+"""The features that each broker has, with the rules of the machine that are removed to leave them out."""
 
 
 @attrs.frozen
@@ -103,7 +106,7 @@ class Example:
     is_in_shared_step: bool = False
     """Whether the failure has stopped a step that most fixed tests have, such as the creation of a topic."""
     is_in_last_read: bool = False
-    """Whether the fixed test had passed its own checks."""
+    """Whether the fixed test has passed its own checks, so that a failure comes from the final read of all records."""
     advertised: Mapping[int, tuple[int, int]] = attrs.field(factory=dict)
     exercised: frozenset[tuple[int, int]] = frozenset()
     """The API keys and versions of its requests to real brokers."""
@@ -152,7 +155,7 @@ def _without(rules: frozenset[str], kinds: tuple[str, ...]) -> type[Any]:
 
 def run_example(task: PlannedExample, end: float = inf, on_turn: Callable[[], None] | None = None) -> Example:
     """Run rules until the first finding, or until `time.time()` is `end`, and check the run."""
-    # Only a busy example can leave features out.
+    # Only the kind `BUSY` of `scenarios.py` can leave features out.
     kinds = KINDS if isinstance(task.target, SimulatedKafka) and not task.left_out else (BUSY,)
     machine = _without(frozenset(rule for feature in task.left_out for rule in _RULES.get(feature, ())), kinds)
     ended: list[Any] = []

@@ -1,21 +1,22 @@
-"""What the symbols of one example stand for on one side. A side learns its ids from its own responses, as clients do.
+"""Translates between symbols and one broker's names, ids and times, for one *example*, a sequence of requests.
 
 Two correct brokers give one producer different ids, so a request cannot be sent to both as it is. It has symbols
-instead (`requests` lists them), and each of the two brokers, or *sides*, has its own `Symbols`. For example, this side
-has given the client `idempotent-1` the producer id 4000:
+instead, which `compare/requests.py` lists. Each of the two brokers, or *sides*, has its own `Symbols`, which learns the
+ids from the responses, as clients do. For example, this side has given the client `idempotent-1` the producer id 4000:
 
 >>> symbols = Symbols(prefix="run7-", transactional_prefix="run-", wall_ms=0, node_ids=[1])
 >>> symbols.learn(Request("init_producer_id", 4, "idempotent-1", {}), {"producer_id": 4000})
 >>> symbols.id_symbol("producer", 4000)
 'idempotent-1#1'
 
-That means "the first id of this client", which is the same on the other side. A later request gets the real values:
+That means "the first id of this client", which is the same on the other side. A later request gets the real values.
+Here `~a` is the name `a` with the example's prefix:
 
 >>> symbols.resolve({"name": "~a", "producer_id": "idempotent-1#1"})
 {'name': 'run7-a', 'producer_id': 4000}
 
 An id gets its symbol when it first appears. So a broker that reuses an id, or changes one, shows another symbol than
-the reference.
+Tautolog's simulated broker, which is the other side.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ _NO_ID: Final[dict[str, tuple[Any, ...]]] = {
 }
 _SYMBOL: Final = re.compile(r"[^#]+#\d+")
 _AGE_MS: Final = 3_000_000
-"""How long before the example its zero lies. No drawn timestamp can then be mistaken for one of a broker's clock."""
+"""The timestamp `t+0` lies so long before the example, so that no generated one is taken for a broker's clock."""
 _DRAWN_MS: Final = 600_000
 _DAY_MS: Final = 86_400_000
 
@@ -87,7 +88,10 @@ class Symbols:
         return self._zero_ms + int(text[1:]) if field == "timestamp" else text
 
     def _id_of(self, kind: str, symbol: str) -> Any:
-        """An id that no broker has given is the same on both sides, because assignors sort the members by their ids."""
+        """Return the real id of a symbol, or invent one if this broker has given none.
+
+        Both sides invent the same id, because assignors sort the members by their ids.
+        """
         if (kind, symbol) not in self._ids:
             digest = blake2b(symbol.encode(), digest_size=16).digest()
             invented = {
