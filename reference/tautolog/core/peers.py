@@ -24,7 +24,7 @@ from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import clock
 from tautolog.core.runtime.control import COMPARISONS
 from tautolog.core.runtime.node import CONTROLLERS, Address, Answer, Durable, Outcome
-from tautolog.core.runtime.problems import OF_CERTIFICATES, SEVERITIES, SPLIT, OwnProblem
+from tautolog.core.runtime.problems import OF_CERTIFICATES, RELAYED, SEVERITIES, SPLIT, OwnProblem
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.compare_nodes import CompareNodesRequest, CompareNodesResponse, NodeProblem
@@ -228,7 +228,7 @@ class Peers:
             if other.is_registered:
                 self._brokers[address] = other.node_id
             self._relayed[address] = [
-                OwnProblem(one.kind, f"reports that node {other.node_id} {one.text}", one.advice)
+                OwnProblem(one.kind, f"{RELAYED} {other.node_id} {one.text}", one.advice)
                 for one in other.problems
                 if one.kind in SEVERITIES
             ]

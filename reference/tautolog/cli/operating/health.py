@@ -52,8 +52,9 @@ def ok_to_stop(ids: tuple[int, ...], *, cluster: Cluster, seconds: float, as_jso
     """Check whether it is safe to stop these nodes together.
 
     The exit code is 0 only if no partition would go offline, the voters would keep their majority, no writes would fail
-    merely because a replica has not caught up yet, and no node reports an unusable or expired certificate. The exit
-    code is 2 if the user lacks permission for some of the checks.
+    merely because a replica has not caught up yet, no node reports an unusable or expired certificate, and these
+    nodes can load their TLS files for their next start.
+    The exit code is 2 if the user lacks permission for some of the checks.
     """
     with printing.status() as status:
         found = stopping.wait(cluster, ids, seconds, lambda earlier: status(f"waiting: {earlier[0].text}"))

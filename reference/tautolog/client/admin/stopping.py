@@ -6,7 +6,7 @@ The answer is for one moment, and reserves nothing: two operators who ask about 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 import attrs
@@ -22,7 +22,7 @@ from tautolog.client.reading.partitions import NOBODY, PartitionState
 from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import QuorumStanding, majority
-from tautolog.core.runtime.problems import OF_CERTIFICATES
+from tautolog.core.runtime.problems import NOT_LOADED, OF_CERTIFICATES
 
 LASTING = frozenset({"only-replicas", "too-few-voters", "not-checked"})
 """The kinds of problems that do not end by themselves, so that waiting for their end is useless."""
@@ -32,9 +32,7 @@ def objections(link: Link, leaving: Collection[int]) -> list[HealthProblem]:
     """Return what speaks against a stop of all these nodes, the worst first. With only warnings, they can stop."""
     view = partitions.look(link)
     known = set(view.brokers).union(*(one.replicas for one in view.partitions))
-    # Open connections hide a refused certificate, but the election after a stop and the next start need new ones.
-    certificates = [report for report in own_problems.read(link, view) if report.kind in OF_CERTIFICATES]
-    found = list(health.of_reported(certificates))
+    found = list(of_certificates(own_problems.read(link, view), leaving))
     try:
         if view.controller == NOBODY:
             raise Unanswered("no controller")  # noqa: TRY301  # the same as a controller that ends meanwhile
@@ -62,6 +60,15 @@ def objections(link: Link, leaving: Collection[int]) -> list[HealthProblem]:
         found.append(HealthProblem(Severity.UNKNOWN, "not-checked", text, advice))
     found += of_partitions(affected, leaving, set(view.running) - link.silent, minimums)
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
+
+
+def of_certificates(reports: Iterable[own_problems.Reported], leaving: Collection[int]) -> Iterator[HealthProblem]:
+    """Open connections hide a refused certificate, but the election after a stop and the next start need new ones."""
+    for report in reports:
+        if report.kind == NOT_LOADED and any(map(report.concerns, leaving)):  # this node would not start again
+            yield from health.of_reported([report._replace(severity=Severity.ERROR)])
+        elif report.kind in OF_CERTIFICATES:
+            yield from health.of_reported([report])
 
 
 def of_quorum(found: QuorumStanding, leaving: Collection[int]) -> Iterator[HealthProblem]:

@@ -33,6 +33,12 @@ class Reported(NamedTuple):
     advice: str
     partitions: tuple[TopicPartition, ...]
 
+    def concerns(self, node_id: int) -> bool:
+        """Whether that node has the problem. A broker also reports for the controllers, which no client can ask."""
+        if self.text.startswith(problems.RELAYED):
+            return self.text.startswith(f"{problems.RELAYED} {node_id} ")
+        return self.node_id == node_id
+
 
 def read(link: Link, view: View) -> list[Reported]:
     """Return the problems of all running and all fenced brokers."""

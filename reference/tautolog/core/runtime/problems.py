@@ -59,6 +59,10 @@ SEVERITIES: Final = {
 }
 """Each kind is an "error" or a "warning". `docs/how-to/runbook.md` has their remedies."""
 OF_CERTIFICATES: Final = frozenset(kind for kind in SEVERITIES if kind.startswith("certificate-"))
+NOT_LOADED: Final = "certificate-not-loaded"
+"""The kind for TLS files that would stop the node's next start."""
+RELAYED: Final = "reports that node"
+"""These words and a node id begin the text of a problem that a broker reports for another node."""
 SET_ASIDE: Final = {True: "records-set-aside", False: "unacknowledged-set-aside"}
 """The kinds for records that are set aside, by whether they may have been acknowledged."""
 LOST: Final = {True: "records-lost", False: "records-maybe-lost"}

@@ -6,12 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.problems import NOT_LOADED, OwnProblem
 from tautolog.net.security.lifetimes import Lifetime
 from tautolog.net.security.self_test import RefusedCertificateError
 from tautolog.net.security.settings import SettingsError
 
-NOT_LOADED: Final = "certificate-not-loaded"
 _NEEDS: Final = (
     "a node's certificate needs serverAuth and clientAuth, its host name, a CA of the truststore, "
     "and a subject in super.users"

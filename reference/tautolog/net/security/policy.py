@@ -22,7 +22,7 @@ from tautolog.core.configs import support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source, base_name
 from tautolog.core.runtime.node import CONTROLLERS
-from tautolog.core.runtime.problems import SEVERITIES, OwnProblem
+from tautolog.core.runtime.problems import NOT_LOADED, SEVERITIES, OwnProblem
 from tautolog.net.security import findings, lifetimes, renewal, tls
 from tautolog.net.security.client import MECHANISMS, ClientSecurity
 from tautolog.net.security.mechanisms import Mechanism, Users, with_plain, with_scram, with_token
@@ -114,7 +114,7 @@ class Security:
         """Take changed files without a new connection, test the certificates again, and log their new problems."""
         for policy in self.policies.values():
             policy.look()
-        problems = [problem for problem in self.problems() if problem.kind != findings.NOT_LOADED]  # logged already
+        problems = [problem for problem in self.problems() if problem.kind != NOT_LOADED]  # logged already
         for problem in problems:
             if problem not in self._logged:
                 self.say(SEVERITIES[problem.kind], f"this node {problem.text}; {problem.advice}")

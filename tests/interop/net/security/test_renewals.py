@@ -1,13 +1,14 @@
 """Real nodes get new certificates while they run."""
 
 import json
+import re
 from contextlib import ExitStack
 
 from support.command import command
 from support.forking import Served
 from support.observed import metrics_urls, scrape
 from support.served import TIMEOUT_S, wait_for
-from support.wire.node_certificates import Pair, node_settings, trust
+from support.wire.node_certificates import Pair, node_settings, trust, write
 from tautolog.local.ports import free_ports
 
 CA = Pair("ca", left=3000)
@@ -83,6 +84,16 @@ def test_cluster_names_refused_certificates_and_survives_the_loss_of_its_control
         nodes[leader - 1].start()
         assert ask(f"cluster health --wait {TIMEOUT_S}") == (0, "the cluster is healthy\n")
         assert ask(f"cluster ok-to-stop 3 --wait {TIMEOUT_S}") == (0, "node 3 can stop now\n")
+
+        for broken in (1, 3):  # a key without its certificate stops the next start of that node alone
+            pair = Pair("node", CA)
+            write(nodes[broken - 1].folder / "node.key", pair.key)
+            wait_for(problems)
+            verdicts = {number: ask(f"cluster ok-to-stop {number}")[1] for number in (1, 2, 3)}
+            refused = [number for number, text in verdicts.items() if re.search("error: .*not-loaded", text)]
+            assert refused == [broken], verdicts
+            pair.install(nodes[broken - 1].folder)
+            wait_for(lambda: not problems())
 
         Pair("node", CA, age=360, left=-1).install(nodes[1].folder)
         (problem,) = problems()
