@@ -1,7 +1,9 @@
 """Writes the tables of the docs from saved results: `python -m benchmarks.publish [FILE…]`.
 
-The rows of the files replace those in `benchmarks/brokers/published.json`, a later file those of an earlier one. The tables come from that
-file alone, and a test fails if they differ from it. `--details` prints what the docs leave out: the CPU time and the warm-up of each row.
+The rows of the files replace those in `benchmarks/brokers/published.json`, a later file those of an earlier one. The
+tables come from that file alone, and a test fails if they differ from it. Readers compare the rows of a table with each
+other, so all of them must come from one machine. `--details` prints what the docs leave out: the CPU time and the
+warm-up of each row.
 """
 
 from __future__ import annotations
@@ -13,11 +15,12 @@ from pathlib import Path
 
 from benchmarks.brokers import results, tables
 from benchmarks.brokers.results import Result
-from benchmarks.brokers.rows import ONE, QUEUES, THREE, rows
+from benchmarks.brokers.rows import ONE, QUEUES, THREE, Row, rows
 from benchmarks.framework import OURS
 
 PUBLISHED = Path(__file__).parent / "brokers" / "published.json"
 PAGES = [Path(__file__).parents[1] / "docs/explanation/benchmarks.md"]
+TABLES = (ONE, THREE, QUEUES)
 MARKED = re.compile(r"(<!-- generated: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
@@ -28,11 +31,28 @@ def _is_comparable(result: Result | None) -> bool:
     )
 
 
+def _shown(published: Mapping[str, Result]) -> list[Row]:
+    return [row for row in rows() if _is_comparable(published.get(row.name))]
+
+
+def _require_one_machine(table: str, published: Mapping[str, Result]) -> None:
+    names: dict[str, list[str]] = {}
+    for row in _shown(published):
+        if row.table == table:
+            names.setdefault(published[row.name].machine_text, []).append(row.name)
+    if len(names) > 1:
+        lines = "".join(f"  {machine}: {' '.join(measured)}\n" for machine, measured in names.items())
+        raise ValueError(
+            f"the table {table} would have rows from different machines:\n{lines}"
+            "Measure all its rows on one machine: python -m benchmarks --only ROW…"
+        )
+
+
 def render(page: str, published: Mapping[str, Result]) -> str:
     """Return the text of a page with new tables between its marks."""
-    shown = [row for row in rows() if _is_comparable(published.get(row.name))]
+    shown = _shown(published)
     parts = {"conditions": tables.conditions(shown, published)}
-    for table in (ONE, THREE, QUEUES):
+    for table in TABLES:
         parts[table] = tables.figures([row for row in shown if row.table == table], published)
     return MARKED.sub(lambda mark: f"{mark[1]}\n{parts[mark[2]]}\n\n{mark[3]}", page)
 
@@ -45,6 +65,8 @@ def merge(published: Mapping[str, Result], files: list[Path]) -> dict[str, Resul
             if OURS not in result.series or result.fsync != "never":
                 raise ValueError(f"{path}: the row {name} was measured with --commits or --fsync always")
             merged[name] = result
+    for table in TABLES:
+        _require_one_machine(table, merged)
     return {row.name: merged[row.name] for row in rows() if row.name in merged}
 
 

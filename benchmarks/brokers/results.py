@@ -36,6 +36,10 @@ class Result:
         return all(one.error is None for one in self.series.values())
 
     @property
+    def machine_text(self) -> str:
+        return "{processors} cores of {processor}, {memory_gb} GB, {system}, Python {python}".format_map(self.machine)
+
+    @property
     def measured(self) -> dict[str, Series]:
         """The series without a failure."""
         return {name: one for name, one in self.series.items() if one.error is None}

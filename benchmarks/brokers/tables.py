@@ -128,8 +128,7 @@ def conditions(rows: Sequence[Row], results: Results) -> str:
     runs: dict[tuple[str, ...], list[Row]] = {}
     for row in rows:
         if result := results.get(row.name):
-            machine = "{processors} cores of {processor}, {memory_gb} GB, {system}, Python {python}"
-            key = result.date, machine.format_map(result.machine), result.versions.get(OURS, "")
+            key = result.date, result.machine_text, result.versions.get(OURS, "")
             runs.setdefault((*key, f"{result.seconds:g}"), []).append(row)
     lines = []
     for (date, machine, _, seconds), members in runs.items():

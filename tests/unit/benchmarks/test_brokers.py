@@ -78,6 +78,43 @@ def test_publishing_writes_the_tables_between_the_marks(tmp_path, monkeypatch):
     assert text.endswith("<!-- end -->\nafter\n")
 
 
+def elsewhere(row, **machine):
+    return attrs.evolve(row, machine={**row.machine, **machine})
+
+
+@pytest.mark.parametrize("machine", [{"processor": "Z80"}, {"processors": 999}, {"python": "2.7.18"}])
+def test_table_with_rows_from_two_machines_is_refused_and_nothing_is_written(tmp_path, monkeypatch, capsys, machine):
+    page, published = tmp_path / "page.md", tmp_path / "published.json"
+    page.write_text("<!-- generated: three-brokers -->\n<!-- end -->\n", "utf-8")
+    row = result(series(7), series(7))
+    results.save(published, {"three-1mb": row, "three-100b": row})
+    results.save(tmp_path / "new.json", {"three-1mb": elsewhere(row, **machine)})
+    before = page.read_bytes(), published.read_bytes()
+    monkeypatch.setattr(publish, "PAGES", [page])
+    monkeypatch.setattr(publish, "PUBLISHED", published)
+    monkeypatch.setattr("sys.argv", ["publish", str(tmp_path / "new.json")])
+    with pytest.raises(SystemExit, match="2"):
+        publish.main()
+    error = capsys.readouterr().err
+    assert "the table three-brokers would have rows from different machines" in error
+    assert f"{row.machine_text}: three-100b\n" in error
+    assert (page.read_bytes(), published.read_bytes()) == before
+
+
+def test_whole_table_can_move_to_another_machine_without_the_rows_that_it_does_not_show(tmp_path):
+    old = result(series(7), series(7))
+    new = elsewhere(old, processor="Z80")
+    published = {"defaults": old, "three-1mb": old, "three-100b": old}
+    published["transactions"] = result(series(1), series(2, steady=False))
+    results.save(tmp_path / "new.json", {"three-1mb": new, "three-100b": new})
+    assert publish.merge(published, [tmp_path / "new.json"]) == published | {"three-1mb": new, "three-100b": new}
+
+
+def test_each_published_table_comes_from_one_machine():
+    published = results.load(publish.PUBLISHED)
+    assert publish.merge(published, []) == published
+
+
 def test_page_leaves_out_the_rows_that_compare_nothing():
     published = {"defaults": result(series(7), series(7)), "tls": result(series(1), series(2, steady=False))}
     text = publish.render("<!-- generated: one-broker -->\n<!-- end -->", published)
