@@ -100,6 +100,8 @@ class LazyCommands(click.Group):
         name = args[0]
         is_unknown = name not in COMMANDS and name not in old_names.COMMANDS and not name.startswith("-")
         short_name = name.lower().removeprefix("kafka-").removeprefix("console-")  # as in kafka-console-consumer
+        if "-group" in short_name:  # by its spelling, consumer-groups is closer to `consume`
+            short_name = "group"
         if is_unknown and not ctx.resilient_parsing and (similar := get_close_matches(short_name, COMMANDS, 1)):
             ctx.fail(f"No such command {name!r}. Did you mean {similar[0]!r}?")
         return super().resolve_command(ctx, args)
