@@ -110,9 +110,11 @@ def test_whole_table_can_move_to_another_machine_without_the_rows_that_it_does_n
     assert publish.merge(published, [tmp_path / "new.json"]) == published | {"three-1mb": new, "three-100b": new}
 
 
-def test_each_published_table_comes_from_one_machine():
+def test_all_published_rows_come_from_one_machine():
+    """The page says so, and compares three brokers with one across two tables. `--details` also shows unsteady rows."""
     published = results.load(publish.PUBLISHED)
     assert publish.merge(published, []) == published
+    assert len({row.machine_text for row in published.values()}) == 1
 
 
 def test_page_leaves_out_the_rows_that_compare_nothing():
