@@ -104,6 +104,12 @@ def test_derived_files_that_are_lost_in_two_steps_change_nothing(log, kinds):
             trial.check_retries()
 
 
+def test_deleted_producer_outlasts_a_hole_that_begins_before_the_start_offset():
+    trial = Trial("trimmed")
+    trial.remove([], [0, 2, 3])
+    carry_out(trial, "oldest first", [0, 2, 3])
+
+
 def test_compacted_log_keeps_its_start_if_it_loses_its_epochs_and_later_its_checkpoint():
     trial = Trial("compacted")
     trial.remove(["epochs"], [])

@@ -74,10 +74,12 @@ def producers_at_end(
         or (follows_gap and states.producers)
         or (has_newer and states.uncertain)  # the newer snapshot may have outlasted a lost end, and know the gap
     ):
-        deleted = yield from deleted_producers(folder, first_offset)
+        # Nothing reads a gap below the start offset again, so such a gap would cost the producers of earlier batches.
+        deleted_to = max(first_offset, facts.start_offset) if segments and segments[0].has_gap else first_offset
+        deleted = yield from deleted_producers(folder, deleted_to)
         files = folder.storage, folder.path, segments
         compacted_to = folder.config.compacted_to(folder.checkpoint.cleaned_to)
-        states = yield from replay_producers(*files, end_offset, folder.checkpoint, compacted_to, deleted)
+        states = yield from replay_producers(*files, end_offset, folder.checkpoint, compacted_to, deleted, deleted_to)
     states.forget_gaps_before(facts.start_offset)
     later = [offset for offset in folder.offsets(SNAPSHOT) if offset > end_offset]
     if later and first_offset and states.producers and not facts.has_checkpoint:
@@ -97,15 +99,19 @@ def replay_producers(
     checkpoint: Checkpoint,
     compacted_to: int = 0,
     deleted: ProducerStates | None = None,
+    deleted_to: int = 0,
 ) -> Steps[ProducerStates]:
     """Build the states of all producers at `end_offset`, from the newest usable snapshot and the batches after it.
 
     No producer has changed between the snapshot of a `checkpoint` and its recovery point, so those batches are not read.
 
     A snapshot is unusable if batches after it are deleted: a transaction would stay open for ever if its marker was among them.
-    Without a usable one, the replay begins with the `deleted` producers. A gap makes the result provisional.
+    Without a usable one, the replay begins with the `deleted` producers, which are those below `deleted_to`. A gap
+    makes the result provisional.
     """
     first = segments[0].base_offset if segments else end_offset
+    if deleted is not None and deleted.producers:
+        first = max(first, deleted_to)
     states, snapshot = deleted or ProducerStates(), -1
     for offset in reversed(offsets_of(storage.list(folder), SNAPSHOT)):
         path, stored = file_name(folder, offset, SNAPSHOT), ProducerStates()
@@ -114,7 +120,7 @@ def replay_producers(
         if usable and (yield from stored.loading(storage.read(path, 0, storage.size(path)))):
             states, snapshot = stored, offset
             break
-    from_offset = max(snapshot, 0)
+    from_offset = max(snapshot, first)
     if checkpoint.snapshot == snapshot and checkpoint.recovery_point <= end_offset:
         from_offset = max(from_offset, checkpoint.recovery_point)
     # A snapshot at the start of the log may be inside a batch, and lacks it.
