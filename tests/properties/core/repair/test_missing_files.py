@@ -110,6 +110,12 @@ def test_deleted_producer_outlasts_a_hole_that_begins_before_the_start_offset():
     carry_out(trial, "oldest first", [0, 2, 3])
 
 
+def test_replica_without_segments_and_checkpoint_keeps_the_deleted_producer_of_its_snapshots():
+    trial = Trial("plain", brokers=3)
+    trial.remove(["checkpoint"], [0, 1, 2, 3])
+    trial.check_retries()
+
+
 def test_compacted_log_keeps_its_start_if_it_loses_its_epochs_and_later_its_checkpoint():
     trial = Trial("compacted")
     trial.remove(["epochs"], [])

@@ -31,7 +31,7 @@ def read_producers(folder: LogFolder, facts: LogFacts) -> Steps[ProducerStates |
     if offset < 0:
         if facts.has_checkpoint:
             return producers
-        return (yield from deleted_producers(folder, min(folder.offsets(LOG), default=0)))
+        return (yield from deleted_producers(folder, min(folder.offsets(LOG), default=facts.start_offset)))
     name = f"{offset:020d}{SNAPSHOT}"
     if name not in folder.names and offset == folder.checkpoint.segment <= facts.start_offset:
         # A deletion writes the snapshot and the checkpoint before one sync, so a power cut can keep the checkpoint alone.
