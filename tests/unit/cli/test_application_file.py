@@ -1,5 +1,7 @@
 """`tautolog test --init` keeps the user's lines, and `tautolog test` alone reads the file."""
 
+import subprocess
+import sys
 import tomllib
 
 import pytest
@@ -97,7 +99,23 @@ def test_help_does_not_depend_on_the_file(tmp_path, monkeypatch, content):
     monkeypatch.chdir(tmp_path)
     _, without_file = command("test", "--help")
     (tmp_path / "tautolog.toml").write_text(content)
-    assert command("test", "--help") == command("test", "-h") == (0, without_file)
+    assert command("test", "--help") == (0, without_file)
+
+
+@pytest.mark.slow
+def test_short_option_for_help_does_not_depend_on_the_file(tmp_path):
+    """It needs new processes, because click keeps the names of the help option from the first call of a command.
+
+    `-h` comes from the group `tautolog`, and other tests call the command without its group.
+    """
+
+    def output_of(option):
+        line = [sys.executable, "-m", "tautolog", "test", option]
+        return subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
+
+    without_file = output_of("--help")
+    (tmp_path / "tautolog.toml").write_text('seeds = 1\nlogin = "shop:secret"')
+    assert output_of("-h") == without_file
 
 
 def test_option_that_replaces_a_table_names_what_it_drops(tmp_path, monkeypatch):
