@@ -98,6 +98,7 @@ def test_wrong_name_is_found(find, example):
     assert len(find(example)) == 1
 
 
+@pytest.mark.quick("wrong_paths", "wrong_extras")
 @pytest.mark.parametrize("find", [wrong_paths, wrong_python_names, wrong_commands, wrong_extras])
 def test_names_exist(find):
     assert [f"{page}: {name}" for page, text in PAGES.items() for name in find(text)] == []

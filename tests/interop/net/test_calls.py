@@ -135,6 +135,7 @@ def test_node_that_looks_for_its_cluster_is_not_taken_for_an_old_release(run, mo
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_old_connection_that_only_refuses_calls_is_replaced(run, monkeypatch):
     """It sends nothing, so it would never notice that the other side has lost its power, and now offers more."""
     monkeypatch.setattr("tautolog.net.server.calls.VERSIONS_S", -1)
@@ -221,6 +222,7 @@ def test_refused_forwarded_request_gets_an_error_and_keeps_the_connection(run):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_warnings_about_peers_have_a_limit(run, monkeypatch):
     monkeypatch.setattr("tautolog.net.server.listener.WARNINGS", (3, 60_000))
 
@@ -239,6 +241,7 @@ def test_warnings_about_peers_have_a_limit(run, monkeypatch):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_call_that_cannot_be_sent_fails_alone(run):
     async def scenario():
         async with SmallServer(listeners={CONTROLLERS: Limits()}) as server:
@@ -255,7 +258,7 @@ def test_call_that_cannot_be_sent_fails_alone(run):
     run(scenario())
 
 
-@pytest.mark.quick("asyncio-net.server.answers.encode_response")
+@pytest.mark.quick("asyncio-net.server.answers.encode_response", "asyncio-protocol.repeats.decode_request")
 @pytest.mark.parametrize("place", ["net.server.answers.encode_response", "protocol.repeats.decode_request"])
 def test_bug_in_a_codec_ends_only_its_connection_and_is_logged_once(run, monkeypatch, place):
     async def scenario():
@@ -272,6 +275,7 @@ def test_bug_in_a_codec_ends_only_its_connection_and_is_logged_once(run, monkeyp
     run(scenario())
 
 
+@pytest.mark.quick("asyncio")
 def test_idle_connections_make_room_for_a_node(run):
     async def scenario():
         async with SmallServer(listeners={CONTROLLERS: Limits(of_nodes=3)}) as server:
@@ -407,6 +411,7 @@ def test_call_effect_of_a_node_is_executed(run):
     run(scenario())
 
 
+@pytest.mark.quick("asyncio-0-4-7")
 @pytest.mark.parametrize(("pause_s", "logins", "answers"), [(3600, 2, 0), (0, 4, 7)])
 def test_repeated_refusal_of_a_login_pauses_new_connections(run, monkeypatch, pause_s, logins, answers):
     monkeypatch.setattr("tautolog.net.server.calls.REFUSED_PAUSE_S", pause_s)
@@ -426,6 +431,7 @@ def test_repeated_refusal_of_a_login_pauses_new_connections(run, monkeypatch, pa
     assert (security.login.call_count, say.call_count) == (logins, 1)
 
 
+@pytest.mark.quick("asyncio")
 def test_peer_that_closes_each_connection_gets_a_pause(run, monkeypatch):
     monkeypatch.setattr("tautolog.net.server.calls.REFUSED_PAUSE_S", 3600)
 

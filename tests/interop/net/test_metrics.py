@@ -37,6 +37,7 @@ def url(served):
     return metrics_urls(served)[0]
 
 
+@pytest.mark.quick
 def test_counts_are_exact(served, url):
     values = [bytes(50_000)] * 3
     size = len(batch(values))
@@ -109,6 +110,7 @@ def test_health_checks_pass_beside_silent_and_invalid_peers(served, url):
     assert "Traceback" not in served.log_text()
 
 
+@pytest.mark.quick("False-expected0", "True-expected1")
 @pytest.mark.parametrize(("started", "expected"), [(False, ["200", "503"]), (True, ["503", "503"])])
 def test_blocked_event_loop_is_healthy_only_during_the_start(monkeypatch, started, expected):
     async def statuses():

@@ -27,6 +27,7 @@ def events_of(name):
     return list(map(json.loads, gzip.decompress((FIRST / f"{name}.jsonl.gz").read_bytes()).splitlines()))
 
 
+@pytest.mark.quick
 def test_profile_chooses_the_rules():
     assert "duplicate" in check_history(TWICE).forbidden
     verdict = check_history(TWICE, profile="fire-and-forget")
@@ -62,6 +63,7 @@ def test_help_and_docs_show_no_old_names():
         assert [name for name in ("museum", "check --profile", "OldResult", "judge_") if name in text] == []
 
 
+@pytest.mark.quick
 def test_delivery_checks_only_a_whole_run():
     good, bad = events_of("holds"), as_history(events_of("committed-unread"))
     assert (judge_delivery(as_history(good)).outcome, judge_delivery(as_history(good)).anomalies) == (Outcome.HOLDS, {})
@@ -70,6 +72,7 @@ def test_delivery_checks_only_a_whole_run():
     assert judge_delivery(bad, allowed=frozenset({"committed-unread"})).holds
 
 
+@pytest.mark.quick
 def test_old_request_for_committed_offsets_is_checked():
     events = events_of("holds")
     [one for one in events if one["f"] == "seek" and one["type"] == "ok" and one["value"]][-1]["value"] = {}
@@ -80,6 +83,7 @@ STREAMS = json.loads(gzip.decompress((FIRST / "streams.json.gz").read_bytes()))
 """Random histories, each with the outcome that the first release gave after each event, and its checkpoint in the middle."""
 
 
+@pytest.mark.quick("released checkpoint")
 @pytest.mark.parametrize("start", ["beginning", "own checkpoints", "released checkpoint"])
 def test_stream_gives_the_released_outcomes(start):
     assert {case["outcomes"][-1] for case in STREAMS} == {"holds", "violated"}

@@ -158,6 +158,7 @@ def test_mock_of_the_application_holds_only_within_its_block(new_loop, target, i
         runner.run(scenario())
 
 
+@pytest.mark.quick
 def test_resolver_of_the_application_may_return_a_future_and_adds_no_wrappers():
     async def scenario():
         loop = asyncio.get_running_loop()

@@ -128,6 +128,7 @@ def test_process_that_is_killed_while_idle_fails_no_run(broker):
     assert second["pid"] != first["pid"]
 
 
+@pytest.mark.quick("Reject-type")
 @pytest.mark.parametrize(
     ("error", "kind"),
     [
@@ -267,7 +268,7 @@ def test_process_logs_as_its_worker_does(broker, tmp_path):
         assert " INFO sold\n" in program.communicate(timeout=TIMEOUT_S)[1]
 
 
-@pytest.mark.slow
+@pytest.mark.quick
 def test_generic_model_reaches_its_process():
     """pydantic offers the parts of such a class only in `__pydantic_generic_metadata__`, so its version has an upper bound."""
     with TestClient(generic_events.worker) as client:

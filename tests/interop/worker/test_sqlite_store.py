@@ -200,6 +200,7 @@ def test_relative_and_absolute_paths(tmp_path, run, monkeypatch):
     assert (tmp_path / "there.db").exists()
 
 
+@pytest.mark.quick
 def test_error_names_the_file_that_cannot_be_opened(tmp_path, run):
     (tmp_path / "text.db").write_text("this is no database, but a long enough text to be taken for one" * 20)
     for name, reason in (("missing/state.db", "unable to open"), ("text.db", "not a database")):

@@ -315,6 +315,7 @@ def test_record_that_is_sent_before_its_statement_needs_a_block_or_the_explicit_
     assert warning in caplog.text
 
 
+@pytest.mark.quick("sqlite")
 @pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
 def test_record_that_names_a_failed_savepoint_shares_its_fate(url):
     worker = Worker("shop", guarantee="inbox")
@@ -408,6 +409,7 @@ def test_records_keep_their_order_if_some_name_the_transaction(url):
     assert values(client.sent) == ["a", "b", "c"]
 
 
+@pytest.mark.quick("sqlite")
 def test_thread_without_the_context_of_the_run_cannot_send_before_the_commit(url):
     worker = Worker("shop", guarantee="inbox")
 
@@ -505,6 +507,7 @@ def test_repeated_serializable_runs_send_one_record_after_each_row(broker, schem
 # Applications
 
 
+@pytest.mark.quick("sqlite")
 @pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
 def test_application_sends_with_its_commit_and_needs_no_kafka(url):
     worker, got = Worker("shop"), []
@@ -647,6 +650,7 @@ def test_order_is_that_of_the_commits_and_a_late_commit_is_not_skipped(broker, s
 # The relay
 
 
+@pytest.mark.quick("sqlite")
 def test_store_returns_its_records_in_pages(url, run):
     entries = [
         Entry("a", None, b"", "[]"),

@@ -124,7 +124,7 @@ def polynomial_agrees(name, count, salt, monkeypatch):
     raise AssertionError
 
 
-@pytest.mark.quick("log", "queue")
+@pytest.mark.quick("log", "queue", "set")
 @pytest.mark.parametrize("name", POLYNOMIAL)
 def test_fast_algorithms_agree_with_the_exhaustive_search(name, monkeypatch):
     applicable = polynomial_agrees(name, POLYNOMIAL_EACH, size("", f"{FIRST_SEED}-"), monkeypatch)

@@ -134,7 +134,6 @@ class Coordinator(Placed):
             pytest.fail("a coordinator answers before its followers have confirmed it")
 
 
-@pytest.mark.slow
 @drawn(size(12, 1000))
 def test_memory_has_exactly_the_records_of_a_partition_that_is_served(draws):
     coordinator = Coordinator(draws)

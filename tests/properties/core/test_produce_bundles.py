@@ -186,6 +186,7 @@ def compare(kind, seed):
     return together.bundles
 
 
+@pytest.mark.quick("quota-0")
 @pytest.mark.parametrize("seed", seeds(1, 20))
 @pytest.mark.parametrize("kind", KINDS)
 def test_any_cut_gives_the_same_answers_and_files(kind, seed):

@@ -91,7 +91,7 @@ class Creation(PartScenario):
                 await topics.prepare(names, known, admin)
 
 
-@pytest.mark.quick("long")
+@pytest.mark.quick("long", "a.b-a_b")
 @pytest.mark.parametrize(
     "variant", [("a.b", "a_b"), ("a b", "a/b"), pytest.param(("g" * 238, "g" * 237), id="long")], ids=named
 )

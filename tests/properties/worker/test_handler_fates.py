@@ -410,7 +410,13 @@ def _middleware(name: str) -> Callable[[list[Message], Callable[[], Awaitable[No
     return around
 
 
-@pytest.mark.quick("at-least-once-sqlite-kill", "inbox-model-store", "transactional-model-None")
+@pytest.mark.quick(
+    "at-least-once-sqlite-kill",
+    "inbox-model-store",
+    "transactional-model-None",
+    "at-least-once-model-store",
+    "lease-model-None",
+)
 @sweep(each=["guarantee", "store"])
 @pytest.mark.parametrize(("guarantee", "store", "fault"), _VARIANTS)
 @drawn(size(3, 30))

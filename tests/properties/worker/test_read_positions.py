@@ -371,7 +371,7 @@ class Positions(Scenario):
         self.wait(lambda: self._unfinished() or behind(), within_ms)
 
 
-@pytest.mark.quick("damaged", "later_topic", "lost_lease", "mixed", "unclean_election")
+@pytest.mark.quick("damaged", "later_topic", "lost_lease", "mixed", "unclean_election", "deleted", "created_again")
 @pytest.mark.parametrize("variant", _SITUATIONS, ids=named)
 @drawn(size(3, 50))
 def test_each_committed_record_is_read_once(variant, draws):

@@ -171,7 +171,13 @@ class Refusals(Scenario):
             )
 
 
-@pytest.mark.quick("large-transactional", "letters-at-least-once", "missing-transactional", "no leader-at-least-once")
+@pytest.mark.quick(
+    "large-transactional",
+    "letters-at-least-once",
+    "missing-transactional",
+    "no leader-at-least-once",
+    "unknown-transactional",
+)
 @pytest.mark.parametrize(
     "variant", [(one, it) for one in _PROBLEMS for it in ("transactional", "at-least-once")], ids=named
 )

@@ -293,7 +293,7 @@ def _leave_out_errors(_node: int, _request: Any, answer: Any) -> None:
         topic.partition_responses = [one for one in topic.partition_responses if not one.error_code]
 
 
-@pytest.mark.quick("leader", "many records", "store")
+@pytest.mark.quick("leader", "many records", "store", "missing")
 @pytest.mark.parametrize("variant", _PROBLEMS, ids=named)
 @drawn(size(3, 40))
 def test_row_is_deleted_only_when_kafka_has_it(variant, draws):

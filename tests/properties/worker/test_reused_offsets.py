@@ -230,7 +230,7 @@ def test_a_delayed_record_that_equals_a_lost_one_runs(guarantee, draws):
     EqualDelayedRecords.check(draws, guarantee)
 
 
-@pytest.mark.quick("expired-transactional-model", "running-at-least-once-model")
+@pytest.mark.quick("expired-transactional-model", "running-at-least-once-model", "elections-at-least-once-model")
 @pytest.mark.parametrize(
     "variant",
     [

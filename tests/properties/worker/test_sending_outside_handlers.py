@@ -134,7 +134,7 @@ class Sending(Scenario):
         return [int(record.value or b"") for record in self.kafka.records(SOURCE, partition)]
 
 
-@pytest.mark.quick("large", "missing", "no leader")
+@pytest.mark.quick("large", "missing", "no leader", "outage")
 @pytest.mark.parametrize("variant", [None, "large", "errors", "no leader", "outage", "missing", "many"], ids=named)
 @drawn(size(5, 100))
 def test_call_returns_with_its_record_written_and_fails_only_for_it(variant, draws):

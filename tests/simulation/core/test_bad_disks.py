@@ -70,6 +70,7 @@ def segments(broker):
     return [name for folder in folders for name in broker.disk.list(folder) if name.endswith(".log")]
 
 
+@pytest.mark.quick("disk-full-follower-settings2-interval")
 @pytest.mark.parametrize(
     ("fault", "role", "settings", "fsync"),
     [
@@ -104,6 +105,7 @@ def test_broker_hands_over_and_returns(fault, role, settings, fsync):
         assert bad.node.replicas.get("orders", index).log_end_offset == 3
 
 
+@pytest.mark.quick
 def test_broker_with_a_stalled_disk_names_the_other_leaders_at_once():
     answers = []
 
@@ -196,6 +198,7 @@ def test_each_relapse_doubles_the_wait():
         assert [wait - waits[0] for wait in waits] == [0, 3, 9]
 
 
+@pytest.mark.quick
 def test_broker_without_a_reserve_follows_a_new_controller_and_its_snapshots(monkeypatch):
     settings = NO_RESERVE | {"metadata.log.max.record.bytes.between.snapshots": "1"}
     monkeypatch.setattr(reader, "PAUSE_MS", 500)  # the leader drops its records meanwhile
@@ -272,6 +275,7 @@ def test_single_broker_starts_on_a_full_disk_and_frees_it(end):
         assert lab.until(lambda: segments(broker) == [f"{3:020}.log"], 6000)
 
 
+@pytest.mark.quick("in its rounds")
 @pytest.mark.parametrize("checkpoint_ms", [1000, 600_000], ids=["in its rounds", "in its stop"])
 def test_checkpoints_of_many_logs_leave_enough_of_the_reserve_for_a_start(monkeypatch, checkpoint_ms):
     monkeypatch.setattr(directory, "OVERHEAD_BYTES", 0)

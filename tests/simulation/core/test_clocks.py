@@ -97,6 +97,7 @@ def test_leader_with_a_wrong_clock_deletes_nothing_while_the_others_are_down():
         assert leader.node.replicas.get("orders", 0).log.start_offset == 0
 
 
+@pytest.mark.quick
 def test_node_that_starts_with_a_wrong_clock_deletes_nothing_before_it_has_compared(monkeypatch):
     with Lab(1, OFTEN, controller="controller") as lab:
         lab.write(5)

@@ -165,6 +165,7 @@ def test_contradicting_configs_found_nothing(hosts, second, complaint):
     assert complaint in hosts.said["a"][0]
 
 
+@pytest.mark.quick
 def test_broker_with_the_id_of_a_controller_does_not_join(hosts):
     hosts.add("a", 1, servers=["a"])
     hosts.add("b", 1, servers=["a"], roles="broker")

@@ -105,6 +105,7 @@ STORING = [
 ]
 
 
+@pytest.mark.quick("consumer_group_range-0", "txn_new_epoch_in_a_transaction-0")
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", every(5, STORING))
 def test_impossible_values_in_internal_topics(name, seed):
@@ -132,6 +133,7 @@ def test_impossible_values_in_internal_topics(name, seed):
         assert_serves(lab)
 
 
+@pytest.mark.quick
 def test_conversations_reach_their_end_without_extreme_values():
     """Else the test above would send its values to brokers without members and producers."""
     names = list(CONVERSATIONS)[::12]

@@ -131,6 +131,7 @@ def test_id_that_was_never_committed_does_not_count():
         assert drawn not in foundings(lab)
 
 
+@pytest.mark.quick("True")
 @pytest.mark.parametrize("discovery", [False, True])
 def test_careful_node_starts_with_an_empty_directory_only_on_purpose(discovery):
     def permit(process):
@@ -254,6 +255,7 @@ def test_advice_never_stops_the_original_of_a_clone():
         assert f"at {first.host}:9093" not in problem.text + problem.advice
 
 
+@pytest.mark.quick
 @pytest.mark.usefixtures("clones_keep_their_address")
 def test_clone_of_another_founding_is_not_taken_for_the_original():
     with Lab(3) as lab:
@@ -276,6 +278,7 @@ def test_without_the_protection_the_second_process_takes_over():
         assert lab.until(lambda: lab.world.processes["broker-3-clone"].is_serving, 15_000)
 
 
+@pytest.mark.quick
 def test_second_process_replaces_the_first_after_its_restart():
     with Lab(3) as lab:
         lab.fault("clone", "broker-3", for_ms=100_000)
@@ -312,6 +315,7 @@ def give_up_metadata(process, adviser):
     process.start()
 
 
+@pytest.mark.quick("older-True")
 @pytest.mark.parametrize(("kept", "discovery"), [("older", False), ("older", True), ("newer", False)])
 def test_advice_for_a_conflict_keeps_the_records(kept, discovery):
     """One voter is restored, and another one is only behind. The third has the last copy of five records."""
@@ -406,6 +410,7 @@ def test_registration_with_a_restored_majority_opens_no_partition_and_is_repeate
         assert lab.until(lambda: third.is_serving and lab.is_healthy(), 30_000)
 
 
+@pytest.mark.quick
 def test_running_broker_keeps_its_topics_when_its_only_controller_is_restored():
     with Lab(2, controller="controller") as lab:
         controller = lab.controller

@@ -252,6 +252,7 @@ def test_recovery_without_lost_nodes_needs_a_loss():
         Ledger(1).recovery(1)
 
 
+@pytest.mark.quick
 def test_recovery_names_the_partitions_whose_creation_is_lost():
     world = Ledger(1)
     process, added_at = world.processes[1], len(world.content(1))
@@ -435,6 +436,7 @@ def test_voter_without_partitions_notices_that_its_folder_is_gone():
     assert world.processes[2].broker.quorum.log.losses.required == losses.UNKNOWN
 
 
+@pytest.mark.quick
 def test_recovered_voter_that_had_lost_its_folder_leads_alone():
     world = Ledger(3)
     world.processes[1].kill()
@@ -549,6 +551,7 @@ def accept_as_advised(world):
     return recovery
 
 
+@pytest.mark.quick
 def test_recovery_replaces_a_damaged_snapshot_by_the_segments_that_are_still_there():
     world = Ledger(1, changes=[SECOND])
     path, process = world.write_snapshot(1), world.processes[1]
@@ -559,6 +562,7 @@ def test_recovery_replaces_a_damaged_snapshot_by_the_segments_that_are_still_the
     assert world.serves_with(FIRST | SECOND, "removals-paused")
 
 
+@pytest.mark.quick
 def test_recovery_uses_the_other_batches_of_a_damaged_snapshot():
     world = Ledger(1)
     path, process = world.write_snapshot(1, keeps_log=False, batch_records=1), world.processes[1]
@@ -575,6 +579,7 @@ def test_recovery_uses_the_other_batches_of_a_damaged_snapshot():
     assert known.count(False) == 2, "only the records of the topic and of its partition are necessary"
 
 
+@pytest.mark.quick("False", "True")
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_recovery_goes_on_without_the_first_segment(has_snapshot):
     world = Ledger(1, changes=[SECOND])
@@ -605,6 +610,7 @@ def test_voter_with_a_damaged_snapshot_copies_the_metadata_after_its_advice():
     assert world.serves_with(FIRST | SECOND)
 
 
+@pytest.mark.quick("middle")
 @pytest.mark.parametrize(
     "moved", [slice(3), slice(2, 3), slice(1, 2), slice(1)], ids=["all", "last", "middle", "first"]
 )

@@ -135,6 +135,7 @@ def test_leader_with_late_metadata_lets_no_remote_segment_expire(confirms):
     assert (world.replica().log_start_offset == 0) == confirms
 
 
+@pytest.mark.quick("retention")
 @pytest.mark.parametrize("removal", CHANGES)
 def test_removals_wait_for_a_controller_and_say_so(removal):
     world = Orders(CHANGES[removal][0])

@@ -165,6 +165,7 @@ def test_stop_does_not_wait_for_a_producer_that_goes_on_and_says_so(compressing)
         assert "longer: 1 producer connection still had unread data" in warning
 
 
+@pytest.mark.quick
 def test_stop_says_how_many_records_it_has_not_stored(compressing, monkeypatch):
     monkeypatch.setattr(NodeLimits, "record_share_bytes", 100 * len(BATCH))
     with compressing() as at, at.without_slices():
@@ -211,6 +212,7 @@ def test_stop_waits_for_the_rest_of_a_request_without_acks():
         assert (log.end_offset, at.warnings) == (2 * RECORDS, [])
 
 
+@pytest.mark.quick("0")
 @pytest.mark.parametrize("acks", [0, 1])
 def test_stop_says_that_it_has_discarded_records_that_nobody_sends_again(acks):
     with site() as at:
@@ -292,6 +294,7 @@ def test_answer_for_another_partition_does_not_wait_for_a_later_request_to_a_slo
         assert confirmed(socket) == [*first, (1, 0, 0), (7, 3, -1), (1, 0, 1)]
 
 
+@pytest.mark.quick("1-5000")
 @pytest.mark.parametrize(("acks", "paused_ms"), [(1, 500), (0, 500), (1, 5000), (-1, 5000)])
 def test_stop_lets_the_followers_copy_records_without_acks_from_all_or_says_that_they_have_not(acks, paused_ms):
     with site([[1, 2]], brokers=3) as at:

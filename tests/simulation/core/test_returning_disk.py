@@ -50,6 +50,7 @@ def assert_stops_alone(lab, old):
     assert len(lab.read_all()) == 5
 
 
+@pytest.mark.quick
 def test_lost_disk_that_meets_its_replacement_first_is_silent_until_a_voter_stops_it():
     """It must stay rejected, because two lost disks that reach no other voter would form a second cluster."""
     with Lab(3) as lab:

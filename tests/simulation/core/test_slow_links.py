@@ -201,6 +201,7 @@ def test_slow_readers_of_a_large_batch_share_its_bytes(monkeypatch):
         assert (at.queues.answers.total, at.queues.answers.batches) == (0, {})
 
 
+@pytest.mark.quick("2000000-400000")
 @pytest.mark.parametrize(("queue_bytes", "small"), [(100_000, 1), (2 * MB, 1), (2 * MB, 400_000)])
 def test_small_fetch_does_not_wait_for_the_room_that_different_large_batches_hold(monkeypatch, queue_bytes, small):
     monkeypatch.setattr(NodeLimits, "answer_bytes", queue_bytes)
@@ -225,6 +226,7 @@ def test_large_batch_is_freed_when_its_reader_has_gone(monkeypatch):
         at.until(lambda: not at.queues.answers.total)
 
 
+@pytest.mark.quick
 def test_stop_sends_the_rest_of_a_large_batch(monkeypatch):
     monkeypatch.setattr(NodeLimits, "answer_bytes", 2 * MB)
     with neighbours(0) as at:

@@ -76,6 +76,7 @@ def test_split_stays_loud_when_a_restart_gives_one_quorum_a_later_epoch():
         assert reported(world, world.controller().node_id)
 
 
+@pytest.mark.quick
 def test_quorum_in_an_earlier_epoch_reports_the_split_if_the_other_cannot_reach_it():
     world = stopped_cluster()
     recover(world, 1, 2)
@@ -130,6 +131,7 @@ def test_recovery_of_one_node_is_no_split(others_first):
     assert not world.said(SPLIT)
 
 
+@pytest.mark.quick
 def test_node_that_has_only_copied_the_snapshot_is_no_split():
     world = stopped_cluster()
     recover(world, 1)
@@ -202,6 +204,7 @@ def test_later_recovery_does_not_replace_the_metadata_of_another_quorum(part):
     assert_split_from_1(world, *part)
 
 
+@pytest.mark.quick
 def test_recovery_that_ends_exactly_where_another_quorum_does_is_not_its_continuation(monkeypatch):
     world = stopped_cluster()
     recover(world, 2)
@@ -212,6 +215,7 @@ def test_recovery_that_ends_exactly_where_another_quorum_does_is_not_its_continu
     assert_split_from_1(world, 2)
 
 
+@pytest.mark.quick
 def test_recovered_node_that_a_later_recovery_calls_lost_keeps_its_disk():
     world = stopped_cluster()
     recover(world, 1, lost=[2, 3])

@@ -140,6 +140,7 @@ def test_plain_producer_does_not_wait_for_a_follower_that_syncs_transactions():
         assert len(leading(cluster, "bank").isr) == 3
 
 
+@pytest.mark.quick("1-1")
 @pytest.mark.parametrize(("brokers", "version"), size([(1, 1), (2, 2)], [(1, 1), (3, 1), (3, 2)]))
 def test_retries_write_nothing_again_when_a_sync_takes_longer_than_their_timeouts(brokers, version):
     with started(brokers) as cluster:

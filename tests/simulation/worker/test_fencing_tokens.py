@@ -96,6 +96,7 @@ async def test_token_does_not_fall_within_a_batch(world):
     assert first < of_a == second < of_b == third
 
 
+@pytest.mark.quick
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_token_does_not_fall_if_the_partition_is_opened_again_under_the_same_lease(world):
     """The worker cancels its handler while Redis is away, and then renews the lease that nobody else has taken."""

@@ -46,6 +46,7 @@ class Pods:
             await asyncio.sleep(1)
 
 
+@pytest.mark.quick("at-least-once")
 @pytest.mark.parametrize("guarantee", ["at-least-once", "transactional"])
 @simulated(seeds=1, faults=())
 async def test_older_of_two_workers_with_one_id_stops(world, guarantee):
@@ -75,6 +76,7 @@ async def test_worker_keeps_its_id_through_a_rebalance_and_an_expired_session(wo
     assert (pods.errors, set(pods.handled)) == ({}, set(range(20)))
 
 
+@pytest.mark.quick("handler added")
 @pytest.mark.parametrize("change", ["handler added", "handler removed", "partition added", "none"])
 @simulated(seeds=1, faults=())
 async def test_restart_causes_a_rebalance_only_if_the_assignment_is_outdated(world, change, caplog):

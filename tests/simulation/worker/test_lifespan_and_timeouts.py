@@ -68,6 +68,7 @@ async def test_lifespan_ends_after_the_handlers_however_the_worker_ends(world):
     ]
 
 
+@pytest.mark.quick
 @simulated(seeds=1, faults=())
 async def test_timeout_fails_the_run_and_a_hang_the_health(world, monkeypatch):
     monkeypatch.setattr(hangs, "HANG_SECONDS", 20)

@@ -209,6 +209,7 @@ async def test_connection_without_a_session_ends_before_its_token_if_there_is_a_
     assert len(shop.accepted) == logins
 
 
+@pytest.mark.quick("hangs")
 @outages
 @calm
 async def test_idle_sender_renews_its_token_and_tries_again(world, monkeypatch, caplog, outage):
@@ -258,6 +259,7 @@ async def test_transactional_producer_replaces_a_refused_token(world, monkeypatc
     assert (set(shop.refused), shop.accepted[-1]) == ({0}, 1)
 
 
+@pytest.mark.quick
 @calm
 async def test_token_survives_a_refusal_while_no_other_is_available(world, monkeypatch):
     shop = await Shop(world, monkeypatch).start()

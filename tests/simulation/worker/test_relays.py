@@ -111,6 +111,7 @@ async def test_quota_throttles_for_longer_than_a_lease(world, monkeypatch):
     await story.end(0)
 
 
+@pytest.mark.quick
 @simulated(seeds=seeds(1, 10), faults=())
 async def test_throttled_relay_loses_the_store(world, monkeypatch):
     story = Story(world, monkeypatch)
@@ -124,6 +125,7 @@ async def test_throttled_relay_loses_the_store(world, monkeypatch):
     await story.end(30)
 
 
+@pytest.mark.quick
 @simulated(seeds=seeds(1, 10), faults=())
 async def test_relay_without_kafka_gives_way(world, monkeypatch):
     story = Story(world, monkeypatch)

@@ -161,6 +161,7 @@ async def test_each_attempt_uses_the_rate(world, rate, batch):
     assert all(done.index(number) < done.index(number + 2) for number in range(2))
 
 
+@pytest.mark.quick("inbox")
 @pytest.mark.parametrize("guarantee", size(["inbox"], ["at-least-once", "lease", "inbox"]))
 @simulated(seeds=1, faults=())
 async def test_expired_and_duplicate_messages_use_no_rate(world, guarantee):

@@ -163,7 +163,6 @@ def canonical(value):
     return str(value) if isinstance(value, str) else repr(value)
 
 
-@pytest.mark.slow
 @given(rich)
 def test_edn_values_survive_conversion_to_every_format(tmp_path_factory, value):
     folder = tmp_path_factory.mktemp("trip")

@@ -251,6 +251,7 @@ def test_offsets_do_not_look_uncommitted_if_their_group_is_loaded_again_meanwhil
     )
 
 
+@pytest.mark.quick
 def test_a_marker_during_an_interrupted_load_does_not_end_a_later_transaction(world, monkeypatch):
     def coordinator():
         return coordinator_of(second.broker.image, OFFSETS_TOPIC, "g")

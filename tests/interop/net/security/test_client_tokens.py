@@ -105,6 +105,7 @@ def test_command_renews_its_token_and_uses_the_old_one_if_that_fails(endpoint, m
     assert endpoint.requests == 2
 
 
+@pytest.mark.quick
 def test_rotated_file_is_read_for_the_next_connection_and_may_be_missing(secured, proxy, tmp_path):
     file, last = tmp_path / "token", secured.issuer.token(sub="bob")
     file.write_text(secured.issuer.token())

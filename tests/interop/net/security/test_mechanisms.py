@@ -157,6 +157,7 @@ def test_bad_key_or_stored_value_does_not_block_a_new_truststore(tmp_path, store
     assert new not in old
 
 
+@pytest.mark.quick
 def test_mistyped_name_in_the_protocol_map_is_refused():
     with pytest.raises(SettingsError, match="protects PLAINTXT"):
         Security(BrokerConfig({"listener.security.protocol.map": "PLAINTXT:SASL_SSL"}), ["PLAINTEXT"], None, print)

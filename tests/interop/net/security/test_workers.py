@@ -36,6 +36,7 @@ def run_until_ready(worker):
     asyncio.run(worker.run(lambda _: worker.stop()))
 
 
+@pytest.mark.quick("SCRAM-SHA-512")
 @pytest.mark.parametrize("mechanism", ["SCRAM-SHA-512", "OAUTHBEARER"])
 def test_worker_logs_in(secured, mechanism):
     worker, lines = worker_with(secured.client_config("SASL_SSL", mechanism)), []

@@ -261,7 +261,7 @@ class Cluster(LoneController):
         self._catch_up()
 
 
-@pytest.mark.slow
+@pytest.mark.quick("lag")
 @pytest.mark.parametrize(
     "event",
     [Cluster.stay, Cluster.restart, Cluster.lag, Cluster.hide_sizes, Cluster.lose_another, Cluster.return_together],

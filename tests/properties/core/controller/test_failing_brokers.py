@@ -390,7 +390,6 @@ def test_metadata_stays_valid_while_brokers_and_the_controller_fail(draws):
     Cluster(draws).take_steps(80)
 
 
-@pytest.mark.slow
 @drawn(size(10, 500))
 def test_metadata_stays_valid_if_each_request_fails_once_and_then_comes_twice(draws):
     cluster = Cluster(draws)

@@ -4,7 +4,6 @@ from functools import partial
 from random import Random
 
 import attrs
-import pytest
 
 from conformance.conversations.producing import batch
 from conformance.permissions import InProcess, UserTalk
@@ -14,7 +13,6 @@ from support.wire.wire_messages import build
 from tautolog.core import api
 
 
-@pytest.mark.slow
 def test_forbidden_resources_stay_hidden_and_unchanged():
     rounds = size(2, 60)
     internal = ("offsets_topic", "transaction_state_log", "share_coordinator_state_topic")

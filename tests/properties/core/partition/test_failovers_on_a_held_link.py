@@ -124,7 +124,7 @@ def test_replicas_agree_after_their_logs_have_diverged(draws):
     assert bytes(one) == bytes(other)
 
 
-@pytest.mark.quick("BusyTransactors-12")
+@pytest.mark.quick("BusyTransactors-12", "Sharers-30")
 @pytest.mark.parametrize(("kind", "steps"), [(BusyTransactors, 12), (Sharers, 30), (BadMembers, 30)])
 @drawn(size(2, 50))
 def test_coordinators_keep_their_rules_while_they_move(kind, steps, draws):

@@ -4,8 +4,6 @@ The folder goes if the leader has all its records, or if an in-sync replica had 
 from the first offset that the leader lacks, also after a restart and after errors of the leader.
 """
 
-import pytest
-
 from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
@@ -78,7 +76,6 @@ class Broker:
         return Answer(4, asking.OffsetForLeaderEpochResponse(0, [result]))
 
 
-@pytest.mark.slow
 @drawn(size(80, 4000))
 def test_folder_goes_only_if_no_record_of_it_can_be_missed(draws):
     broker = Broker(draws)

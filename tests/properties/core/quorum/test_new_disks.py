@@ -147,6 +147,7 @@ def test_old_disk_that_returns_has_no_vote_until_it_has_caught_up():
     assert "orders" in leader.broker.image.topics
 
 
+@pytest.mark.quick
 def test_second_process_with_the_same_id_does_not_take_the_vote():
     world = cluster()
     _, other, voter = roles(world)

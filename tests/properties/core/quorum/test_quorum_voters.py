@@ -107,6 +107,7 @@ def test_split_vote_does_not_wait_for_the_killed_leader(seed):
     assert world.leader().quorum.epoch > epoch + 1, "the vote was split"
 
 
+@pytest.mark.quick
 def test_single_voter_hands_out_no_record_of_an_epoch_that_a_power_cut_can_take():
     """It would begin that epoch again, with other records."""
     world = QuorumWorld(1, members=2)
@@ -132,6 +133,7 @@ def test_new_leader_after_a_kill_within_the_time_of_six_syncs():
         assert world.run(300, lambda world=world: world.leader() is not None), f"seed {seed}"
 
 
+@pytest.mark.quick("False")
 @pytest.mark.parametrize("leads", [True, False])
 def test_change_is_applied_although_a_disk_could_not_read_it(leads):
     """The append must succeed, although the leader cannot read the change for its followers. No later change is needed."""

@@ -2,8 +2,6 @@
 
 from functools import partial
 
-import pytest
-
 from support.draws import drawn
 from support.sizes import size
 from support.tiered.store_runtime import Fate
@@ -206,7 +204,6 @@ class Broker(TieredBroker):
         )
 
 
-@pytest.mark.slow
 @drawn(size(15, 500))
 def test_node_changes_the_store_exactly_while_it_holds_the_claim(draws):
     broker = Broker(draws)

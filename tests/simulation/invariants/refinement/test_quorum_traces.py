@@ -82,12 +82,14 @@ def test_snapshot_may_become_durable_after_a_vote(own, candidates, restarts):
     assert (result.verdict, result.reason) == ("holds", "")
 
 
+@pytest.mark.slow
 def test_late_snapshot_hides_no_wrong_vote():
     script = after_vote(own=2, candidates=1)
     script.show(5, 2, 3, vote=4, snapshot=3)
     assert script.check().reason.startswith("grant_vote(")
 
 
+@pytest.mark.slow
 def test_late_snapshot_hides_no_leader_that_lacks_it():
     script = after_vote(own=1, candidates=2)
     script.show(5, 2, 3, vote=4, snapshot=3)
@@ -113,7 +115,7 @@ def lose_epoch(script, node_id):
     script.show(node_id, 1, 3, vote=1 if node_id == 2 else NOBODY, leader=1)
 
 
-@pytest.mark.quick("False")
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts_first", [False, True])
 def test_trace_ends_where_a_candidate_needs_a_lost_pre_vote(restarts_first):
     script = with_candidate()
@@ -153,6 +155,7 @@ def test_voter_may_learn_the_epoch_of_a_lost_candidacy_but_not_vote_for_it(resta
     assert script.check(2).reason.partition("(")[0] == rejected
 
 
+@pytest.mark.slow
 def test_voter_that_has_lost_an_epoch_may_give_up_its_earlier_leader():
     script = with_candidate()
     script.show(5, 2, 3)

@@ -40,7 +40,6 @@ def test_metadata_creates_many_topics_over_several_requests(monkeypatch):
         assert len(world.broker.image.topics) == expected
 
 
-@pytest.mark.slow
 def test_requests_above_the_limit_are_refused_and_write_nothing():
     world = GuardedBroker()
     world.controller.create_topic("t", 1, {})

@@ -310,6 +310,7 @@ def test_last_leader_with_a_new_disk_does_not_empty_the_other_replicas(empty_one
         assert world.processes[node_id].broker.replicas.get("orders", 0).log.end_offset == 1
 
 
+@pytest.mark.quick
 def test_cancelled_reassignment_does_not_delete_the_last_leader():
     world = ClusterWorld(3, min_insync_replicas=1).start()
     world.create("orders", factor=1)
@@ -323,6 +324,7 @@ def test_cancelled_reassignment_does_not_delete_the_last_leader():
     assert reassign(world, controller.node_id, None).error_code == ErrorCode.INVALID_REPLICA_ASSIGNMENT
 
 
+@pytest.mark.quick
 def test_cluster_waits_for_space_if_all_disks_are_full(monkeypatch):
     world = ClusterWorld(1).start()
     epoch = world.controller().broker.quorum.epoch

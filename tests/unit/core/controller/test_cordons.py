@@ -17,7 +17,6 @@ def cordon(node_id, value):
     return requests.alter_configs(str(node_id), {"cordoned.log.dirs": value}, Resource.BROKER)
 
 
-@pytest.mark.slow
 def test_cordoned_broker_gets_no_new_replica_and_keeps_the_old_ones():
     world = ClusterWorld(1).start()
     world.create("old")

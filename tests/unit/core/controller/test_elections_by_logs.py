@@ -196,6 +196,7 @@ def test_uncommitted_records_are_cut_after_a_clean_failover_and_later_restarts()
     assert [(world.values(node), world.problems(node)) for node in (1, 2, 3)] == [(numbers(3), [])] * 3
 
 
+@pytest.mark.quick("True-3-True")
 @pytest.mark.parametrize(("uncommitted", "power"), [(1, True), (3, True), (3, False)])
 @pytest.mark.parametrize("old_format", [False, True])
 def test_deposed_leader_is_not_elected_over_a_log_whose_records_have_expired(
@@ -465,6 +466,7 @@ def with_new_disk(replicas=(1,), **options):
     return world, disks
 
 
+@pytest.mark.quick("replicas1-false")
 @pytest.mark.parametrize("unclean", ["false", "true"])
 @pytest.mark.parametrize("replicas", [(1,), (1, 2, 3)])
 def test_partition_waits_for_its_old_disks(replicas, unclean):
@@ -510,6 +512,7 @@ def test_unregistered_broker_with_the_only_replica_needs_its_old_disk():
     assert (world.state.leader, world.values(1)) == (1, [1])
 
 
+@pytest.mark.quick
 def test_broker_that_registers_again_gets_in_sync_on_an_idle_partition():
     world = World((1, 3))
     world.write(2)
@@ -778,6 +781,7 @@ def open_late(world, monkeypatch):
     world.run(OPEN_AGAIN_MS + 500)
 
 
+@pytest.mark.quick("True")
 @pytest.mark.parametrize("older_copy", [False, True])
 def test_only_replica_whose_log_opens_late_does_not_lead_with_a_loss(older_copy, monkeypatch):
     world = World((1,), log_flush_offset_checkpoint_interval_ms=500 if older_copy else 60_000)

@@ -157,6 +157,7 @@ def test_nothing_moves_that_an_operator_has_decided():
     assert moved == {"free"}
 
 
+@pytest.mark.quick
 def test_broker_that_an_operator_has_drained_stays_empty():
     world = ClusterWorld(1, min_insync_replicas=1, leader_imbalance_check_interval_seconds=1).start()
     create(world, "old", -1, -1, [[1, AWAY]])
@@ -200,6 +201,7 @@ def test_nothing_moves_while_a_broker_has_an_older_release():
     assert not displaced.notes(image(world))
 
 
+@pytest.mark.quick
 def test_partition_waits_until_the_returned_broker_has_room_for_it():
     world = without_a_broker()
     create(world, "t", 6, 1)

@@ -93,6 +93,7 @@ def test_crash_at_each_point(cleaned, act, seed):
     pytest.fail("it does not end")
 
 
+@pytest.mark.quick("replace-0")
 @pytest.mark.parametrize(("operation", "after"), [("rename", 1), ("remove", 2), ("replace", 0)])
 def test_next_append_continues_after_an_error_of_the_disk(cleaned, operation, after):
     tried, ended = cleaned(), []

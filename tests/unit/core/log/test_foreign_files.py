@@ -299,6 +299,7 @@ def test_leader_epochs_of_an_older_copy_are_not_used():
     assert tried.reopen().epochs.entries == [(1, 0), (2, 2)]
 
 
+@pytest.mark.quick("5-2-True")
 @pytest.mark.parametrize(("epoch", "voted_id", "counts"), [(4, 1, False), (5, -1, False), (5, 2, True), (6, -1, True)])
 def test_vote_of_an_older_copy_does_not_return(epoch, voted_id, counts):
     def content(vote):

@@ -493,7 +493,7 @@ class TestRounds:
 class TestCrash:
     """After a crash at any time, the log has at least the last record of each key."""
 
-    @pytest.mark.slow
+    @pytest.mark.quick("True-3-remove")
     @pytest.mark.parametrize("operation", ["append", "rename", "remove", "replace"])
     @pytest.mark.parametrize("after", range(10))
     @pytest.mark.parametrize("cut", [False, True])

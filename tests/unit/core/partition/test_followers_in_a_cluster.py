@@ -235,6 +235,7 @@ def test_follower_with_a_stale_epoch_does_not_ask_all_the_time():
 ORDERS = MetadataRequest([MetadataRequestTopic(name="orders")])
 
 
+@pytest.mark.quick
 def test_metadata_answer_waits_for_the_next_leader():
     """After an answer without a living leader, librdkafka would wait up to a second before it asks again."""
     world = ClusterWorld(1).start()

@@ -87,7 +87,7 @@ def test_returning_replica_copies_all_records_that_were_written_after_give_up(de
     assert not world.said("cannot be appended")
 
 
-@pytest.mark.quick("8-14")
+@pytest.mark.quick("8-14", "10-3")
 @pytest.mark.parametrize(("deleted_below", "written"), [(8, 14), (10, 3)])
 def test_log_without_a_start_epoch_lowers_its_start_if_the_rest_proves_the_divergence(
     deleted_below, written, monkeypatch
@@ -143,6 +143,7 @@ def test_follower_keeps_a_later_start_if_the_leader_has_the_same_records():
     assert (world.values(1), world.values(2)) == ([2, 3, 4], [4])
 
 
+@pytest.mark.quick
 def test_emptied_follower_disputes_a_restored_leader_that_would_undo_the_deletion():
     world = two_replicas()
     world.write(2)
@@ -278,6 +279,7 @@ def purging(world, *, writes):
     return responses
 
 
+@pytest.mark.quick("True")
 @pytest.mark.parametrize("needs_snapshot", [False, True])
 def test_slow_follower_catches_up_with_a_start_that_keeps_moving(needs_snapshot):
     world = two_replicas(synced=not needs_snapshot)

@@ -124,6 +124,7 @@ class TestCut:
         world.finish()
         assert (world.ended, world.disk.list(""), kinds(world.broker)) == ([12], before, [])
 
+    @pytest.mark.quick("0-1")
     @pytest.mark.parametrize("removed", [1, 2])
     @pytest.mark.parametrize("wait_ms", [0, 6000])
     def test_files_that_are_removed_by_hand_are_named_as_lost(self, removed, wait_ms):
@@ -500,6 +501,7 @@ class TestMove:
         move(world, world.first)
         assert world.run(1000, lambda: not folders(world, world.second))
 
+    @pytest.mark.quick
     def test_folder_stays_while_the_leader_cannot_repair_its_log(self, world):
         world.flip(world.first, 10)
         world.flip(world.second, 10)

@@ -152,6 +152,7 @@ def test_records_can_be_deleted_up_to_a_missing_segment_that_waits_for_its_uploa
     assert world.run(5000, lambda: world.partition.remote.end_offset == 4)
 
 
+@pytest.mark.quick
 def test_next_leader_does_not_commit_an_open_transaction_that_the_uploader_has_forgotten():
     world = ModelledCluster(**WITH_STORE)
     world.append(b"a", 1, transactional=True)

@@ -165,7 +165,7 @@ def shorten(data, key):
     data[key] = data[key][:30]
 
 
-@pytest.mark.quick("False-remove")
+@pytest.mark.quick("False-remove", "False-flip")
 @pytest.mark.parametrize("spoil", [remove, flip, shorten])
 @pytest.mark.parametrize("index", [False, True])
 def test_damaged_object_is_an_error_until_it_is_restored(spoil, index):

@@ -149,7 +149,7 @@ def test_each_cluster_id_has_its_own_folder():
     assert all(is_key(folder) and folder.count("/") == 2 for folder in folders)
 
 
-@pytest.mark.slow
+@pytest.mark.quick("False-True")
 @pytest.mark.parametrize(("marked", "knows_first"), [(True, True), (False, True), (True, False)])
 def test_recovered_cluster_keeps_the_segments_that_it_has_forgotten(marked, knows_first):
     """The remaining node has older metadata than the broker with which it has deleted its local segments."""

@@ -23,6 +23,7 @@ def filled(brokers=1, configs=None):
     return world
 
 
+@pytest.mark.quick
 def test_retention_by_size_counts_a_local_copy_once():
     world = filled(configs={"local.retention.bytes": "2000", "retention.bytes": "2000"})
     assert [(one.base_offset, one.end_offset) for one in world.partition.remote.segments] == [(6, 9), (9, 12)]
@@ -157,6 +158,7 @@ def test_garbage(base_offset, epoch, marked, unknown_below, garbage):
     assert not is_garbage(keys.name_of(segment), partition, marked=False)
 
 
+@pytest.mark.quick
 def test_another_store_is_a_problem_and_gets_nothing():
     world = filled()
     right, world.store.data = world.store.data, {}
@@ -171,6 +173,7 @@ def test_another_store_is_a_problem_and_gets_nothing():
     assert not world.problems()
 
 
+@pytest.mark.quick
 def test_missing_object_is_a_problem_until_its_records_are_deleted():
     world = filled()
     del world.store.data[keys.index_key(world.folder, world.partition.remote.segments[-1])]

@@ -230,6 +230,7 @@ def test_unclean_leader_does_not_lead_without_the_store():
     leads_correctly(world, follower, kept[:-1])
 
 
+@pytest.mark.quick
 def test_unclean_leader_leads_although_the_last_index_is_lost():
     world, leader, follower = new_world(UNCLEAN)
     world.stop(follower)
@@ -415,6 +416,7 @@ def test_local_damage_is_not_left_to_a_store_that_lacks_earlier_records():
     assert world.consume() == list(range(10))
 
 
+@pytest.mark.quick
 def test_damage_does_not_keep_an_unclean_leader_from_giving_up_its_log():
     world, leader, follower = new_world(UNCLEAN | {"internal.segment.bytes": "4000"})
     diverge(world, leader, follower, 40)

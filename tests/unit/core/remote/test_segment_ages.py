@@ -58,6 +58,7 @@ def test_no_timestamp_pins_uploaded_segments(timestamp):
     assert world.partition.log_start_offset == 0
 
 
+@pytest.mark.quick
 def test_timestamp_in_the_future_does_not_delay_the_upload():
     world = TieredCluster().create_tiered({"local.retention.bytes": "-2", "remote.copy.lag.ms": "3000"})
     write_at(world, FUTURE)

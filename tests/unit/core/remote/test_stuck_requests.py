@@ -119,6 +119,7 @@ def test_many_refused_uploads_try_again_seldom():
     assert 0 < len(puts) < 40 * 7
 
 
+@pytest.mark.quick("ListObjects")
 @pytest.mark.parametrize("kind", [Delete, ListObjects])
 def test_marks_do_not_wait_for_other_requests(kind):
     world = TieredCluster()
@@ -148,6 +149,7 @@ def test_full_store_gets_room_from_retention():
     assert world.run(3000, lambda: world.uploads() == world.published())
 
 
+@pytest.mark.quick("False")
 @pytest.mark.parametrize("whole_topic", [False, True])
 def test_object_under_a_hold_stays_alone(whole_topic, monkeypatch):
     for module in (deletions, removals, sweeps, upkeep):

@@ -95,6 +95,7 @@ def test_returned_file_ends_a_guess_that_a_checkpoint_has_stored(end):
     assert_healed(world)
 
 
+@pytest.mark.quick
 def test_only_a_committed_read_of_an_uncertain_batch_fails():
     world, _ = with_gap()
     assert world.consume(0, committed=True) == ([0], 3)
@@ -282,6 +283,7 @@ def test_report_for_an_election_names_no_guessed_epoch():
     assert epochs == [(0, 0), (-1, GAP), (world.written[AFTER_GAP].epoch, AFTER_GAP)]
 
 
+@pytest.mark.quick
 def test_discard_waits_while_another_replica_has_some_of_the_records():
     world = with_three_segments(log_damage_discard="t-0:4-8")
     for node_id in (world.second, world.third):
@@ -317,6 +319,7 @@ def test_missing_segment_after_a_shortened_one_can_return():
     assert world.problems(1) == []
 
 
+@pytest.mark.quick
 def test_record_of_the_next_transaction_may_be_in_a_later_gap():
     world = with_segments([1], [(1, ABORT)], [2, (2, COMMIT)], [1], [(1, COMMIT)])
     remove(world, 1, ".snapshot", bases=(1, 4))

@@ -229,6 +229,7 @@ def test_power_cut_during_a_repair(seed):
     assert world.run(9000, lambda: victim.ready and world.stored(world.second) == intact)
 
 
+@pytest.mark.quick
 def test_sector_that_cannot_be_read_is_written_again():
     world, intact = filled()
     disk = world.processes[world.first].disk
