@@ -92,14 +92,12 @@ def test_edn_by_line_equals_the_full_parser(text):
 TOKENS = st.sampled_from(["[", "]", "{", "}", " ", ", ", "1", "-", "0", "nil", "null", ":poll", ":send", "[]", ""])
 
 
-@pytest.mark.quick
 @given(st.sampled_from(STEPS), st.integers(0, 60), st.integers(0, 2), TOKENS)
 def test_edited_steps_are_read_as_by_the_full_parser(steps, at, removed, token):
     text = LINE % 1 + LINE % (steps[:at] + token + steps[at + removed :])
     assert outcome(lambda: edn.read_edn(text.encode(), Problems())) == in_full(text)
 
 
-@pytest.mark.quick
 @given(documents(st.just([*USUAL, ("key", '"0"')]), '"x"', VALUES))
 def test_key_value_log_equals_the_full_parser(text):
     assert outcome(lambda: read_key_value(text.encode(), Problems())) == in_full(text)

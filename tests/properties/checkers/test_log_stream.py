@@ -87,6 +87,7 @@ def test_unusual_blocks_need_the_check_of_the_whole_history(blocks):
         check_blocks(map(columns, blocks))
 
 
+@pytest.mark.slow
 def test_file_with_unusual_blocks_gets_a_correct_verdict(tmp_path):
     for name, rows in {
         "order": [READ_BEFORE, APPENDED],

@@ -111,6 +111,7 @@ class Clients:
                 bucket.take(partitions)
 
 
+@pytest.mark.slow
 @drawn(size(10, 1500))
 def test_connection_is_refused_exactly_at_a_limit(draws):
     """A connection is refused exactly if it exceeds a limit, and one that has ended or was refused counts nowhere."""
@@ -152,6 +153,7 @@ def test_connection_is_refused_exactly_at_a_limit(draws):
         runtime.run(draws.below(120))
 
 
+@pytest.mark.slow
 @drawn(size(10, 1500))
 def test_replication_and_uploads_keep_to_their_rates(draws):
     """The throttle of the replication, and the limit for the object store. A new rate begins a new count."""

@@ -99,7 +99,7 @@ class Producer:
         self.sent.append(Sent(index, value, error))
 
 
-@pytest.mark.quick("plain")
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @drawn(size(2, 100))
 def test_producer_gets_the_answer_that_it_would_get_alone(kind, draws):

@@ -254,6 +254,7 @@ def answers(data, expected):
     return found
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=400), st.integers(1, 50))
 def test_any_bytes_close_the_connection_or_wait_for_more(data, cut):
     async def scenario():
@@ -267,6 +268,7 @@ def test_any_bytes_close_the_connection_or_wait_for_more(data, cut):
     assert len(stage.lines) == stage.transport.closed
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.sampled_from([0, 1, 100, 5000, 70_000, 300_000]), min_size=1, max_size=8),
     st.lists(

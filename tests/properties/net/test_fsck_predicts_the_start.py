@@ -136,6 +136,7 @@ def compare(result, broker):
             assert len(found) == one["records"]
 
 
+@pytest.mark.slow
 def test_consecutive_missing_segments_are_one_finding(root):
     for path in sorted(root.glob("closed-*/*.log"))[:3]:
         path.unlink()

@@ -7,6 +7,8 @@
 from collections import Counter
 from functools import partial
 
+import pytest
+
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.runtime.disk_reads import MOST_READS, DiskReads
@@ -16,6 +18,7 @@ from tautolog.net.disk.cold_reads import KEPT_BYTES, KEPT_MS, PROTECTED_MS, Cold
 DATA = b"0123456789"
 
 
+@pytest.mark.slow
 @drawn(size(15, 2000))
 def test_result_stays_until_its_use_and_within_the_memory(draws):
     """A result counts with the length that was asked for, so short files can fill the memory."""
@@ -69,6 +72,7 @@ class Cold:
         raise NotCached(Extent("log", 0, 1))
 
 
+@pytest.mark.slow
 @drawn(size(15, 2000))
 def test_event_loop_waits_only_for_a_disk_that_answers(draws):
     storage = Cold()

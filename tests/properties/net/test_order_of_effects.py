@@ -31,6 +31,7 @@ class Writes:
         return all(count <= synced for count, synced in zip(counts, self.synced, strict=False))
 
 
+@pytest.mark.slow
 @drawn(size(15, 2000))
 def test_effect_leaves_with_the_sync_that_covers_its_writes(draws):
 

@@ -212,6 +212,7 @@ class Readers:
             self.errors.append(error)
 
 
+@pytest.mark.slow
 @drawn(size(8, 640))
 def test_reader_gets_the_bytes_that_its_file_has_now(draws):
     Readers(draws).run(Readers.among_changes)

@@ -60,6 +60,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(phases=QUICK)
 @given(steps=STEPS, seed=st.integers(0, 1000))
 def test_connection_delivers_a_prefix_in_order_despite_faults(steps, seed):
@@ -103,6 +104,7 @@ def test_connection_delivers_a_prefix_in_order_despite_faults(steps, seed):
             assert len(end.got) == sent[flag], "lost without an end of the connection"
 
 
+@pytest.mark.slow
 @given(
     changes=st.lists(
         st.tuples(st.integers(1, 10**10), st.sampled_from(["drift", "step"]), st.integers(-300_000, 300_000)),

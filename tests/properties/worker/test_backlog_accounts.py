@@ -6,6 +6,7 @@
 * Partitions that take all their room stay within the budget, and leave some to each other one.
 """
 
+import pytest
 from aiokafka import TopicPartition
 from hypothesis import given
 from hypothesis import strategies as st
@@ -43,6 +44,7 @@ def test_dropped_backlog_counts_its_committed_records_and_keeps_no_memory(draws)
     assert (backlog.drop(), backlog.fetched_bytes) == (len(log.committed), 0)
 
 
+@pytest.mark.slow
 @drawn(size(20, 2000))
 def test_each_committed_record_is_taken_once_and_committed_after_its_end(draws):
     log, start = drawn_log(draws), draws.choose("the first offset", range(4))
@@ -78,6 +80,7 @@ def test_each_committed_record_is_taken_once_and_committed_after_its_end(draws):
     assert (backlog.taken, backlog.fetched_bytes, backlog.open_bytes) == (log.end, 0, 0)
 
 
+@pytest.mark.slow
 @given(limit=st.integers(100, 1000), partitions=st.integers(2, 6), has_large_message=st.booleans())
 def test_partitions_stay_within_their_budget_and_leave_room_to_each_other(limit, partitions, has_large_message):
     budget = Budget(limit, {"orders": [0] * partitions})
@@ -105,6 +108,7 @@ def fill(used, topic, limit, batch):
                 assert budget.room(topic, 0) <= budget.free(topic)
 
 
+@pytest.mark.slow
 @given(partitions=st.lists(st.integers(1, 30), min_size=2, max_size=4), batch=st.integers(40, 3000))
 def test_no_topic_takes_the_memory_of_the_others(partitions, batch):
     limit, used = 1200, {f"topic-{number}": [0] * count for number, count in enumerate(partitions)}
@@ -116,6 +120,7 @@ def test_no_topic_takes_the_memory_of_the_others(partitions, batch):
     assert sum(map(sum, used.values())) <= limit + 3 * batch
 
 
+@pytest.mark.slow
 @given(partitions=st.integers(2, 40), size=st.integers(1, 100), idle=st.integers(0, 1))
 def test_evenly_loaded_partitions_fill_the_limit_except_the_reserve_of_an_idle_one(partitions, size, idle):
     limit, sizes = 12_000, [0] * partitions

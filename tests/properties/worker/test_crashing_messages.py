@@ -86,7 +86,7 @@ class Crashes(Scenario):
                 self.broken(f"message {number} has ended {count} processes, with {self._retries} retries")
 
 
-@pytest.mark.quick("[100, 100]-False", "[100]-False", "[100]-True")
+@pytest.mark.quick("[100]-True")
 @pytest.mark.parametrize(
     "variant",
     [([_FOR_EVER], False), ([2], False), ([_FOR_EVER, _FOR_EVER], False), ([_FOR_EVER], True), ([2, 2], False)],

@@ -208,7 +208,6 @@ def test_the_same_with_aiokafka_and_a_broker(variant, draws):
     Delays.check(draws, variant, ServedKafka)
 
 
-@pytest.mark.quick
 @drawn(2)
 def test_shared_store_keeps_its_ids_when_the_clocks_of_the_workers_jump(draws):
     class CopyAfterJump(Delays):

@@ -210,7 +210,7 @@ class Routes(Scenario):
                 last[copy.key] = number
 
 
-@pytest.mark.quick
+@pytest.mark.quick("faults")
 @pytest.mark.parametrize("variant", ["no fault", "faults"], ids=named)
 @drawn(size(4, 100))
 def test_targets_have_exactly_the_committed_records(variant, draws):

@@ -157,6 +157,7 @@ def test_quick_jobs_of_a_partition_share_its_turn():
     assert [len(list(turn)) for _, turn in groupby(order)] == [25] * 8
 
 
+@pytest.mark.slow
 @drawn(size(50, 1000))
 def test_three_of_four_first_attempts_have_the_lowest_offset(draws):
     jobs, partition = WaitingJobs(1, lambda: 0.0), Partition(Topic("orders"))
@@ -336,6 +337,7 @@ def test_free_task_goes_to_the_topic_with_the_fewest_running_jobs_within_its_lim
             model.check()
 
 
+@pytest.mark.quick("0.5-0.03", "7-0.03", "100-0.05")
 @pytest.mark.parametrize(("rate", "tick"), [(0.5, 0.03), (7, 0.03), (100, 0.05), (1000, 0.02)])
 def test_late_timers_hardly_lower_the_rate(monkeypatch, rate, tick):
     clock, topic, calls = Clock(monkeypatch), Topic("texts", rate_limit=RateLimit(rate)), 0

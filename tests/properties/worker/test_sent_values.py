@@ -115,6 +115,7 @@ def kinds(draw, depth, *, in_pydantic=False):
     )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(classes(2), st.data())
 def test_sent_value_is_read_equal(drawn, data):

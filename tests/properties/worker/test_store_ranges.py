@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -17,6 +18,7 @@ def members(several):
     return {offset for one in several for offset in one}
 
 
+@pytest.mark.slow
 @given(ranges, ranges)
 def test_union_has_all_members_in_the_fewest_ranges(known, more):
     joined = union(known, more)
@@ -25,6 +27,7 @@ def test_union_has_all_members_in_the_fewest_ranges(known, more):
     assert all(joined), "no empty range"
 
 
+@pytest.mark.slow
 @given(ranges, ranges, st.lists(st.integers(0, 48)), st.sampled_from([",", ", "]))
 def test_changes_in_place_and_in_text_equal_those_of_the_whole_list(known, more, removed, separator):
     known = union([], known)

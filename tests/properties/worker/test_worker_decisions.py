@@ -37,6 +37,7 @@ def test_all_messages_below_a_committed_offset_are_finished(gaps, data):
     assert offsets.committable == (taken[-1] + 1 if taken else 5)
 
 
+@pytest.mark.slow
 @given(keys=st.lists(st.sampled_from([None, b"a", b"b", b"c"]), max_size=30), data=st.data())
 def test_messages_of_a_key_run_one_by_one_and_in_order(keys, data):
     order, running, ended = KeyOrder(), [], []

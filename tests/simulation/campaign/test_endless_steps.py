@@ -40,6 +40,7 @@ def test_endless_step_of_a_broker_names_the_function_with_the_loop(monkeypatch):
     assert (signal.getsignal(signal.SIGVTALRM), signal.getitimer(signal.ITIMER_VIRTUAL)) == (signal.SIG_DFL, (0, 0))
 
 
+@pytest.mark.slow
 def test_endless_step_of_a_simulated_client_is_a_bug_of_the_simulator(monkeypatch):
     monkeypatch.setattr(Admin, "take", looping)
     with pytest.raises(RunFailed, match=r"seed 3, .*a step does not end: it stays in looping"):

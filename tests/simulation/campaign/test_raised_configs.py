@@ -39,6 +39,7 @@ def test_bug_is_found_by_seeds_with_only_this_operator(monkeypatch, name, lag_ms
     assert bug.message in result.verdict.reason
 
 
+@pytest.mark.slow
 def test_commit_is_judged_by_the_config_that_has_allowed_it(monkeypatch):
     """One step lowers `min.insync.replicas` and raises it again, as in a broker that catches up."""
     observer = Observer(Fsync.ALWAYS, step_checks.RULES)

@@ -198,7 +198,6 @@ def test_each_relapse_doubles_the_wait():
         assert [wait - waits[0] for wait in waits] == [0, 3, 9]
 
 
-@pytest.mark.quick
 def test_broker_without_a_reserve_follows_a_new_controller_and_its_snapshots(monkeypatch):
     settings = NO_RESERVE | {"metadata.log.max.record.bytes.between.snapshots": "1"}
     monkeypatch.setattr(reader, "PAUSE_MS", 500)  # the leader drops its records meanwhile

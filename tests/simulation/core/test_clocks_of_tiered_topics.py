@@ -18,6 +18,7 @@ def uploaded(lab, count):
     return replica
 
 
+@pytest.mark.quick("1-without0-0", "1-without2-5")
 @pytest.mark.parametrize(
     ("count", "without", "deleted"), [(1, [], 0), (3, [], 0), (1, [Protection.CLOCK_SUSPENDS_EXPIRY], 5)]
 )

@@ -144,6 +144,7 @@ def test_coordinator_loads_again_after_an_exception_at_the_begin_of_a_load(call,
     contained.clear()
 
 
+@pytest.mark.slow
 def test_broker_sends_heartbeats_again_after_an_exception_on_the_way_to_the_controller(monkeypatch, contained):
     def failing(answer):
         if isinstance(answer, BrokerHeartbeatResponse) and len(contained) < 3:

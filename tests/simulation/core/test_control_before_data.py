@@ -33,6 +33,7 @@ def test_controller_gets_a_successor_while_the_disks_sync_many_files():
         assert world.run_for(2500, lambda: any(broker.node and broker.node.quorum.leader for broker in brokers))
 
 
+@pytest.mark.slow
 def test_follower_copies_a_batch_that_needs_six_seconds():
     with three_brokers(1) as cluster:
         cluster.start([Topic("big", 1, {})])
@@ -48,6 +49,7 @@ def test_follower_copies_a_batch_that_needs_six_seconds():
         assert cluster.world.run_for(14_000, lambda: follower.node.replicas.get("big", 0).log.end_offset == 1)
 
 
+@pytest.mark.quick("1000-1000", "None-3000")
 @pytest.mark.parametrize(("configured", "silent_ms"), [("1000", 1000), ("7000", 7000), (None, 3000)])
 def test_fetch_is_given_up_after_the_socket_timeout(configured, silent_ms, monkeypatch):
     times, fetched = [], Fetcher._fetched
@@ -68,6 +70,7 @@ def test_fetch_is_given_up_after_the_socket_timeout(configured, silent_ms, monke
         assert times[-1][0] - times[-2][0] == pytest.approx(silent_ms, abs=50)
 
 
+@pytest.mark.slow
 def test_large_forwarded_requests_leave_the_heartbeats_alone():
     def forward(megabytes):
         configs = [CreatableTopicConfig("retention.ms", "x" * (1 << 14))] * 64 * megabytes
@@ -98,6 +101,7 @@ def test_voter_without_a_majority_warns_but_not_at_each_election():
         assert [level for level, text in lines if "elections have failed" in text] == ["warning"]
 
 
+@pytest.mark.slow
 def test_refusals_that_arrive_in_parts_do_not_keep_a_resigned_controller_in_office(monkeypatch):
     def in_parts(follower, node_id, *arguments):
         follower._receiving(node_id)

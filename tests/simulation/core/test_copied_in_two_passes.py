@@ -23,6 +23,7 @@ def write(lab, producer, numbers):
         lab.run(300)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stops", [True, False], ids=["stop", "kill"])
 def test_consumer_gets_all_keys_and_health_names_the_stale_files(stops):
     with Lab(1, SETTINGS, TOPIC) as lab:

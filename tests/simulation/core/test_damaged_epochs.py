@@ -15,6 +15,7 @@ def write(world, value):
     world.run(1000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("damaged", "byte", "mask"), [("shorter", 14, 1), ("longer", 15, 1)], ids=["raised", "lowered"]
 )

@@ -50,6 +50,7 @@ class Orders(IntervalCluster):
         self.append("orders", new_records, b"new")
 
 
+@pytest.mark.quick("1-1-0", "1-1--1", "3-1-0")
 @pytest.mark.parametrize("epoch", [0, -1])
 @pytest.mark.parametrize(("brokers", "replicas"), [(1, 1), (3, 1), (3, 3)])
 def test_group_resumes_where_the_log_has_continued(brokers, replicas, epoch):
@@ -75,6 +76,7 @@ def test_commit_with_its_own_retention_is_limited():
     assert world.position() == 10
 
 
+@pytest.mark.slow
 def test_limit_outlasts_snapshots_and_more_power_cuts_than_the_metadata_remembers():
     world = Orders(metadata_log_max_record_bytes_between_snapshots=500)
     world.commit(15)
@@ -99,6 +101,7 @@ def test_power_cut_without_a_loss_changes_no_offset(offset):
     assert world.position() == offset
 
 
+@pytest.mark.slow
 def test_restart_of_another_leader_changes_no_offset_beyond_the_log():
     world = Orders(3)
     world.commit(1000, 0)
@@ -118,6 +121,7 @@ def test_late_commit_beyond_the_end_stays_limited_when_the_log_grows(epoch):
     assert world.position() == 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_power_cut", [False, True])
 def test_offline_partition_hides_no_offset(after_power_cut):
     world = Orders(3)

@@ -106,6 +106,7 @@ def test_unordered_syncs_break_a_transaction(writes, losing, outcomes):
     assert bank.outcomes() == outcomes
 
 
+@pytest.mark.quick("1")
 @pytest.mark.parametrize("brokers", [1, 3])
 def test_marker_that_a_killed_broker_has_left_in_the_page_cache_is_synced_before_the_completion(brokers):
     bank = Bank(brokers)
@@ -150,6 +151,7 @@ def test_transaction_waits_for_no_sync_with_fsync_never(configs):
     assert bank.run(10, lambda: bank.is_acknowledged)
 
 
+@pytest.mark.quick("900-outcomes0-1", "1100-outcomes1-1")
 @pytest.mark.parametrize("brokers", [1, 3])
 @pytest.mark.parametrize(("age_ms", "outcomes"), [(900, ["committed", "absent", "committed"]), (1100, WHOLE)])
 def test_flush_interval_with_fsync_never_protects_only_older_transactions(brokers, age_ms, outcomes):

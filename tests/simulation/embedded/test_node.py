@@ -35,6 +35,7 @@ def test_state_machine_of_the_example_holds():
     run_state_machine_as_test(example.ThreeBrokers, settings=example.TestThreeBrokers.settings)
 
 
+@pytest.mark.slow
 def test_isolated_leader_acknowledges_nothing_and_is_replaced():
     cluster = example.ThreeBrokers()
     cluster.produce(20)
@@ -47,6 +48,7 @@ def test_isolated_leader_acknowledges_nothing_and_is_replaced():
     cluster.teardown()
 
 
+@pytest.mark.slow
 def test_example_finds_a_loss(monkeypatch):
     monkeypatch.setitem(Node.__init__.__kwdefaults__, "fsync", "never")
     monkeypatch.setattr(example, "memory_disk", lambda _: SimDisk())  # its power cut takes all unsynced writes

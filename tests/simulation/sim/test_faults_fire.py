@@ -155,6 +155,7 @@ def test_killed_broker_keeps_its_disk(fsync):
     assert lab.read_all() == [b"kept", b"after"]
 
 
+@pytest.mark.slow
 @covers("power-off")
 @pytest.mark.parametrize(("fsync", "kept"), [(Fsync.ALWAYS, True), (Fsync.NEVER, False)])
 def test_synced_records_survive_a_power_cut(fsync, kept):

@@ -46,7 +46,6 @@ class Pods:
             await asyncio.sleep(1)
 
 
-@pytest.mark.quick("at-least-once")
 @pytest.mark.parametrize("guarantee", ["at-least-once", "transactional"])
 @simulated(seeds=1, faults=())
 async def test_older_of_two_workers_with_one_id_stops(world, guarantee):

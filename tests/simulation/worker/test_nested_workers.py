@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+import pytest
+
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 
 
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_cancelled_worker_can_wait_for_the_worker_that_it_cancels(world):
     cluster = await world.kafka(1, {"orders": 1})

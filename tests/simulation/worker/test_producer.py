@@ -123,7 +123,6 @@ async def test_record_that_was_never_sent_is_dropped_with_its_call(world):
     assert await numbers(cluster) == [0, 1, 3]
 
 
-@pytest.mark.quick
 @calm
 async def test_record_that_no_request_can_carry_does_not_block_its_partition(world):
     cluster = await world.kafka(1, {"orders": 1})

@@ -45,6 +45,7 @@ def test_limit_interrupts_a_loop_without_budget_checks(budget):
     assert signal.getitimer(signal.ITIMER_REAL) == (0.0, 0.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limits_of", [{"seconds": 0.0001}, {"seconds": 1, "megabytes": 1}])
 def test_limit_that_is_reached_at_any_point_leaves_no_file_and_no_timer(monkeypatch, limits_of):
     monkeypatch.setattr(limits, "TICK", 0.00002)

@@ -114,6 +114,7 @@ def reads_never_reach_the_end(ops):
     ]
 
 
+@pytest.mark.quick("register-without_real_time-None", "cas-register-without_unknown-0.4", "kv-<lambda>-None")
 @pytest.mark.parametrize(
     ("name", "unseen", "crashes"),
     [

@@ -19,6 +19,7 @@ def test_command_group_without_arguments_prints_its_help(arguments):
     assert "(see" not in ended.stderr
 
 
+@pytest.mark.quick("True")
 @pytest.mark.parametrize("is_imported", [True, False])
 def test_command_leaves_the_heap_frozen(monkeypatch, is_imported):
     """Otherwise the next garbage collection of the tests would scan all their objects."""

@@ -287,6 +287,7 @@ def test_member_that_the_run_does_not_have_is_named(run, member, clients, notice
     assert re.findall(f"the plan names (.+) that this run does not have: {member}", ended.stderr) == notices
 
 
+@pytest.mark.slow
 def test_saved_plan_may_keep_clients_for_other_seeds(run):
     workload = {"profile": "default", "brokers": 1, "seconds": 1, "clients": ["producer-1", "producer-9"]}
     plan = Plan(0, settings={"fsync": "always", "constant": []}, workload=workload)

@@ -74,6 +74,7 @@ def test_security_of_another_service_is_skipped():
     assert configs.split({"schema.registry.ssl.truststore.location": "a.jks", "ssl.ca.location": ""})[0] is None
 
 
+@pytest.mark.slow
 def test_name_of_a_listener_is_left_out_unless_it_asks_for_security():
     assert str(Cluster("PLAINTEXT://a:1,INTERNAL://b:2/", {})) == "a:1,b:2"
     assert str(Cluster("SSL://a:1", {"security.protocol": "ssl"})) == "a:1"

@@ -68,6 +68,7 @@ def records(world, topic):
     return [sum(batch.record_count for batch, _ in log.reader.batches(0)) for log in logs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("topic", "key_type", "write", "read"),
     [

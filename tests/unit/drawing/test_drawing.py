@@ -54,6 +54,7 @@ def test_same_plan_gives_the_same_small_page(run):
     assert "://" not in page
 
 
+@pytest.mark.slow
 def test_request_with_a_damaged_batch_is_drawn(run):
     watch, _ = run
     message = next(one for one in watch.messages if api_of(one) == "Produce")

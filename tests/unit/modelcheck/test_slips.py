@@ -191,6 +191,7 @@ def with_guarantee(formula, meaning="''"):
 EMPTY = "forall(Node, lambda n: (holds(n) & ~holds(n)) >> free())"
 
 
+@pytest.mark.quick("options1")
 @pytest.mark.parametrize("options", [(), ("--bounded", "1")])
 def test_guarantee_that_needs_no_guard_gets_a_warning(options):
     write_lock(with_guarantee(EMPTY))
@@ -199,6 +200,7 @@ def test_guarantee_that_needs_no_guard_gets_a_warning(options):
     assert outcome(*PROVE, *options, "--strict")[0] == 0
 
 
+@pytest.mark.slow
 def test_guarantee_that_a_fix_in_an_update_keeps_is_not_empty():
     update = "doubled.insert(where=lambda: when('ONCE', FALSE)), "
     write_lock(*DOUBLED, ("holds.insert(node), ", f"holds.insert(node), {update}"), with_guarantee("~doubled()"))
@@ -267,6 +269,7 @@ def test_empty_log_gets_a_warning():
     assert_warns(CONFORM, "trace.jsonl: warning: the log has no action")
 
 
+@pytest.mark.quick("s < t-1")
 @pytest.mark.parametrize(("formula", "code"), [("TRUE | (s < t)", 0), ("s < t", 1)])
 def test_sort_that_only_a_lemma_uses_needs_no_size(formula, code):
     source = f"@lemma(take)\ndef step(node): return forall(*[Sort('Time', ordered=True)] * 2, lambda s, t: {formula})"

@@ -76,6 +76,7 @@ def test_with_too_many_possible_states_the_verdict_is_unknown(monkeypatch):
     assert (found.verdict, found.events, found.reason) == ("unknown", 1, "more than 5 states are possible")
 
 
+@pytest.mark.slow
 def test_many_simultaneous_events_are_fast():
     """The number of possible states depends on the progress of each node, not on the number of orders."""
     size = 12

@@ -49,6 +49,7 @@ class Node:
         return self.security.certificate_ends()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", REFUSED)
 def test_listener_for_nodes_keeps_a_pair_that_works_until_a_good_one_comes(tmp_path, reason):
     old = Pair("node", CA)
@@ -69,6 +70,7 @@ def test_listener_for_nodes_keeps_a_pair_that_works_until_a_good_one_comes(tmp_p
     assert node.ends() == {"SSL": good.end, "CONTROLLER": good.end}
 
 
+@pytest.mark.slow
 def test_refused_pair_is_tried_again_without_a_change_of_its_files(tmp_path):
     node = Node(tmp_path, Pair("node", CA))
     new = Pair("kafka1", CA, left=400)
@@ -87,6 +89,7 @@ def test_change_of_the_configs_to_a_refused_pair_is_rejected(tmp_path):
     assert "the other nodes would refuse" in node.config.try_security(changed, [name])
 
 
+@pytest.mark.slow
 def test_key_that_does_not_match_is_one_warning_until_its_certificate_comes(tmp_path):
     node = Node(tmp_path, Pair("node", CA))
     new = Pair("node", CA)
@@ -100,6 +103,7 @@ def test_key_that_does_not_match_is_one_warning_until_its_certificate_comes(tmp_
     assert list(node.security.problems()) == []
 
 
+@pytest.mark.slow
 def test_truststore_without_the_own_ca_is_taken_and_reported(tmp_path):
     node = Node(tmp_path, Pair("node", CA))
     trust(tmp_path, OTHER_CA)
@@ -110,6 +114,7 @@ def test_truststore_without_the_own_ca_is_taken_and_reported(tmp_path):
     assert node.look() == {}
 
 
+@pytest.mark.slow
 def test_new_truststore_is_taken_also_with_a_pair_that_only_the_old_one_trusts(tmp_path):
     old = Pair("node", CA)
     node = Node(tmp_path, old, CA, OTHER_CA)
@@ -120,6 +125,7 @@ def test_new_truststore_is_taken_also_with_a_pair_that_only_the_old_one_trusts(t
     assert node.ends()["CONTROLLER"] == old.end
 
 
+@pytest.mark.slow
 def test_ca_is_replaced_without_a_finding(tmp_path):
     node = Node(tmp_path, Pair("node", CA))
     trust(tmp_path, CA, OTHER_CA)
@@ -171,6 +177,7 @@ def test_warning_begins_in_the_last_sixth_and_at_most_two_weeks_early(tmp_path, 
     assert sum("renew the certificate" in line for line in node.lines) == len(kinds)
 
 
+@pytest.mark.slow
 def test_only_the_cas_above_the_own_certificate_count(tmp_path):
     expired = Pair("former", age=100, left=-1)
     assert Node(tmp_path, Pair("node", CA), expired, CA).look() == {}

@@ -42,6 +42,7 @@ def segments(disk):
     return {path: data for path, data in disk.files().items() if path.startswith("orders") and path.endswith(".log")}
 
 
+@pytest.mark.quick("1-read error")
 @pytest.mark.parametrize(("brokers", "reason"), [(3, "no controller"), (1, "read error")])
 def test_stop_syncs_the_records_of_a_killed_broker_in_a_log_that_is_not_open(brokers, reason):
     lab = Lab(brokers, fsync=Fsync.NEVER)
@@ -76,6 +77,7 @@ def test_only_a_replacement_that_the_next_start_uses_must_be_durable(is_whole):
         check_clean_stop(system)
 
 
+@pytest.mark.slow
 def test_first_stop_and_an_early_stop_after_it_are_clean_without_a_sync_of_all_files(monkeypatch):
     monkeypatch.delattr(clean_stop, "sync_paths")
     lab = Lab(3, fsync=Fsync.NEVER)

@@ -215,6 +215,7 @@ def test_list_is_sorted_and_hides_internal_files(tmp_path):
     os.close(lock)
 
 
+@pytest.mark.slow
 def test_number_of_open_files_is_bounded_and_sync_covers_closed_files(synced, tmp_path):
     storage = FileStorage(tmp_path, descriptors=8)
     for round_ in range(3):

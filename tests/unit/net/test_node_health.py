@@ -1,5 +1,7 @@
 """What `/ready` and the metrics say about a cluster in simulated time."""
 
+import pytest
+
 from support.clusters.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
 from tautolog.net.monitor import health
@@ -49,6 +51,7 @@ def test_active_controller_counts_the_problems_of_a_dead_broker():
     assert health.why_not_ready(world.processes[other].broker) is None
 
 
+@pytest.mark.slow
 def test_voter_with_a_new_disk_does_not_count_and_the_next_failure_is_visible():
     world, active, other, replaced = cluster()
     process = world.processes[replaced]

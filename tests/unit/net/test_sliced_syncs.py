@@ -39,6 +39,7 @@ class SlicedDisk:
             self._due.append(series)
 
 
+@pytest.mark.quick("5")
 @pytest.mark.parametrize("folders", [5, 100])
 def test_awaited_logs_and_the_full_sync_do_not_starve_each_other(folders):
     sliced = SlicedDisk(range(folders))
@@ -116,6 +117,7 @@ def test_sync_of_a_folder_that_is_removed_meanwhile_makes_that_removal_durable(t
     assert synced == [tmp_path.stat().st_ino]
 
 
+@pytest.mark.quick("128")
 @pytest.mark.parametrize("folders", [128, 320])
 def test_awaited_logs_do_not_shrink_the_slices(folders):
     """Otherwise one transactional producer would make a power cut take more records of all other topics."""

@@ -57,6 +57,7 @@ class Handshaken(asyncio.Transport):
     set_write_buffer_limits = is_closing = lambda *_: False
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has TCP_QUICKACK")
 def test_last_message_of_the_handshake_is_acknowledged_at_once():
     """Otherwise the first request of a client without TCP_NODELAY waits 40 ms for the delayed ACK."""

@@ -178,6 +178,7 @@ class TestPowerCut:
 
         assert outcomes(write).keys() == {b"12345", None}
 
+    @pytest.mark.slow
     def test_may_undo_a_rename(self):
         def write(disk):
             disk.append("a", b"old")
@@ -240,6 +241,7 @@ class TestPowerCut:
         disk.power_cut()
         assert (disk.digest(), disk.list("")) == (before, ["c"])
 
+    @pytest.mark.slow
     def test_leaves_a_replaced_file_complete(self):
         def write(disk):
             disk.replace("a", b"old")

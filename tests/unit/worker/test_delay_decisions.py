@@ -56,6 +56,7 @@ def test_last_header_counts_and_is_rounded_up():
     assert times.due_ms(Message("orders", headers=headers), NOW) == NOW + 1
 
 
+@pytest.mark.slow
 @given(st.integers(0, 499), st.integers(1, times.LONGEST_DELAY_MS))
 def test_hops_end_in_the_first_tick_after_the_time(phase, delay):
     now, hops = NOW + phase, 0
@@ -69,6 +70,7 @@ def test_hops_end_in_the_first_tick_after_the_time(phase, delay):
     assert hops <= (delay // 500).bit_length() + 1 + delay // (194 * 86_400_000)
 
 
+@pytest.mark.slow
 @given(FIELD, FIELD, st.lists(st.tuples(st.binary(max_size=4), FIELD), max_size=3), st.integers(-(2**63), 2**63 - 1))
 def test_envelope_gives_the_message_back(key, value, raw, timestamp):
     headers = tuple((name.decode(errors="surrogateescape"), content) for name, content in raw)
@@ -84,6 +86,7 @@ def test_envelope_gives_the_message_back(key, value, raw, timestamp):
 PLACES = st.tuples(st.integers(NOW, NOW + 1), st.sampled_from([0, 1, 300]), st.sampled_from([0, 255, 1 << 40]))
 
 
+@pytest.mark.slow
 @given(PLACES, PLACES)
 def test_envelopes_sort_by_time_partition_and_offset(first, second):
     def order(due_ms, partition, offset):

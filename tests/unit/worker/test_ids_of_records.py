@@ -54,6 +54,7 @@ PARTS = {
 }
 
 
+@pytest.mark.slow
 @given(st.fixed_dictionaries({name: st.sampled_from(values) for name, values in PARTS.items()}))
 def test_batches_that_differ_in_one_part_give_other_ids(run):
     def id_in_batch(*, group, source, first, last, cause, target, record):

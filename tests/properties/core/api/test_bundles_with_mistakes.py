@@ -6,6 +6,8 @@ connection and the bytes of the logs must be the same. `../test_produce_bundles.
 
 from collections import Counter
 
+import pytest
+
 from support.draws import drawn
 from support.sizes import size
 from support.storage.known_logs import KnownCluster
@@ -117,6 +119,7 @@ class Twins(KnownCluster):
                 self.sequences[index, header.producer_id] = header.base_sequence + 2
 
 
+@pytest.mark.slow
 @drawn(size(8, 500))
 def test_bundle_gives_the_answers_and_the_bytes_of_single_requests(draws):
     twins = Twins(draws)

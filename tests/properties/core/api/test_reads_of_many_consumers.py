@@ -310,7 +310,7 @@ class Consumers(KnownCluster):
         return offsets
 
 
-@pytest.mark.quick("warm")
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["warm", "follower", "restart", "stuck file"])
 @drawn(size(2, 60))
 def test_consumer_gets_the_answer_that_it_would_get_alone(kind, draws):

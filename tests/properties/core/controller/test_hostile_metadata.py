@@ -182,6 +182,7 @@ def test_any_request_is_answered_and_its_effect_survives_a_restart(requests):
     )
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from(
         [d for table in (definitions.topic, definitions.broker, definitions.group) for d in table().values()]

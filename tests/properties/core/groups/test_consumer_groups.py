@@ -75,6 +75,7 @@ class Group:
             assert member.owned <= assignment.assigned.keys() | assignment.revoking.keys()
 
 
+@pytest.mark.slow
 @given(EVENTS)
 @settings(max_examples=30)
 def test_no_partition_has_two_owners_and_the_group_converges(events):
@@ -99,6 +100,7 @@ def test_the_check_finds_the_bugs_of_the_model(protection):
 TOPICS = [b"t", b"u", b"v"]
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from(sorted(ASSIGNORS)),
     st.dictionaries(st.sampled_from(TOPICS), st.integers(1, 7), min_size=1),

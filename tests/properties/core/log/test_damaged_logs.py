@@ -285,7 +285,6 @@ def test_log_continues_after_the_loss_of_its_checkpointed_end(draws):
     stored.append_and_crash()
 
 
-@pytest.mark.quick
 @drawn(size(15, 1000))
 def test_missing_segment_is_damage(draws):
     """Neither retention nor the cleaner may be blamed for the gap."""

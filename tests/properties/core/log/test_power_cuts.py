@@ -61,6 +61,7 @@ def test_log_has_all_synced_records_and_no_others(steps, segment_bytes):
         assert (tried.log.start_offset, tried.log.end_offset) == (0, end)
 
 
+@pytest.mark.slow
 @settings(max_examples=size(75, 1200))
 @given(
     st.integers(1, 14),
@@ -104,6 +105,7 @@ def test_power_cut_during_any_operation(count, synced, act, number, calls, seed)
         assert start == 0
 
 
+@pytest.mark.slow
 @settings(max_examples=size(50, 800))
 @given(st.binary(max_size=300), st.integers(0, 12), st.booleans())
 def test_invalid_bytes_after_the_last_batch_are_removed(junk, batches, checkpoint):
@@ -121,6 +123,7 @@ def test_invalid_bytes_after_the_last_batch_are_removed(junk, batches, checkpoin
     assert len(tried.reports) == (len(junk) > 0)
 
 
+@pytest.mark.slow
 @settings(max_examples=size(50, 800))
 @given(st.integers(0, 2000), st.integers(1, 255), st.integers(1, 12))
 def test_log_ends_before_a_damaged_byte(place, mask, batches):

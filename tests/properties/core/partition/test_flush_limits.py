@@ -2,6 +2,8 @@
 
 from collections import deque
 
+import pytest
+
 from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
@@ -17,6 +19,7 @@ class SlowDisk(FakeRuntime):
         self.asked.append(then)
 
 
+@pytest.mark.slow
 @drawn(size(10, 1000))
 def test_append_waits_for_the_sync_that_its_topic_demands(draws):
 

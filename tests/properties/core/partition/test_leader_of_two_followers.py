@@ -5,6 +5,8 @@
 * A request of an older session or broker epoch is refused.
 """
 
+import pytest
+
 from support.broker.placed_partitions import Placed, place
 from support.broker.token_bucket import Bucket
 from support.draws import drawn
@@ -237,6 +239,7 @@ class Leader(Placed):
             assert list(unknown()) == [], "the list of the borders that a follower never learns"
 
 
+@pytest.mark.slow
 @drawn(size(10, 500))
 def test_follower_gets_its_records_as_soon_as_its_limits_allow(draws):
     leader = Leader(draws)

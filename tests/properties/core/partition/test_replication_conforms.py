@@ -32,6 +32,7 @@ def test_brokers_conform_to_their_models(monkeypatch, seed):
     assert found["replication-elr"].events > 30
 
 
+@pytest.mark.slow
 def test_failed_start_is_not_part_of_the_trace(monkeypatch):
     traces = traced_brokers(monkeypatch, ClusterWorld, "make_broker", "quorum", "replication-elr")
     world = ClusterWorld(1).start()

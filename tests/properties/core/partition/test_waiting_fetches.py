@@ -1,5 +1,6 @@
 """A waiting fetch is answered once, by the first append that gives it enough bytes, or more than it can take."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ SIZE = len(batch())
 PARTITIONS = 3
 
 
+@pytest.mark.slow
 @given(
     before=st.lists(st.integers(0, PARTITIONS - 1), max_size=4),
     wanted=st.lists(st.integers(0, PARTITIONS - 1), min_size=1, max_size=PARTITIONS, unique=True),

@@ -70,7 +70,6 @@ def test_remaining_replica_keeps_its_records_although_the_empty_disks_start_firs
     assert all_vote(world)
 
 
-@pytest.mark.quick
 def test_losses_are_named_and_each_partition_gets_a_leader():
     world = cluster(min_insync_replicas=1)
     place(world, "behind", 1, 3)
@@ -159,7 +158,6 @@ def test_needless_or_wrong_recovery_is_refused(lost, complaint):
         recovery(cluster(), 3, lost)
 
 
-@pytest.mark.quick
 def test_voter_whose_new_disk_has_no_vote_yet_is_no_part_of_a_majority():
     world = cluster(controller_quorum_fetch_timeout_ms=20_000)
     kept = world.controller().node_id

@@ -84,7 +84,6 @@ def test_there_is_no_spare_voter_until_the_new_vote_is_committed():
     assert (described(world).spare, described(world).observers) == (1, {})
 
 
-@pytest.mark.quick("0")
 @pytest.mark.parametrize("delay_ms", [0, 3, 6, 12])
 def test_next_controller_finishes_the_replacement(delay_ms):
     world = cluster(metadata_log_max_record_bytes_between_snapshots=1)

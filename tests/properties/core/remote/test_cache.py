@@ -3,6 +3,8 @@
 from collections import Counter
 from functools import partial
 
+import pytest
+
 from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
@@ -95,6 +97,7 @@ class Readers:
         runtime.after(STUCK_MS if trouble == "stuck" else self.draws.noise.between(1, ANSWER_MS), answer)
 
 
+@pytest.mark.slow
 @drawn(size(20, 2000))
 def test_each_reader_gets_its_range_within_the_limits(draws):
     readers = Readers(draws)

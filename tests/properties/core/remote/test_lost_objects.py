@@ -183,7 +183,7 @@ class Broker(TieredBroker):
         self.disk.rot(segment.log_path, segment.size - 1)
 
 
-@pytest.mark.quick("lose_copy")
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "event",
     [

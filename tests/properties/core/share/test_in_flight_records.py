@@ -200,6 +200,7 @@ class Records:
         return self.in_flight.start_offset
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first_seed", range(0, 100, 50))
 def test_records_do_what_the_model_says_and_are_finished(first_seed):
     for seed in range(first_seed, first_seed + 50):

@@ -73,6 +73,7 @@ def test_end_can_be_repeated_and_a_replaced_producer_is_fenced(draws):
     producer.check_committed()
 
 
+@pytest.mark.slow
 @drawn(size(4, 300))
 def test_begin_behind_a_commit_waits_or_lets_the_producer_abort(draws):
     producer = Producer(draws)

@@ -97,6 +97,7 @@ def test_late_snapshot_hides_no_leader_that_lacks_it():
     assert script.check().reason.startswith("become_leader(")
 
 
+@pytest.mark.slow
 def test_records_of_a_former_leader_must_not_be_appended_late():
     script = after_vote(own=1, candidates=3)
     script.show(5, 2, 3, vote=4)
@@ -133,6 +134,7 @@ def test_trace_ends_where_a_candidate_needs_a_lost_pre_vote(restarts_first):
     assert script.check(4).reason.startswith("become_candidate("), "no fault has taken the epoch of voter 5"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("others", "verdict"), [((3, 4), "holds"), ((), "violated")])
 def test_lost_pre_vote_that_decides_no_majority_ends_no_trace(others, verdict):
     script = with_candidate()
@@ -143,6 +145,7 @@ def test_lost_pre_vote_that_decides_no_majority_ends_no_trace(others, verdict):
     assert (script.use_of_lost_epoch(5), script.check(5).verdict) == (None, verdict)
 
 
+@pytest.mark.quick("False-2-learn_epoch")
 @pytest.mark.parametrize(("vote", "rejected"), [(NOBODY, ""), (2, "learn_epoch")])
 @pytest.mark.parametrize("restarts_first", [False, True])
 def test_voter_may_learn_the_epoch_of_a_lost_candidacy_but_not_vote_for_it(restarts_first, vote, rejected):
@@ -164,6 +167,7 @@ def test_voter_that_has_lost_an_epoch_may_give_up_its_earlier_leader():
     assert script.check().verdict == "holds"
 
 
+@pytest.mark.quick("2")
 @pytest.mark.parametrize("vote", [2, 5])
 def test_power_cut_may_keep_a_vote_and_take_the_records_that_it_has_compared(vote):
     script = Script({4: 3, 5: 3})

@@ -49,6 +49,7 @@ def searched(target, *examples):
     return search
 
 
+@pytest.mark.quick("late removal", "no removal")
 @pytest.mark.parametrize(
     ("change", "lag_ms", "offset", "steps", "name", "fails"),
     [
@@ -73,6 +74,7 @@ def test_only_an_asynchronous_change_may_take_effect_late(change, lag_ms, offset
     assert (name in other.others) == fails
 
 
+@pytest.mark.slow
 def test_late_effect_at_another_place_does_not_confirm_a_difference():
     """The repeat of the last step's defect also plays the second deletion, after which it does not rest."""
     target = lagging(keys.DELETE_TOPICS, 1500, 7)

@@ -99,6 +99,7 @@ def shop(seed):
         return sent, got, lab.broker.disk.digest()
 
 
+@pytest.mark.slow
 def test_aiokafka_run_is_deterministic_and_loses_nothing():
     first = shop(1)
     assert [number for number, *_ in first[0]] == list(range(ORDERS))

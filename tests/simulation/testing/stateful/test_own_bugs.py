@@ -85,6 +85,7 @@ def test_bug_of_a_broker_below_the_wrapper_of_a_check_is_a_finding(monkeypatch, 
     contained.clear()
 
 
+@pytest.mark.slow
 def test_error_of_the_simulated_disk_that_a_broker_does_not_handle_is_a_finding(monkeypatch, contained):
     monkeypatch.setattr(Offsets, "fetch", lambda *_: SimDisk().system.unlink("/missing"))
     with pytest.raises(AssertionError, match=f"{STOPS}\n.*FileNotFoundError"):
@@ -111,6 +112,7 @@ def test_missing_result_is_a_finding_also_if_the_last_read_relies_on_it(monkeypa
         cluster.create_topic("orders")
 
 
+@pytest.mark.quick("step")
 @pytest.mark.parametrize("bug", [(RecordsModel, "last_read"), (Session, "start_consumer")], ids=["end", "step"])
 def test_bug_of_the_simulator_hides_no_earlier_finding(monkeypatch, lie, bug):
     lie(PRODUCE, lambda partition, _: setattr(partition, "base_offset", 0))

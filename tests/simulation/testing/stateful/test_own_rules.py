@@ -25,6 +25,7 @@ class Orders(AllKinds):
         assert self.cluster.send("plain", "orders", partition).ok
 
 
+@pytest.mark.quick("quiet groups", "misbehaving transactions")
 @pytest.mark.parametrize("example", ["narrow log", "quiet groups", "misbehaving transactions"])
 def test_own_rule_sends_as_the_guide_shows_in_each_kind_of_example(example):
     machine = Orders()

@@ -18,6 +18,7 @@ def one_broker(**config):
     return cluster, cluster._session.transport.world.processes["broker-1"]
 
 
+@pytest.mark.quick("clock-ahead")
 @pytest.mark.parametrize("fault", ["clock-behind", "clock-ahead"])
 def test_clock_fault_that_has_ended_excuses_no_lost_offset(monkeypatch, fault):
     cluster = Cluster(SimulatedKafka(1, config={"offsets.retention.minutes": 1}))
@@ -56,6 +57,7 @@ def test_clock_fault_that_has_ended_excuses_no_early_abort(monkeypatch):
         cluster.wait(1000)
 
 
+@pytest.mark.slow
 def test_transaction_that_is_loaded_while_the_clock_is_ahead_may_be_aborted():
     with one_broker()[0] as cluster:
         cluster.create_topic("orders")
@@ -68,6 +70,7 @@ def test_transaction_that_is_loaded_while_the_clock_is_ahead_may_be_aborted():
         assert not cluster.commit_transaction("payer").ok
 
 
+@pytest.mark.slow
 def test_clock_may_jump_during_each_run_of_retention():
     cluster, process = one_broker(**{"log.initial.task.delay.ms": 50})  # between two looks
     with cluster:
@@ -86,6 +89,7 @@ def test_clock_may_jump_during_each_run_of_retention():
         assert log.start_offset == 0
 
 
+@pytest.mark.slow
 def test_disk_may_be_full_during_each_probe():
     cluster, process = one_broker(**{"disk.stall.timeout.ms": 1000})
     with cluster:

@@ -71,6 +71,7 @@ def test_delete_acls_does_not_compare_each_of_many_filters_with_each_acl(host):
     assert acl("allow u read topic t0") in world.broker.image.acls
 
 
+@pytest.mark.slow
 def test_a_decision_does_not_look_at_the_acls_of_other_users():
     world = GuardedBroker()
     world.ask(creating(*(f"allow u{number} write topic t" for number in range(2000))), 3)

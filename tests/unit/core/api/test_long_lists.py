@@ -123,7 +123,7 @@ class Filling:
                 yield f"{kind} names: an answer of {costs[-1].answer_bytes} bytes"
 
 
-@pytest.mark.quick("produce")
+@pytest.mark.slow
 @pytest.mark.parametrize("api", [name for name, handler in HANDLERS.items() if newest_versions(handler)])
 def test_each_list(api, brokers):
     world, found = brokers(), []

@@ -282,6 +282,7 @@ def test_create_partitions_refuses_invalid_counts_and_assignments(world, wish, c
     assert len(world.controller.topics["a"].partitions) == 2
 
 
+@pytest.mark.slow
 def test_ten_thousand_new_partitions_are_allowed(world):
     create(world, Topic("a", 2, 1))
     assert grow(world, ("a", 10_002, None), validate_only=True) == [("a", 0, None)]

@@ -4,6 +4,8 @@ from functools import partial
 from itertools import pairwise
 from unittest.mock import patch
 
+import pytest
+
 from support.clusters.cluster_world import ClusterWorld
 from support.config_effects import shows
 from tautolog.core.configs.definitions import Resource
@@ -194,16 +196,19 @@ def first_replica_leads_again(settings):
     return world.run(5000, lambda: world.leader("orders", 0) == first.node_id)
 
 
+@pytest.mark.slow
 @shows(("leader.imbalance.check.interval.seconds", 2, False, True))
 def test_preferred_leader_returns_soon(settings):
     return first_replica_leads_again(settings)
 
 
+@pytest.mark.slow
 @shows(("auto.leader.rebalance.enable", "false", True, False))
 def test_preferred_leader_returns_at_all(settings):
     return first_replica_leads_again(settings | {"leader.imbalance.check.interval.seconds": "2"})
 
 
+@pytest.mark.quick("unclean.leader.election.enable")
 @shows(("unclean.leader.election.enable", "true", False, True), of="topic")
 def test_replica_that_lacks_records_can_lead(settings, own):
     world = Watched(settings | {"replica.lag.time.max.ms": "1000", "broker.session.timeout.ms": "1000"}).with_topic(

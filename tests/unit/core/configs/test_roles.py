@@ -137,6 +137,7 @@ def test_broker_says_once_that_its_default_factor_prevents_automatic_topics(fact
     assert "default.replication.factor" in warning
 
 
+@pytest.mark.quick("1-3", "2-0")
 @pytest.mark.parametrize(("stored", "warnings"), [("1", 3), ("2", 0), ("3", 0)])
 def test_each_broker_warns_of_a_min_insync_replicas_that_the_cluster_does_not_use(stored, warnings):
     world = Separate({"min.insync.replicas": "2"}, {"min.insync.replicas": stored}).add(CONTROLLER, 1, 2, 3)

@@ -240,7 +240,6 @@ def test_broker_that_dies_before_its_first_heartbeat_to_a_new_controller_is_fenc
     assert world.run(1000, lambda: new.broker.image.brokers[dead.node_id].fenced)
 
 
-@pytest.mark.quick
 def test_controller_can_change_while_a_follower_syncs_a_snapshot():
     """The first fetch for the next controller has an offset of the old log. The answer asks for a truncation of that log."""
     world = ClusterWorld(1, brokers=5).start()
@@ -288,7 +287,6 @@ def test_last_replica_leads_again_after_a_reassignment_during_its_shutdown():
     assert change_record(bytes(16), 0, partition, fenced).last_known_elr == [1]
 
 
-@pytest.mark.quick("True")
 @pytest.mark.parametrize("empty_one_is_first", [True, False])
 def test_last_leader_with_a_new_disk_does_not_empty_the_other_replicas(empty_one_is_first):
     world = ClusterWorld(1, brokers=5, min_insync_replicas=1).start()

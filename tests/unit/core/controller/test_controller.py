@@ -226,6 +226,7 @@ def test_failed_write_changes_nothing(world, state):
 # how much
 
 
+@pytest.mark.slow
 def test_more_than_ten_thousand_partitions_are_refused(world):
     controller = world.controller
     outcome = controller.create_topics([CreatableTopic("a", 5000, 1), CreatableTopic("b", 5001, 1)])

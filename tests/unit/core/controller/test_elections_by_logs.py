@@ -137,7 +137,6 @@ def test_records_are_set_aside_if_the_short_leader_has_deleted_their_offsets(sta
     assert (world.values(1), world.set_aside(1)) == (world.values(3), kept)
 
 
-@pytest.mark.quick
 def test_follower_whose_log_begins_behind_the_end_of_the_leader_gets_in_sync():
     world = World(min_insync_replicas=1)
     world.write(2)
@@ -1098,7 +1097,6 @@ def test_no_loss_is_named_if_another_replica_was_eligible(change):
     assert (problems_of_all(world), world.values(1)) == ([], numbers(2))
 
 
-@pytest.mark.quick
 def test_tail_of_a_follower_may_be_acknowledged_in_an_epoch_without_records():
     """Broker 2 has never led, and the winner's last record is newer than its own. That does not prove that its own was not committed."""
 

@@ -165,6 +165,7 @@ def test_waiting_partition_costs_nothing_until_its_wait_ends(monkeypatch):
     assert cluster.state.leader == 1
 
 
+@pytest.mark.slow
 def test_refused_write_late_in_a_long_look_is_repeated(monkeypatch):
     monkeypatch.setattr(by_logs, "LOOK_MS", 1)  # so the look lasts longer than the pause between two
     cluster = Cluster([1], partitions=6 * AT_ONCE)

@@ -38,6 +38,7 @@ def stored(world):
     return [key for key, value in {record.key: record.value for record in world.records()}.items() if value]
 
 
+@pytest.mark.slow
 def test_large_partition_is_loaded_in_several_steps(world):
     for offset in range(50):
         commit(world, offset)

@@ -186,6 +186,7 @@ def test_random_bytes_are_decoded_or_raise_records_error(raw, version):
         assert read_group("g", data).group_id == "g"
 
 
+@pytest.mark.slow
 @given(
     st.builds(
         CommittedOffset,

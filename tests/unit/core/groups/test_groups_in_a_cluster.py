@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.clusters.cluster_world import ClusterWorld
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
@@ -23,6 +25,7 @@ def commit(group_id, offset):
     return requests.commit_offset(group_id, "orders", offset)
 
 
+@pytest.mark.slow
 def test_commit_does_not_wait_for_later_commits():
     world, coordinator = cluster()
     late = []

@@ -116,6 +116,7 @@ def test_synced_groups_survive_a_power_cut():
     assert broker.seen() == before
 
 
+@pytest.mark.slow
 def test_compaction_keeps_the_latest_group_and_offsets():
     broker = GroupBroker(log_cleaner_backoff_ms=1000)
     configs = [

@@ -264,6 +264,7 @@ def test_start_offset_is_not_confirmed_if_the_group_cannot_be_written():
     assert effect.message.responses[0].partitions[0].error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
 
 
+@pytest.mark.slow
 def test_many_groups_are_described_together():
     world = world_of()
     groups = [DescribeShareGroupOffsetsRequestGroup(name, None) for name in ["", *map(str, range(4000))]]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.clusters.cluster_world import ClusterWorld
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from tautolog.protocol.messages import alter_share_group_offsets as altering
@@ -38,6 +40,7 @@ def describe(world, coordinator):
     return {part.partition_index: (part.start_offset, part.lag) for topic in group.topics for part in topic.partitions}
 
 
+@pytest.mark.slow
 def test_group_continues_after_its_coordinator_has_crashed():
     world = cluster()
     old = world.leader(OFFSETS_TOPIC, 0)

@@ -66,6 +66,7 @@ def test_damaged_segment_is_deleted_although_its_producers_are_unknown():
     assert tried.reopen().producers.last_stable_offset(4) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deleted", [2, 3, 4])
 def test_power_cut_during_a_deletion_reports_no_loss_and_leaves_no_open_transaction(deleted):
     for seed in range(60):

@@ -113,6 +113,7 @@ def test_a_truncation_ends_a_checkpoint_that_awaits_its_commit():
     assert (everything(tried.reopen()), tried.reports) == (expected, [])
 
 
+@pytest.mark.slow
 def test_replicas_under_a_steady_load_get_checkpoints(monkeypatch):
     """With `--fsync always`, the sync of a checkpoint always ends before the commit of its last record."""
     monkeypatch.setattr(log_module, "LIMIT", 5 * BATCH_COST)

@@ -49,6 +49,7 @@ def values(process):
     return [record.value for record in log.reader.records(log.start_offset) if record.key == b"a"]
 
 
+@pytest.mark.slow
 def test_tombstone_stays_until_all_replicas_have_it():
     world = compacting()
     leader = world.leader("names", 0)
@@ -112,6 +113,7 @@ def test_leader_with_a_copy_of_a_compacted_log_knows_where_a_deposed_one_must_tr
     assert values(first) == values(third) == [b"committed"][start_offset:]
 
 
+@pytest.mark.quick("data version 5")
 @pytest.mark.usefixtures("old_format")
 def test_committed_records_that_the_leader_has_compacted_away_are_not_taken_for_a_loss():
     world, first, second, third = three_replicas_without_the_third()
@@ -144,6 +146,7 @@ def test_gap_keeps_its_epoch_if_a_deletion_has_written_only_one_of_its_two_files
     assert partition(third).log.epochs.entries == [(0, recovered if old_format else 2)]
 
 
+@pytest.mark.slow
 def test_epoch_in_which_a_follower_has_led_without_a_record_does_not_displace_that_of_the_gap(old_format):
     world, _, third = third_about_to_copy_a_gap()
     partition(third).log.epochs.assign(1, 2)
@@ -151,6 +154,7 @@ def test_epoch_in_which_a_follower_has_led_without_a_record_does_not_displace_th
     assert partition(third).log.epochs.entries == [(0, 2 if old_format else 1)]
 
 
+@pytest.mark.slow
 def test_partition_is_left_out_of_the_fetches_until_the_epoch_of_the_gap_is_durable(monkeypatch):
     without_start_epochs(monkeypatch)
     world, first, third = third_about_to_copy_a_gap()
@@ -160,6 +164,7 @@ def test_partition_is_left_out_of_the_fetches_until_the_epoch_of_the_gap_is_dura
     assert world.run(10_000, lambda: third.node_id in partition(first).isr)
 
 
+@pytest.mark.slow
 def test_corrupt_batch_at_the_start_does_not_fail_the_whole_fetch_of_a_follower(contained):
     world, first, _, third = three_replicas_without_the_third()
     write(world, first.node_id, *[(b"b", b"same size")] * 2, pause_ms=5)

@@ -54,6 +54,7 @@ class Cluster(ClusterWorld):
         return [part.error_code for part in responses[0].responses[0].partition_responses]
 
 
+@pytest.mark.slow
 def test_gap_is_not_reported_for_a_batch_that_was_stored_during_the_confirmation():
     """The producer would send it again in a new epoch."""
     cluster = Cluster()

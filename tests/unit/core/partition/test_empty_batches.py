@@ -127,6 +127,7 @@ def test_row_of_empty_batches_at_the_end_becomes_its_last_batch():
     assert [(batch.next_offset, batch.record_count) for batch in batches(records)] == [(4, 0)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [False, True])
 def test_replica_that_has_only_copied_the_empty_batches_hides_them_too(leads):
     """They are in its active segment, its own cleaner has never run, and the topic is no longer compacted."""

@@ -100,7 +100,6 @@ def test_log_without_a_start_epoch_lowers_its_start_if_the_rest_proves_the_diver
     assert world.values(1) == [1, *range(11, 11 + written)]
 
 
-@pytest.mark.quick
 def test_replica_that_was_given_up_does_not_win_a_later_election_with_its_deleted_records():
     world = given_up(8)
     world.write(3)

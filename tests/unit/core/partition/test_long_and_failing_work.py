@@ -84,6 +84,7 @@ def test_bug_in_the_cleaner_sets_one_partition_aside(monkeypatch, contained):
     assert broker.produce("names", batch(key=b"more")).base_offset == 11
 
 
+@pytest.mark.slow
 def test_folders_of_a_wide_topic_are_deleted_in_slices():
     broker = SmallBroker()
     broker.controller.add("wide", 200)

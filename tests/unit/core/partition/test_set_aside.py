@@ -575,7 +575,6 @@ class TestMove:
         world.run(500)
         assert entries(world, world.first) == [(24, 25, False)]
 
-    @pytest.mark.quick("True-1")
     @pytest.mark.parametrize(("away", "others"), [(True, 1), (False, 1), (False, 2)])
     def test_move_back_does_not_cut_what_the_only_replica_has_lost(self, world, away, others):
         targets = [world.first, world.second][:others]
@@ -646,7 +645,6 @@ class TestMove:
         kept = [(8, 24, True)] if start > 24 else [(22, 24, True), (8, 22, True)]  # a truncation, and then a restart
         assert (entries(world, world.third), world.log(world.third).end_offset) == (kept, 28)
 
-    @pytest.mark.quick("False")
     @pytest.mark.parametrize("loses", [False, True])
     def test_move_back_keeps_the_records_that_differ_from_the_remote_ones(self, loses):
         world = TieredCluster(3).create_tiered()

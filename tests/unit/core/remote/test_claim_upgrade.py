@@ -1,10 +1,13 @@
 """A cluster with remote objects gets its claim when its last broker is upgraded."""
 
+import pytest
+
 from support.tiered.tiered_cluster import TieredCluster
 from tautolog.core.metadata import data_version
 from tautolog.core.remote import claims
 
 
+@pytest.mark.slow
 def test_mixed_cluster_uploads_and_removes_nothing_until_it_has_a_claim(monkeypatch):
     with monkeypatch.context() as old:
         old.setattr(data_version, "CURRENT", claims.DATA_VERSION - 1)

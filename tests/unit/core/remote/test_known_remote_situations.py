@@ -8,6 +8,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.sim import requests
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deleted", [False, True])
 def test_search_in_a_slow_store_ends_when_its_broker_no_longer_leads(deleted):
     """KAFKA-15859. The later answers of its connection wait for it."""
@@ -25,6 +26,7 @@ def test_search_in_a_slow_store_ends_when_its_broker_no_longer_leads(deleted):
     assert answers[0].topics[0].partitions[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
+@pytest.mark.slow
 def test_new_leader_counts_its_local_copies_once_for_the_retention():
     """KAFKA-20732."""
     world = TieredCluster(3, log_retention_check_interval_ms=500)

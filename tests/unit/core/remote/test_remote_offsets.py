@@ -24,6 +24,7 @@ def with_times(times, **settings):
     return world.only_remote(len(times) - 6)
 
 
+@pytest.mark.quick("1", "2")
 @pytest.mark.parametrize("seed", range(3))
 def test_search_finds_what_a_scan_finds(seed):
     rng = random.Random(seed)

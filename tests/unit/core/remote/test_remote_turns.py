@@ -68,7 +68,6 @@ def test_small_answers_of_a_wide_fetch_read_each_chunk_once(max_bytes):
     assert len(set(order[: 3 * PARTITIONS])) == PARTITIONS
 
 
-@pytest.mark.quick
 def test_lost_objects_do_not_take_the_turns_of_other_partitions():
     world, positions = with_history(), dict.fromkeys(range(PARTITIONS), 0)
     for key in list(world.store.data):

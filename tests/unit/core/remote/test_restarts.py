@@ -204,7 +204,6 @@ def test_replica_that_has_diverged_inside_a_gap_does_not_lead_with_its_tail():
     assert set_aside_by(world, follower) == [(9, 10, True)]
 
 
-@pytest.mark.quick
 def test_unclean_leader_commits_the_records_that_it_holds_for_a_sync():
     world, leader, follower = new_world(UNCLEAN | {"flush.messages": "1"})
     world.stop(follower)

@@ -19,7 +19,6 @@ def follower_of(world):
     return next(replica for replica in world.replicas if not replica.leads)
 
 
-@pytest.mark.quick
 def test_new_replica_copies_the_whole_local_log_and_keeps_it_as_leader():
     world = TieredCluster(3).create_tiered({"local.retention.bytes": "3000"})
     leader, late = world.partition.node_id, follower_of(world).node_id

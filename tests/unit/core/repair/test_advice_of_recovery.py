@@ -39,6 +39,7 @@ def restart_damaged(world, damage):
     return {path: before[path] for path in damaged}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", ERRORS)
 def test_other_replicas_restore_the_records(damage):
     world = DamagedCluster()
@@ -238,6 +239,7 @@ def test_returned_segment_with_the_start_offset_is_kept_although_the_checkpoint_
     assert not world.problems(world.first)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", [0, 1])
 def test_many_missing_segments_are_all_repaired_without_a_read(kept):
     world = DamagedCluster()

@@ -6,6 +6,7 @@ from support.clusters.damaged_cluster import DamagedCluster
 from tautolog.protocol.records.batch import batches
 
 
+@pytest.mark.quick("log-1", "log below a snapshot-1", "snapshot-1")
 @pytest.mark.parametrize("brokers", [1, 3])
 @pytest.mark.parametrize("file", ["log", "log below a snapshot", "snapshot"])
 def test_damage_is_repaired_before_the_next_start(brokers, file):

@@ -59,7 +59,6 @@ def advice_of(world, node_id):
     return problem.advice
 
 
-@pytest.mark.quick("first")
 @pytest.mark.parametrize("role", ["first", "second"])
 def test_log_without_its_epochs_is_repaired(role):
     world = DamagedCluster()

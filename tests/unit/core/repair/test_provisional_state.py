@@ -249,7 +249,6 @@ def test_two_provisional_replicas_repair_each_other():
     world.check_leader()
 
 
-@pytest.mark.quick
 def test_copy_of_a_compacted_log_keeps_the_batches_of_the_gap():
     settings = {"log_cleanup_policy": "compact", "log_cleaner_enable": "false", "log_cleaner_min_cleanable_ratio": 0}
     world, _ = with_gap(**settings)
@@ -283,7 +282,6 @@ def test_report_for_an_election_names_no_guessed_epoch():
     assert epochs == [(0, 0), (-1, GAP), (world.written[AFTER_GAP].epoch, AFTER_GAP)]
 
 
-@pytest.mark.quick
 def test_discard_waits_while_another_replica_has_some_of_the_records():
     world = with_three_segments(log_damage_discard="t-0:4-8")
     for node_id in (world.second, world.third):

@@ -76,6 +76,7 @@ def group_of(world, start_offset=0):
     assert world.run(5000, lambda: len(world.acknowledged.get(("orders", 0), [])) == 20)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_confirmed_records_are_not_delivered_again_when_brokers_fail(seed):
     world = ClusterWorld(seed, share_coordinator_state_topic_num_partitions=1).start()

@@ -240,6 +240,7 @@ def repeating(numbers):
     return script.wait(40, lambda: script.results.append(next(numbers)))
 
 
+@pytest.mark.slow
 def test_slow_service_that_repeats_its_batch_after_a_fault_makes_progress():
     script = repeating(iter(range(3, 43)))
     fails(script, Unfinished, "the history ends before")

@@ -93,6 +93,7 @@ def survive(monkeypatch):
     return run
 
 
+@pytest.mark.slow
 def test_fault_waits_for_a_rare_commit(survive):
     """Without a commit, each record comes again after a kill, which hides a commit before the work."""
     struck, warnings, _ = survive(commit_s=15)

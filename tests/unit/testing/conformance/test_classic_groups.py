@@ -143,6 +143,7 @@ def test_only_a_group_without_offsets_may_begin_its_generations_again(offsets, g
     assert verdicts(requests, {"generation_id": generation}) == {entry}
 
 
+@pytest.mark.slow
 def test_member_may_be_forgotten_only_while_it_is_pending():
     forgotten = {
         "members": [{"member_id": "classic-1#1", "group_instance_id": None, "error_code": "UNKNOWN_MEMBER_ID"}]
@@ -151,6 +152,7 @@ def test_member_may_be_forgotten_only_while_it_is_pending():
     assert verdicts([join(1), rejoin(1), leave(1)], forgotten) == {None}
 
 
+@pytest.mark.quick("False-group-of-a-refused-commit")
 @pytest.mark.parametrize(("is_deleted", "entry"), [(False, "group-of-a-refused-commit"), (True, None)])
 def test_refused_commit_may_create_a_group_that_can_be_deleted(is_deleted, entry):
     deletions = [OFFER.request("delete_groups", {"groups_names": ["~g"]})] if is_deleted else []
@@ -207,6 +209,7 @@ def test_offset_may_be_protected_by_the_old_subscription_of_a_static_member(topi
     assert verdicts(requests, of_partition("GROUP_SUBSCRIBED_TO_TOPIC")) == {entry}
 
 
+@pytest.mark.quick("7-ILLEGAL_GENERATION-stale-member-before-a-stale-producer")
 @pytest.mark.parametrize(
     ("generation", "error", "entry"),
     [
@@ -222,6 +225,7 @@ def test_commit_of_a_stale_producer_may_name_only_a_real_fault_of_its_member(gen
     assert verdicts([*stable(), init, init, stale], of_partition(error)) == {entry}
 
 
+@pytest.mark.slow
 def test_refused_commit_may_create_a_removed_group_again():
     init = OFFER.request("init_producer_id", {"transactional_id": "~tx-1", "transaction_timeout_ms": 60_000}, "txn-1")
     producer = {"transactional_id": "~tx-1", "producer_id": "txn-1#1", "producer_epoch": 0}
@@ -236,6 +240,7 @@ def test_pending_member_that_has_created_the_group_may_leave_without_a_rebalance
     assert verdicts(requests, {"error_code": "NONE"}) == {"pending-member-leaves"}
 
 
+@pytest.mark.quick("2-members-leave-one-by-one")
 @pytest.mark.parametrize(("generation", "entry"), [(2, "members-leave-one-by-one"), (3, None)])
 def test_rebalance_may_end_between_the_members_of_a_leave_with_any_leader(generation, entry):
     waiting = rejoin(2)

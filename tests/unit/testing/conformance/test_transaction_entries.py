@@ -161,6 +161,7 @@ def test_size_may_be_judged_otherwise_only_near_the_limit_after_compression(code
     assert entry_if(requests, error_code=error) == ("size-after-compression" if is_allowed else None)
 
 
+@pytest.mark.quick("later0-True", "later2-False", "later4-False")
 @pytest.mark.parametrize(
     ("later", "is_allowed"),
     [
@@ -176,6 +177,7 @@ def test_offset_may_be_lost_only_after_a_stale_commit_of_its_producer(later, is_
     assert entry_if(requests, committed_offset=-1) == ("stale-commit-drops-a-pending-offset" if is_allowed else None)
 
 
+@pytest.mark.quick("3-stale-commit-drops-a-pending-offset")
 @pytest.mark.parametrize(("offset", "entry"), [(3, "stale-commit-drops-a-pending-offset"), (9, None)])
 def test_lost_offset_may_uncover_an_older_one_but_not_the_refused_one(offset, entry):
     older = [add_group("~g"), commit(offset=3), end(), init()]
