@@ -10,6 +10,7 @@ from support.clusters.missing_files import DERIVED, LOGS, Files, Trial, errors, 
 from support.clusters.modelled_cluster import ModelledCluster
 from support.sizes import every, seeds, size, sweep
 from tautolog.core.log.corruption import aside
+from tautolog.protocol.records.control import ControlType
 
 
 def subsets(items):
@@ -114,6 +115,47 @@ def test_replica_without_segments_and_checkpoint_keeps_the_deleted_producer_of_i
     trial = Trial("plain", brokers=3)
     trial.remove(["checkpoint"], [0, 1, 2, 3])
     trial.check_retries()
+
+
+def with_deleted_batch(world, producer_id, **options):
+    """Write a batch into a first segment that is then deleted, and return the batch."""
+    world.append(b"k", producer_id, **options)
+    world.append(b"k")
+    world.roll(1)
+    for _ in range(3):
+        world.append(b"k")
+    world.delete_before(2)
+    return world.written[0]
+
+
+def test_given_up_log_does_not_reopen_a_transaction_of_its_old_snapshots():
+    world = ModelledCluster(1, 1)
+    with_deleted_batch(world, 1, transactional=True)
+    world.end(1, ControlType.COMMIT)
+    world.run(1500)
+    files = Files(world)
+    files.restart(lambda: files.take(files.ending_with(".log", "log-checkpoint")), cleanly=False)
+    give_up(world)
+    assert not world.log(1).producers.open_below(world.log(1).end_offset)
+
+
+def test_deleted_producer_outlasts_a_lost_end_if_the_start_has_moved_into_a_hole():
+    world = ModelledCluster(1, 1)
+    batch = with_deleted_batch(world, 9)
+    for producer_id in (10, 11):
+        world.roll(1)
+        world.append(b"k", producer_id)
+    world.run(1500)
+    files = Files(world)
+    files.restart(lambda: files.take([files.segment(2)]), cleanly=False)
+    for producer_id in (12, 13, 14):  # each restart writes a snapshot that has the gap, and removes an older one
+        world.append(b"k", producer_id)
+        files.restart()
+    world.delete_before(4)
+    world.run(1500)
+    files.restart(lambda: files.take([files.segment(6)]), cleanly=False)
+    give_up(world)
+    assert world.send_batch(batch.data) == batch.offset
 
 
 def test_compacted_log_keeps_its_start_if_it_loses_its_epochs_and_later_its_checkpoint():

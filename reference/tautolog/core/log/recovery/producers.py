@@ -31,7 +31,9 @@ def read_producers(folder: LogFolder, facts: LogFacts) -> Steps[ProducerStates |
     if offset < 0:
         if facts.has_checkpoint:
             return producers
-        return (yield from deleted_producers(folder, min(folder.offsets(LOG), default=facts.start_offset)))
+        # A sole replica without segments may be given up, and would then never get the markers of open transactions.
+        start_offset = 0 if facts.is_sole else facts.start_offset
+        return (yield from deleted_producers(folder, min(folder.offsets(LOG), default=start_offset)))
     name = f"{offset:020d}{SNAPSHOT}"
     if name not in folder.names and offset == folder.checkpoint.segment <= facts.start_offset:
         # A deletion writes the snapshot and the checkpoint before one sync, so a power cut can keep the checkpoint alone.
@@ -77,6 +79,9 @@ def producers_at_end(
         # Nothing reads a gap below the start offset again, so such a gap would cost the producers of earlier batches.
         deleted_to = max(first_offset, facts.start_offset) if segments and segments[0].has_gap else first_offset
         deleted = yield from deleted_producers(folder, deleted_to)
+        if not deleted.producers and deleted_to > first_offset:  # the later snapshot may have this gap, too
+            deleted_to = first_offset
+            deleted = yield from deleted_producers(folder, deleted_to)
         files = folder.storage, folder.path, segments
         compacted_to = folder.config.compacted_to(folder.checkpoint.cleaned_to)
         states = yield from replay_producers(*files, end_offset, folder.checkpoint, compacted_to, deleted, deleted_to)
