@@ -29,7 +29,7 @@ def busy_seconds(jobs, monkeypatch, limit=None):
 
     async def scenario():
         loop = asyncio.get_running_loop()
-        begin, passed = loop.time(), 0.0
+        begin, passed = 1000.0, 0.0  # a sum with the machine's uptime would be rounded just below a power of two
         monkeypatch.setattr(loop, "time", lambda: begin + passed)
         allowed = asyncio.Event()
         allowed.set()
