@@ -42,6 +42,7 @@ def assert_warns(command, text):
     assert outcome(*command, "--strict")[0] == 2
 
 
+@pytest.mark.quick("command0", "command4")
 @pytest.mark.parametrize("command", [PROVE, (*PROVE, "--bounded", "1"), EXPLORE, (*EXPLORE, "--walk", "1"), CONFORM])
 def test_only_a_warning_fails_a_strict_command(command):
     write_lock()
@@ -277,6 +278,7 @@ def test_sort_that_only_a_lemma_uses_needs_no_size(formula, code):
     assert [outcome(*command, "--strict")[0] for command in (PROVE, EXPLORE)] == [code, 0]
 
 
+@pytest.mark.slow
 def test_piped_proof_says_that_it_is_proved():
     write_lock()
     code, output, errors = outcome(*PROVE)
