@@ -111,6 +111,17 @@ def test_deleted_producer_outlasts_a_hole_that_begins_before_the_start_offset():
     carry_out(trial, "oldest first", [0, 2, 3])
 
 
+def test_newest_snapshot_restores_the_producers_when_a_lost_end_returns():
+    trial = Trial("tiered")
+    files = trial.files
+    files.restart()  # a clean stop writes a snapshot at the end
+    files.restart(lambda: files.take(files.ending_with(".snapshot")[:-1]))
+    trial.remove([], [0, 3])
+    trial.world.run(5000)  # the log gives up the hole, because the store has those records
+    files.restart()
+    carry_out(trial, "at once", [0, 3])
+
+
 def test_replica_without_segments_and_checkpoint_keeps_the_deleted_producer_of_its_snapshots():
     trial = Trial("plain", brokers=3)
     trial.remove(["checkpoint"], [0, 1, 2, 3])

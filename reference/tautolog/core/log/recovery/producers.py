@@ -74,7 +74,8 @@ def producers_at_end(
         states is None
         or end_offset < facts.producers_end
         or (follows_gap and states.producers)
-        or (has_newer and states.uncertain)  # the newer snapshot may have outlasted a lost end, and know the gap
+        # The newer snapshot may have outlasted a lost end. It then knows batches that the older one has never seen.
+        or (has_newer and (facts.is_sole or states.uncertain))
     ):
         # Nothing reads a gap below the start offset again, so such a gap would cost the producers of earlier batches.
         deleted_to = max(first_offset, facts.start_offset) if segments and segments[0].has_gap else first_offset
