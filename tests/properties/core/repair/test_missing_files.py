@@ -122,6 +122,27 @@ def test_newest_snapshot_restores_the_producers_when_a_lost_end_returns():
     carry_out(trial, "at once", [0, 3])
 
 
+def test_snapshot_from_before_a_give_up_does_not_hide_an_abort():
+    world = ModelledCluster(1, 1)
+    files = Files(world)
+    with_deleted_batch(world, 9)
+    world.roll(1)
+    files.restart()
+    for producer_id in (10, 11, 12):
+        world.append(b"k", producer_id)
+    files.restart()
+    backup = files.copy(files.ending_with(".snapshot"))
+    files.restart(lambda: files.take([files.segment(5)]))
+    give_up(world)
+    del world.written[5:]
+    world.transaction(ControlType.ABORT)
+    world.append(b"k")
+    world.run(1500)
+    served = world.consume(2, committed=True)
+    files.restart(lambda: files.put(backup), cleanly=False)
+    assert world.consume(2, committed=True) == served
+
+
 def test_replica_without_segments_and_checkpoint_keeps_the_deleted_producer_of_its_snapshots():
     trial = Trial("plain", brokers=3)
     trial.remove(["checkpoint"], [0, 1, 2, 3])

@@ -351,6 +351,13 @@ class ProducerStates:
         copy._find_open()
         return copy
 
+    def add_unknown(self, other: ProducerStates) -> None:
+        """Add the producers that only `other` has, except those with an open transaction."""
+        for producer_id, known in other.producers.items():
+            if producer_id not in self.producers and known.current_txn_first_offset == NO_OFFSET:
+                self.producers[producer_id] = known
+                self.changed = True
+
     def taking_aborted(self, other: ProducerStates, *, below: int) -> Work:
         """Replace the aborted transactions by those of `other` that have ended below an offset."""
         self.aborted, self._index = [], AbortedIndex()

@@ -48,10 +48,10 @@ def read_producers(folder: LogFolder, facts: LogFacts) -> Steps[ProducerStates |
     return producers
 
 
-def deleted_producers(folder: LogFolder, offset: int) -> Steps[ProducerStates]:
-    """Return what a later snapshot knows of the batches below `offset`, which the log no longer has."""
+def deleted_producers(folder: LogFolder, offset: int, *, newest: bool = False) -> Steps[ProducerStates]:
+    """Return what the next or the `newest` snapshot knows of the batches below `offset`, which the log has deleted."""
     later, states = ProducerStates(), ProducerStates()
-    for snapshot in folder.offsets(SNAPSHOT) if offset else ():
+    for snapshot in sorted(folder.offsets(SNAPSHOT), reverse=newest) if offset else ():
         is_usable = snapshot >= offset and not folder.checkpoint.voids(snapshot)
         if is_usable and (yield from later.loading(folder.read(f"{snapshot:020d}{SNAPSHOT}"))):
             states = yield from later.copying_below(offset)
@@ -74,8 +74,7 @@ def producers_at_end(
         states is None
         or end_offset < facts.producers_end
         or (follows_gap and states.producers)
-        # The newer snapshot may have outlasted a lost end. It then knows batches that the older one has never seen.
-        or (has_newer and (facts.is_sole or states.uncertain))
+        or (has_newer and states.uncertain)  # the newer snapshot may have outlasted a lost end, and know the gap
     ):
         # Nothing reads a gap below the start offset again, so such a gap would cost the producers of earlier batches.
         deleted_to = max(first_offset, facts.start_offset) if segments and segments[0].has_gap else first_offset
@@ -87,6 +86,10 @@ def producers_at_end(
         compacted_to = folder.config.compacted_to(folder.checkpoint.cleaned_to)
         states = yield from replay_producers(*files, end_offset, folder.checkpoint, compacted_to, deleted, deleted_to)
     states.forget_gaps_before(facts.start_offset)
+    if facts.is_sole and any(offset > facts.producers_end for offset in folder.offsets(SNAPSHOT)):
+        # A snapshot from before a loss knows the producers of a hole that has been deleted since. Its transactions are
+        # not taken, because it may be from another history, or from after a deletion that a power cut has undone.
+        states.add_unknown((yield from deleted_producers(folder, first_offset, newest=True)))
     later = [offset for offset in folder.offsets(SNAPSHOT) if offset > end_offset]
     if later and first_offset and states.producers and not facts.has_checkpoint:
         folder.write_snapshot(end_offset, states.encode())  # no other file may know the deleted producers
