@@ -143,6 +143,50 @@ def test_snapshot_from_before_a_give_up_does_not_hide_an_abort():
     assert world.consume(2, committed=True) == served
 
 
+def test_snapshot_from_before_a_give_up_does_not_make_a_lost_batch_a_duplicate():
+    world = ModelledCluster(1, 1)
+    files = Files(world)
+    world.append(b"k")
+    world.roll(1)
+    files.restart()
+    batch = world.written[world.append(b"k", 9)]
+    for _ in range(5):
+        world.append(b"k", 10)
+    files.restart()
+    backup = files.copy(files.ending_with(".snapshot"))
+    files.restart(lambda: files.take([files.segment(1)]))
+    give_up(world)
+    del world.written[1:]
+    world.append(b"k")
+    world.roll(1)
+    world.append(b"k")
+    world.delete_before(2)
+    files.restart(lambda: files.put(backup))
+    assert world.send_batch(batch.data) == 3
+
+
+def test_producer_goes_on_if_its_last_batch_is_corrupt_and_below_the_start_offset():
+    world = ModelledCluster(1, 1)
+    files = Files(world)
+    for _ in range(2):
+        world.append(b"k", 9)
+        world.append(b"k")
+        world.append(b"k")
+        world.roll(1)
+    world.delete_before(5)
+    world.append(b"k")
+    world.roll(1)
+    world.append(b"k", 10)
+    files.restart()
+    corrupt = bytearray(files.copy([files.segment(3)])[files.segment(3)])
+    corrupt[65] ^= 0xFF
+    away = files.copy([files.segment(7)])
+    files.restart(lambda: (files.take(away), files.put({files.segment(3): bytes(corrupt)}, overwrites=True)))
+    world.run(2000)
+    files.restart(lambda: files.put(away))
+    assert world.append(b"k", 9) == 8
+
+
 def test_replica_without_segments_and_checkpoint_keeps_the_deleted_producer_of_its_snapshots():
     trial = Trial("plain", brokers=3)
     trial.remove(["checkpoint"], [0, 1, 2, 3])

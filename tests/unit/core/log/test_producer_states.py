@@ -6,7 +6,7 @@ import pytest
 
 from support.storage.logs import TryLog
 from tautolog.common.steps import finish
-from tautolog.core.log.producers.states import ProducerBatch, ProducerStates
+from tautolog.core.log.producers.states import Producer, ProducerBatch, ProducerStates
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
@@ -45,6 +45,14 @@ def test_snapshot_keeps_a_batch_without_sequence_numbers():
     live, loaded = states(batch(-1, 3, transactional=True)), ProducerStates()
     assert loaded.load(live.encode())
     assert loaded.producers[7].batches == live.producers[7].batches == [ProducerBatch(-1, -1, 0, 2, 1000)]
+
+
+def test_unknown_producer_is_added_only_with_a_batch_and_without_an_open_transaction():
+    own = states(batch(1, offset=5))
+    other = states(batch(0), batch(0, producer_id=8, offset=1), batch(0, producer_id=9, offset=2, transactional=True))
+    other.producers[10] = Producer(10, epoch=1)  # its marker may have been lost, together with its later batches
+    own.add_unknown(other)
+    assert {producer_id: known.last_sequence for producer_id, known in own.producers.items()} == {7: 1, 8: 0}
 
 
 class TestCheck:

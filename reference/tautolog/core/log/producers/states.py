@@ -352,9 +352,9 @@ class ProducerStates:
         return copy
 
     def add_unknown(self, other: ProducerStates) -> None:
-        """Add the producers that only `other` has, except those with an open transaction."""
+        """Add the producers that only `other` has, if they have batches and no open transaction."""
         for producer_id, known in other.producers.items():
-            if producer_id not in self.producers and known.current_txn_first_offset == NO_OFFSET:
+            if known.batches and producer_id not in self.producers and known.current_txn_first_offset == NO_OFFSET:
                 self.producers[producer_id] = known
                 self.changed = True
 

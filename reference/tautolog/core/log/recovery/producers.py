@@ -86,10 +86,11 @@ def producers_at_end(
         compacted_to = folder.config.compacted_to(folder.checkpoint.cleaned_to)
         states = yield from replay_producers(*files, end_offset, folder.checkpoint, compacted_to, deleted, deleted_to)
     states.forget_gaps_before(facts.start_offset)
-    if facts.is_sole and any(offset > facts.producers_end for offset in folder.offsets(SNAPSHOT)):
+    newest = max(folder.offsets(SNAPSHOT), default=-1)
+    if facts.is_sole and facts.producers_end < newest <= max(end_offset, verdicts.kept_snapshots_end(facts)):
         # A snapshot from before a loss knows the producers of a hole that has been deleted since. Its transactions are
         # not taken, because it may be from another history, or from after a deletion that a power cut has undone.
-        states.add_unknown((yield from deleted_producers(folder, first_offset, newest=True)))
+        states.add_unknown((yield from deleted_producers(folder, max(first_offset, facts.start_offset), newest=True)))
     later = [offset for offset in folder.offsets(SNAPSHOT) if offset > end_offset]
     if later and first_offset and states.producers and not facts.has_checkpoint:
         folder.write_snapshot(end_offset, states.encode())  # no other file may know the deleted producers
