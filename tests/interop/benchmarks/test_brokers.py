@@ -81,7 +81,6 @@ def test_the_slow_disk_delays_each_sync_of_a_transaction(brokers, monkeypatch):
         assert turn(0.01, Meter(slow)).figures["mean, ms"] >= 30
 
 
-@pytest.mark.slow
 def test_a_run_survives_a_dead_broker_and_measures_the_missing_row_later(tmp_path, monkeypatch):
     @without_preparation
     def kill(brokers, seconds, meter):

@@ -34,7 +34,6 @@ def measure(tmp_path, monkeypatch, capsys):
     return command
 
 
-@pytest.mark.slow
 def test_plan_counts_only_if_a_model_rejects_its_bug_and_not_its_protection(monkeypatch, capsys):
     monkeypatch.setattr(sys, "argv", ["bugs", "models", "QUORUM_PRE_VOTE"])
     assert main() == 0
@@ -46,7 +45,6 @@ def test_plan_counts_only_if_a_model_rejects_its_bug_and_not_its_protection(monk
     assert not models.report([alarm._replace(false_alarms={})], is_complete=True)
 
 
-@pytest.mark.slow
 def test_bug_is_found_and_an_edit_that_does_not_apply_is_not_counted(measure):
     edits = {
         "raises": ("core/broker.py", RECEIVE, RECEIVE + "        raise KeyError('injected')\n"),
@@ -62,7 +60,6 @@ def test_bug_is_found_and_an_edit_that_does_not_apply_is_not_counted(measure):
     assert total.endswith("; does not apply: 2")
 
 
-@pytest.mark.slow
 def test_run_without_a_verdict_is_reported_and_not_counted(measure, monkeypatch):
     monkeypatch.setattr(measuring, "MOST_STOPS", 1)
     edits = {
@@ -102,7 +99,6 @@ def test_seed_that_fails_without_the_bug_does_not_count_and_runs_once(tmp_path, 
     assert baselines == [0, 1, 2]
 
 
-@pytest.mark.slow
 def test_profiles_take_turns_and_the_failure_is_made_smaller(measure):
     edits = {"raises": ("core/broker.py", RECEIVE, RECEIVE + "        raise KeyError('injected')\n")}
     code, (found, shrunk, total) = measure(edits, "--profiles", "small,calm", "--first-seed", "2", "--shrink")
@@ -112,7 +108,6 @@ def test_profiles_take_turns_and_the_failure_is_made_smaller(measure):
     assert total.endswith("; 1 of 1 failures end with at most 3 faults")
 
 
-@pytest.mark.slow
 def test_conditions_that_no_test_misses_are_listed():
     test = "tests/unit/core/replication/test_truncation.py::test_signs_of_a_commit"
     command = [sys.executable, "-m", "benchmarks.bugs.conditions", "core/replication/truncation.py", test]
@@ -131,7 +126,6 @@ HARMFUL = [
 UNREACHED = [("Journal.reload", "self.resume()  ->  pass"), ("Journal.resume", "RELOAD_AGAIN_MS)  ->  pass")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("control", size([False], [False, True]))
 def test_score_tells_noticed_mutants_from_those_that_no_example_reaches(control):
     known = {(mutant.function, str(mutant)): name for name, mutant in score.population(score.parse_core()).items()}

@@ -47,13 +47,11 @@ def assert_table(module, arguments, lines, folder):
         assert all(math.isfinite(figure) for (figure,) in columns.values()), name
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("module", TABLES)
 def test_benchmark_measures_its_rows(module, tmp_path):
     assert_table(module, *TABLES[module], tmp_path)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "arguments", "lines"),
     [
@@ -67,7 +65,6 @@ def test_benchmark_measures_its_slow_rows(module, arguments, lines, tmp_path, mo
     assert_table(module, arguments, lines, tmp_path)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("module", GATES)
 def test_gate_reaches_its_verdict(module):
     arguments, words = GATES[module]
@@ -77,14 +74,12 @@ def test_gate_reaches_its_verdict(module):
     assert words in done.stdout
 
 
-@pytest.mark.slow
 def test_limits_prints_a_table_for_each_part():
     done = run("benchmarks.limits", "--scale", "0.002")
     assert done.returncode == 0, done.stderr
     assert done.stdout.count("\n|---|") == 5
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(s3_server.find() is None, reason=s3_server.MISSING)
 def test_tiered_storage_reaches_a_verdict_for_each_goal():
     done = run("benchmarks.tiered", "--scale", size("0.02", "0.05"), "--rounds", "1")
@@ -93,7 +88,6 @@ def test_tiered_storage_reaches_a_verdict_for_each_goal():
     assert len(re.findall(r"\| (met|MISSED) \|", done.stdout)) == 7
 
 
-@pytest.mark.slow
 def test_uploads_reach_a_store_that_discards_them():
     done = run("benchmarks.tiered", "--only", "lasting", "--scale", "0.25", "--rounds", "1")
     assert (done.returncode in {0, 1}, "Traceback" in done.stderr) == (True, False), done.stderr

@@ -94,7 +94,6 @@ def places(texts):
     return {one["text"]: (one["x"], one["y"]) for one in texts}
 
 
-@pytest.mark.slow
 def test_axis_is_the_time(draw):
     rows = places(draw(demo())["rows"])
     assert {"time", "0 s", "4 s", "6 s"} <= set(rows)

@@ -19,8 +19,6 @@ from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.outcomes import of_partitions
 from tautolog.client.reading import partitions
 
-pytestmark = pytest.mark.slow
-
 SETTINGS = {
     "broker.heartbeat.interval.ms": 300,
     "offsets.topic.num.partitions": 2,

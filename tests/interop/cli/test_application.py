@@ -29,7 +29,6 @@ def run(folder, *arguments):
     )
 
 
-@pytest.mark.slow
 def test_printed_line_finds_the_loss_again_without_a_cleanup(tmp_path):
     options = [
         "--topic",
@@ -56,7 +55,6 @@ def test_printed_line_finds_the_loss_again_without_a_cleanup(tmp_path):
     assert (second.returncode, "is lost" in second.stdout) == (1, True), second.stderr
 
 
-@pytest.mark.slow
 def test_correct_program_holds_and_leaves_no_files(tmp_path):
     options = [
         "--topic",
@@ -78,7 +76,6 @@ def test_correct_program_holds_and_leaves_no_files(tmp_path):
     assert "order-1\n" in (tmp_path / "charged").read_text()
 
 
-@pytest.mark.slow
 def test_file_of_options_finds_a_difference_and_the_reports_have_it(tmp_path):
     options = f"""
         command = {json.dumps([*SHAPED, "lines"])}
@@ -142,7 +139,6 @@ def test_last_value_of_a_repeated_option_counts_with_a_warning():
     assert "give --results" in result.exception.message, "the first value would be refused"
 
 
-@pytest.mark.slow
 def test_lines_reach_the_broker_of_the_test_and_reports_have_no_passwords(tmp_path, monkeypatch):
     monkeypatch.setenv("KAFKA_BOOTSTRAP_SERVERS", "127.0.0.1:1")
     monkeypatch.setenv("API_TOKEN", "first-secret")

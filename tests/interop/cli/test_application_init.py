@@ -19,8 +19,6 @@ from confluent_kafka import Consumer
 from tautolog.cli.main import tautolog
 from tautolog.local.ports import free_port, reserve
 
-pytestmark = pytest.mark.slow
-
 SERVICES = Path(__file__).parents[2] / "support" / "services"
 PICKY = ["--", sys.executable, "-P", str(SERVICES / "picky_program.py")]
 ORDER = ["--topic", "orders", "--value", '{"id": "{uuid}"}']

@@ -11,8 +11,6 @@ import pytest
 from support.sizes import size
 from tautolog.local.python import TAUTOLOG
 
-pytestmark = pytest.mark.slow
-
 FORWARDER = """if True:
     import functools, os, signal, sys
     from pathlib import Path

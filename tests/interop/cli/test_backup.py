@@ -58,7 +58,6 @@ def saved(broker, run, tmp_path_factory):
     return file
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("timestamps", ["CreateTime", "LogAppendTime"])
 def test_restored_topic_equals_the_saved_one(broker, run, tmp_path, monkeypatch, timestamps):
     monkeypatch.setattr(sending, "WINDOW_BYTES", 2000)
@@ -91,7 +90,6 @@ def test_aborted_and_open_transactions_are_not_saved(broker, run, tmp_path):
     assert [record.value for record in backup_file.read(io.BytesIO(file.read_bytes()), "f")] == [b"committed"]
 
 
-@pytest.mark.slow
 def test_each_cut_and_each_changed_byte_is_noticed(saved):
     data = saved.read_bytes()
     for at in range(len(data)):

@@ -64,7 +64,6 @@ def run(broker, tmp_path):
     return with_file
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("text", [JAVA, LIBRDKAFKA], ids=["java", "librdkafka"])
 def test_commands_work_and_leave_the_group_of_the_application_alone(run, tmp_path, text):
     name = tmp_path.name

@@ -94,7 +94,6 @@ def test_redriven_message_has_its_key_headers_and_id(shell, topics):
     assert found[2]["headers"] == {"trace": "t2", **ours, "tautolog.redriven.group": "billing"}
 
 
-@pytest.mark.slow
 def test_redrive_one_message_or_a_selection(shell, topics):
     source, dead = topics
     assert "redrove 1 message to" in shell("dead-letters", "redrive", dead, "--offset", 2, "--partition", 0)

@@ -25,7 +25,6 @@ def limited(folder, line, **options):
     )
 
 
-@pytest.mark.slow
 def test_simulate_keeps_the_old_history(tmp_path):
     (tmp_path / "0.jsonl").write_text("old")
     ended = limited(tmp_path, "simulate --profile small --seeds 0 --out .")
@@ -33,14 +32,12 @@ def test_simulate_keeps_the_old_history(tmp_path):
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {"0.jsonl": "old"}
 
 
-@pytest.mark.slow
 def test_restore_names_the_folder_of_its_copy(tmp_path):
     ended = limited(tmp_path, "restore --check -", input="x" * 2 * LIMIT)
     assert ended.returncode == 74
     assert ended.stderr.startswith("tautolog: <stdin> cannot be copied to /")
 
 
-@pytest.mark.slow
 def test_record_names_its_history(tmp_path):
     with Served(tmp_path / "data") as broker:
         ended = limited(tmp_path, f"record --bootstrap {broker.bootstrap} --seconds 1 --out h.jsonl")

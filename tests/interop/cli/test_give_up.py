@@ -4,15 +4,11 @@ import json
 import re
 import shutil
 
-import pytest
-
 from support.command import command
 from support.forking import Served
 from support.served import wait_for
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import connect
-
-pytestmark = pytest.mark.slow
 
 
 def at(served, *arguments, **options):

@@ -32,7 +32,6 @@ PARENTS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", PARENTS)
 def test_workers_end_when_their_parent_is_killed(command):
     program = f"import os, signal, time\n{PARENTS[command]}\nos.kill(os.getpid(), signal.SIGKILL)"
@@ -41,7 +40,6 @@ def test_workers_end_when_their_parent_is_killed(command):
     assert done.returncode == -9, done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("parent", "worker"), [("SIG_IGN", "SIG_IGN"), ("default_int_handler", "SIG_DFL")])
 def test_workers_ignore_ctrl_c_only_if_their_parent_does(parent, worker):
     program = f"""
@@ -55,7 +53,6 @@ with process_pool(1) as pool:
     assert done.stdout == f"{worker}\n", done.stderr
 
 
-@pytest.mark.slow
 def test_pool_with_cancelled_tasks_ends_quietly_when_its_worker_dies():
     program = """
 import os, signal, time

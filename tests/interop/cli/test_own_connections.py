@@ -48,7 +48,6 @@ def test_command_that_needs_a_newer_kafka_python_says_so(broker, monkeypatch, tm
     assert f"{topic}-2" not in runner.invoke(tautolog, "topic list").output
 
 
-@pytest.mark.slow
 def test_lz4_works_without_its_package(broker, tmp_path):
     program = "import sys; sys.modules['lz4'] = None; from tautolog.cli.main import main; main()"
     line = f"produce {tmp_path.name} --bootstrap {broker.bootstrap} --compression lz4"
@@ -106,7 +105,6 @@ def test_proxy_is_used(broker, scheme):
     assert (result.exit_code, heard) == (0, 2 * [expected for expected, _ in talk]), result.output
 
 
-@pytest.mark.slow
 def test_read_continues_after_a_restart_of_the_broker(serve):
     broker = serve()
     with RawClient(broker.address) as client:

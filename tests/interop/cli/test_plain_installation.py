@@ -4,8 +4,6 @@ import json
 import subprocess
 import sys
 
-import pytest
-
 from support.client_commands import CLIENT_COMMANDS
 from support.servers import s3_server
 from tautolog.cli.main import COMMANDS
@@ -95,11 +93,9 @@ def test_each_command_is_tried():
     assert {line.split()[0] for line in QUICK | SLOW} >= set(COMMANDS), "add a call to CLIENT_COMMANDS or to QUICK"
 
 
-@pytest.mark.slow
 def test_commands_for_a_cluster_with_each_codec(broker, tmp_path):
     assert run_all(QUICK, broker, tmp_path).count("a" * 500 + "\n") == len(CODECS)
 
 
-@pytest.mark.slow
 def test_commands_that_simulate_and_check(broker, tmp_path):
     run_all(SLOW, broker, tmp_path)

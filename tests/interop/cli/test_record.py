@@ -36,7 +36,6 @@ def before_the_last_read(monkeypatch, action):
     monkeypatch.setattr(load, "read_everything", changed)
 
 
-@pytest.mark.slow
 def test_healthy_cluster_holds_and_keeps_no_topic(broker, tmp_path):
     (config := tmp_path / "client.properties").write_text("group.id=billing\nclient.id=billing\n")
     code, result = record(tmp_path, "--bootstrap", broker.bootstrap, "--command-config", config, *SMALL)
@@ -47,7 +46,6 @@ def test_healthy_cluster_holds_and_keeps_no_topic(broker, tmp_path):
     assert result["topic"] not in command("topic", "list", "--bootstrap", broker.bootstrap)[1]
 
 
-@pytest.mark.slow
 def test_verbose_adds_the_rules_to_the_verdict(broker, tmp_path):
     options = "--out", tmp_path / "history.jsonl", "--bootstrap", broker.bootstrap, *SMALL
     code, text = command("record", "--verbose", *options)
@@ -69,7 +67,6 @@ def test_lost_record_is_a_violation(broker, tmp_path, monkeypatch, acks):
     assert command("topic", "delete", result["topic"], "--bootstrap", broker.bootstrap)[0] == 0
 
 
-@pytest.mark.slow
 def test_cluster_that_stays_down_is_unknown(serve, tmp_path, monkeypatch):
     broker = serve()
     before_the_last_read(monkeypatch, lambda _: broker.kill() or 1.0)
@@ -78,7 +75,6 @@ def test_cluster_that_stays_down_is_unknown(serve, tmp_path, monkeypatch):
     assert result["reason"].startswith("the last read failed")
 
 
-@pytest.mark.slow
 def test_cluster_that_refuses_every_commit_is_unknown(broker, tmp_path, monkeypatch):
     def refuse(*_):
         raise UnknownError
@@ -116,7 +112,6 @@ def test_broker_that_stops_by_itself_is_recorded(tmp_path, error):
     assert [(event["process"], event["f"]) for event in events(tmp_path)] == [("broker-2", "failed")]
 
 
-@pytest.mark.slow
 def test_all_faults_of_chaos_lose_nothing(tmp_path):
     missing = {"kill", "pause", "cut-off"}
     for _ in range(3):  # on a busy machine, a run can end before its third fault
@@ -127,7 +122,6 @@ def test_all_faults_of_chaos_lose_nothing(tmp_path):
     assert not missing
 
 
-@pytest.mark.slow
 @needs_minutes(40)
 def test_many_kills_under_load_lose_nothing(tmp_path):
     """Several runs share the kills, so that each history stays small. Short segments let kills meet new files."""

@@ -29,7 +29,6 @@ def test_lost_must_be_node_ids(lost, tmp_path):
     assert command("recover", tmp_path, f"--lost={lost}") == (64, f"--lost {lost}: write node ids, such as 1,2")
 
 
-@pytest.mark.slow
 def test_only_an_accepted_recovery_of_a_stopped_node_changes_its_directory(tmp_path):
     root = tmp_path / "data" / "2"
     with Served(tmp_path, brokers=2) as cluster:
@@ -61,7 +60,6 @@ def test_named_node_must_not_be_lost_and_only_a_lost_node_may_be_empty(tmp_path)
     assert (code, text.startswith("nothing was changed"), files(tmp_path)) == (0, True, {})
 
 
-@pytest.mark.slow
 def test_restore_on_each_host_makes_one_cluster_with_a_named_node_and_is_loud_without(tmp_path):
     restore = "--restored", "--accept-data-loss"
     roots = [tmp_path / "data" / str(node_id) for node_id in (1, 2, 3)]
@@ -99,7 +97,6 @@ def test_restore_on_each_host_makes_one_cluster_with_a_named_node_and_is_loud_wi
         assert "the cluster is split" in cluster.log_text()
 
 
-@pytest.mark.slow
 def test_command_that_a_start_names_accepts_the_damage_in_the_metadata(tmp_path):
     root = tmp_path / "data"
     with Served(tmp_path) as broker:

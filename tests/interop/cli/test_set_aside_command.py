@@ -3,8 +3,6 @@
 import json
 import shutil
 
-import pytest
-
 from support.command import command
 from support.forking import Served
 from tautolog.client.connection import Connection
@@ -14,8 +12,6 @@ from tautolog.protocol.messages import api_keys
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
 from tautolog.protocol.records.record import build
-
-pytestmark = pytest.mark.slow
 
 
 def record(value, producer_id=-1):

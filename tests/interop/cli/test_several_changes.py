@@ -15,8 +15,6 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.sim import requests
 
-pytestmark = pytest.mark.slow
-
 UNKNOWN = "the outcome is unknown for"
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -24,7 +24,6 @@ def cluster():
         yield local
 
 
-@pytest.mark.slow
 @pytest.mark.filterwarnings("default")  # Dask has its own warnings
 def test_workers_of_a_dask_cluster_give_the_same_runs(cluster):
     address = cluster.scheduler_address.replace("tcp://", "dask://")

@@ -12,7 +12,7 @@ from support.forking import Served
 from support.served import TIMEOUT_S
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
 
-pytestmark = [pytest.mark.xdist_group("tenants"), pytest.mark.slow]
+pytestmark = pytest.mark.xdist_group("tenants")
 
 PASSWORD = "a-long-password"
 

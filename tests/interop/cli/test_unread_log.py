@@ -16,8 +16,6 @@ from tautolog.cli.main import tautolog
 from tautolog.common.standard_error import MAX_LOG_BYTES
 from tautolog.local.python import TAUTOLOG
 
-pytestmark = pytest.mark.slow
-
 
 @contextmanager
 def behind_full_pipe(command, *, with_output=False):

@@ -83,7 +83,6 @@ def test_name_that_is_no_text_is_wrong_usage(served):
         assert run(served, *line).exit_code == 64, line
 
 
-@pytest.mark.slow
 def test_header_name_that_is_no_text_is_read(served, tmp_path):
     batch = build([Record(0, 1, b"k", b"v", [("a?", b"1"), *HEADERS])]).replace(b"a?", b"a\xff")
     batch[17:21] = crc32c(bytes(batch[21:])).to_bytes(4)
@@ -95,7 +94,6 @@ def test_header_name_that_is_no_text_is_read(served, tmp_path):
     assert run(served, "backup", "odd", str(tmp_path / "odd.gz")).stdout == "saved 1 record of topic odd\n"
 
 
-@pytest.mark.slow
 def test_batch_beyond_the_limit_is_named_and_hides_no_other_record(served, tmp_path, monkeypatch):
     monkeypatch.setattr(codecs, "MOST_BYTES", 100_000)
     with RawClient(served.address) as client:

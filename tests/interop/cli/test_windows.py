@@ -7,8 +7,6 @@ import json
 import subprocess
 import sys
 
-import pytest
-
 from support.client_commands import CLIENT_COMMANDS
 from tautolog.cli.main import COMMANDS
 
@@ -75,7 +73,6 @@ OPTIONS = (
 )
 
 
-@pytest.mark.slow
 def test_each_command_works_or_names_wsl(broker, tmp_path):
     words = {"name": tmp_path.name, "address": broker.bootstrap}
     (tmp_path / "app.py").write_text(APPLICATION.format(**words), encoding="utf-8")

@@ -153,7 +153,6 @@ def test_only_the_files_of_the_page_are_served(url):
     assert get(f"{url}../access.py")[0] == 404
 
 
-@pytest.mark.slow
 def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypatch):
     for user in ("admin", "viewer"):
         text = f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username={user}\nsasl.password=secret"
@@ -204,7 +203,6 @@ def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypa
     assert set(threading.enumerate()) <= threads
 
 
-@pytest.mark.slow
 def test_broker_does_not_depend_on_its_console_and_the_console_ends_with_it(serve):
     broker = serve(arguments=("--console=127.0.0.1:0",))
     port = int(console_url(broker).rpartition(":")[2].rstrip("/"))
@@ -222,7 +220,6 @@ def test_broker_does_not_depend_on_its_console_and_the_console_ends_with_it(serv
     assert broker.stop() == 0
 
 
-@pytest.mark.slow
 def test_login_of_the_registry_needs_the_token_and_stays_secret(serve, registry):
     address = registry.url.replace("//", "//ann:s3cret@")
     broker = serve(arguments=("--console=127.0.0.1:0", f"--schema-registry={address}"))
@@ -233,7 +230,6 @@ def test_login_of_the_registry_needs_the_token_and_stays_secret(serve, registry)
     assert "s3cret" not in broker.log_text() + Path(f"/proc/{console}/cmdline").read_text("utf-8")
 
 
-@pytest.mark.slow
 def test_failures_of_a_cluster_are_visible(serve):
     cluster = serve(arguments=("--brokers=3", "--metrics=127.0.0.1:0", "--console=127.0.0.1:0"))
     url = console_url(cluster)

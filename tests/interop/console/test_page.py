@@ -35,7 +35,6 @@ def tab(shared_tab):
     assert shared_tab.errors == []
 
 
-@pytest.mark.slow
 def test_each_view_shows_hostile_data_as_text(tab, url):
     for view, text in (
         ("cluster", "onerror"),
@@ -59,7 +58,6 @@ def test_each_view_shows_hostile_data_as_text(tab, url):
     assert tab.run("document.querySelectorAll('main img').length") == 0
 
 
-@pytest.mark.slow
 def test_remote_size_is_shown_only_for_tiered_topics(tab, url, serve, tmp_path):
     broker = serve(arguments=("--console=127.0.0.1:0", "--remote-storage", str(tmp_path / "store")))
     tiered_topics.create(broker)
@@ -72,7 +70,6 @@ def test_remote_size_is_shown_only_for_tiered_topics(tab, url, serve, tmp_path):
     assert "Remote size" not in tab.run("document.body.innerText")
 
 
-@pytest.mark.slow
 def test_keyboard_alone_searches_and_redrives(tab, url):
     tab.visit(f"{url}#cluster", "Brokers up")
     tab.press("4")
@@ -103,7 +100,6 @@ def fill(tab, **values):
         }}""")
 
 
-@pytest.mark.slow
 def test_topic_is_created_changed_written_and_followed(tab, url):
     tab.visit(f"{url}#topics", "Create topic")
     click(tab, "Create topic")
@@ -136,7 +132,6 @@ def test_topic_is_created_changed_written_and_followed(tab, url):
     assert values == ["hex ff 00", ATTACK]
 
 
-@pytest.mark.slow
 def test_reset_needs_a_preview_of_the_same_values(tab, served, url):
     def committed():
         return ask(url, "reset-group", group="by-page", topic="orders", to="0", dry_run=True)[1]["offsets"][0]["before"]
@@ -156,7 +151,6 @@ def test_reset_needs_a_preview_of_the_same_values(tab, served, url):
     assert committed() == 5
 
 
-@pytest.mark.slow
 def test_tail_pauses_and_shows_decoded_values(tab, served, url, registry):
     prefix = registry.add(ORDER)
     with RawClient(served.address) as client:
@@ -174,7 +168,6 @@ def test_tail_pauses_and_shows_decoded_values(tab, served, url, registry):
     tab.shows("It does not match schema")
 
 
-@pytest.mark.slow
 def test_page_of_another_site_changes_nothing(tab, served, url, registry):
     tab.visit(f"{registry.url}/another/page", "error_code")
     tab.run(f"""Promise.allSettled(["cors", "no-cors"].map((mode) => fetch("{url}api/create-topic", {{
@@ -187,7 +180,6 @@ def test_page_of_another_site_changes_nothing(tab, served, url, registry):
     tab.errors.clear()
 
 
-@pytest.mark.slow
 def test_acls_quorum_and_problems_of_a_read_only_cluster(tab, serve):
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     cluster = serve(settings | {"super.users": "User:ANONYMOUS"}, arguments=("--brokers=3", "--console=127.0.0.1:0"))
@@ -208,7 +200,6 @@ def test_acls_quorum_and_problems_of_a_read_only_cluster(tab, serve):
     tab.visit("about:blank", "")
 
 
-@pytest.mark.slow
 def test_dark_mode_follows_the_system_and_the_button(tab, url):
     brightness = r"Number(getComputedStyle(document.body).backgroundColor.match(/\d+/))"
     tab.visit(f"{url}#cluster", "Brokers up")
@@ -217,7 +208,6 @@ def test_dark_mode_follows_the_system_and_the_button(tab, url):
     assert tab.run(f"document.querySelector('#theme').click(); {brightness}") > 200
 
 
-@pytest.mark.slow
 def test_another_host_name_gets_no_data(tab, url):
     tab.visit(url.replace("127.0.0.1", "evil.test"), "Open the console at localhost")
     assert "orders" not in tab.run("document.body.innerText")
@@ -225,7 +215,6 @@ def test_another_host_name_gets_no_data(tab, url):
     tab.errors.clear()
 
 
-@pytest.mark.slow
 def test_token_opens_the_page_with_the_workers(tab, serve, tmp_path, monkeypatch):
     from confluent_kafka import Consumer
 
@@ -251,7 +240,6 @@ def test_token_opens_the_page_with_the_workers(tab, serve, tmp_path, monkeypatch
     tab.visit("about:blank", "")
 
 
-@pytest.mark.slow
 def test_many_partitions(tab, serve):
     count = size(1000, 10_000)
     last, middle = count - 1, count // 2 + 9

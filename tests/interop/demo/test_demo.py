@@ -50,7 +50,6 @@ def finished_demo(request, tmp_path_factory):
     return folder, demo("--brokers", request.param, "--out", str(folder / "out"), folder=folder)
 
 
-@pytest.mark.slow
 def test_demo_holds(finished_demo):
     _, result = finished_demo
     assert result.returncode == 0, result.stdout + result.stderr
@@ -59,7 +58,6 @@ def test_demo_holds(finished_demo):
     assert re.search(r"lost +0\b", result.stdout)
 
 
-@pytest.mark.slow
 def test_demo_writes_a_history_with_its_faults(finished_demo):
     folder, _ = finished_demo
     events = [json.loads(line) for line in (folder / "out" / "history.jsonl").read_text(encoding="utf-8").splitlines()]
@@ -81,7 +79,6 @@ def test_demo_ends_all_its_processes(finished_demo):
     assert running_processes(folder) == []
 
 
-@pytest.mark.slow
 def test_no_process_outlives_a_killed_demo(tmp_path):
     history = tmp_path / "out" / "history.jsonl"
     with subprocess.Popen([*TAUTOLOG, "demo", "--brokers", "1", "--out", tmp_path / "out"]) as process:
@@ -94,7 +91,6 @@ def test_no_process_outlives_a_killed_demo(tmp_path):
     wait_for(lambda: running_processes(tmp_path) == [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", size(["unsynced-ack"], sorted(BREAKS)))
 def test_each_injected_defect_is_found(name, tmp_path):
     result = demo("--out", str(tmp_path / "out"), "--break", name, folder=with_modules_of_a_user(tmp_path))

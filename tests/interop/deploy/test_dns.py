@@ -10,8 +10,6 @@ from support import name_server
 from support.containers import DEPLOY, IMAGE_COMMAND, Site
 from support.sizes import size
 
-pytestmark = pytest.mark.slow
-
 SERVICES = yaml.safe_load((DEPLOY / "compose.yaml").read_text("utf-8"))["services"]
 ADDRESSES = {name: f"10.0.0.{number}" for number, name in enumerate(SERVICES, 1)}
 NAME_SERVER = "10.0.0.4"

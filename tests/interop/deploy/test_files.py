@@ -5,12 +5,9 @@ import re
 import shlex
 import subprocess
 
-import pytest
 import yaml
 
 from support.containers import DEPLOY, DOCKERFILE, IMAGE_COMMAND, Site
-
-pytestmark = pytest.mark.slow
 
 
 def test_image_has_the_worker_and_a_compiled_standard_library():

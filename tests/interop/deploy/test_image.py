@@ -10,8 +10,6 @@ import yaml
 
 from support.containers import DEPLOY, DOCKERFILE, HEALTH_CHECK, IMAGE_COMMAND, Site
 
-pytestmark = pytest.mark.slow
-
 COMMON = {
     "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092",
     "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT",

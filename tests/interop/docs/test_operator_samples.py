@@ -3,7 +3,6 @@
 import subprocess
 from pathlib import Path
 
-import pytest
 import yaml
 
 from support import reader
@@ -31,7 +30,6 @@ def test_moved_segments_replace_only_missing_and_empty_files(tmp_path):
     assert len(list(moved.iterdir())) == 3
 
 
-@pytest.mark.slow
 def test_variables_of_the_compose_sample_create_its_topics(tmp_path):
     sample = (DOCS / "reference/deployment.md").read_text("utf-8").partition("```yaml\n")[2].partition("```")[0]
     variables = {name: str(value) for name, value in yaml.safe_load(sample)["services"]["kafka"]["environment"].items()}

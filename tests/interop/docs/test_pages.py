@@ -53,7 +53,6 @@ def follow(page, folder, *, other_ports=False, variables=()):
     return f"{result.stderr}exit code {result.returncode}" if result.returncode else ""
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: "proved" if page.parent.name == "models" else page.stem)
 def test_page_works_from_top_to_bottom(page, tmp_path, request):
@@ -68,7 +67,6 @@ def test_page_works_from_top_to_bottom(page, tmp_path, request):
         pytest.fail(problem, pytrace=False)
 
 
-@pytest.mark.slow
 def test_page_works_without_namespaces(tmp_path):
     assert follow(ROOT / "docs/how-to/check-a-data-directory.md", tmp_path, other_ports=True) == ""
 

@@ -1,12 +1,9 @@
 """`broker-crash` with real processes."""
 
-import pytest
-
 from tautolog.experiments.broker_crash import EXPERIMENT
 from tautolog.experiments.broker_crash_tcp import DOWN_S, measure
 
 
-@pytest.mark.slow
 def test_three_replicas_go_on_and_one_does_not():
     chosen = {"failure": "leader", "acks": "all", "min.insync.replicas": "2", "unclean.leader.election.enable": "false"}
     three, one = measure(EXPERIMENT.combinations(chosen))

@@ -1,12 +1,9 @@
 """`burst` with real processes."""
 
-import pytest
-
 from tautolog.experiments import burst_tcp
 from tautolog.experiments.burst import LEAST
 
 
-@pytest.mark.slow
 def test_a_scaled_group_starts_workers_and_catches_up(monkeypatch):
     # The first new worker starts 15 s after the others, and needs seconds to join on a busy machine. The backlog must last until then.
     monkeypatch.setattr(burst_tcp, "BURST_S", 20)

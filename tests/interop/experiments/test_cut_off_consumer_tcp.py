@@ -1,11 +1,8 @@
 """`cut-off-consumer` with real processes."""
 
-import pytest
-
 from tautolog.experiments.cut_off_consumer_tcp import EXPERIMENT, measure
 
 
-@pytest.mark.slow
 def test_only_a_consumer_that_cannot_reach_its_coordinator_is_replaced():
     chosen = {"remedy": "none", "session.timeout.ms": "6000", "heartbeat.interval.ms": "1000"}
     leader, coordinator, both = measure(EXPERIMENT.combinations(chosen))

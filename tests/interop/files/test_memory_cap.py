@@ -11,7 +11,7 @@ import pytest
 from support.sizes import every
 
 CAP = 600 << 20
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the cap")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the cap")
 
 
 @pytest.mark.parametrize(

@@ -128,7 +128,6 @@ def test_smaller_number_of_brokers_is_refused(tmp_path):
     assert "start it with --brokers 4" in cluster(tmp_path)
 
 
-@pytest.mark.slow
 def test_cluster_that_already_runs_is_refused(tmp_path):
     config = tmp_path / "data" / "1" / "node.toml"
     with Served(tmp_path, brokers=2):

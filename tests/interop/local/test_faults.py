@@ -116,7 +116,6 @@ def assert_holds(measured):
     } == dict.fromkeys(DAMAGE, 0)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", size([kill_all], [kill_the_leader, pause_the_leader, kill_all]))
 def test_no_record_is_lost(fault, brokers):
     measured = run_with(brokers, fault, lambda *_: None, orders=2400, rate=400)
@@ -125,14 +124,12 @@ def test_no_record_is_lost(fault, brokers):
     assert_holds(measured)
 
 
-@pytest.mark.slow
 def test_rolling_restart_fails_no_request(brokers):
     measured = run_with(brokers, restart_each_in_turn, lambda *_: None, orders=2400, rate=400)
     assert (measured.acknowledged, measured.unknown) == (2400, 0)
     assert_holds(measured)
 
 
-@pytest.mark.slow
 def test_no_record_is_lost_if_the_producer_cannot_reach_the_leader(brokers):
     with CountingProxy(3, brokers.address_of) as proxy:
 
@@ -152,14 +149,12 @@ def test_no_record_is_lost_if_the_producer_cannot_reach_the_leader(brokers):
     assert_holds(measured)
 
 
-@pytest.mark.slow
 def test_no_record_is_lost_in_many_faults(brokers):
     measured = run_with(brokers, many_kills_and_pauses, lambda *_: None, orders=size(3000, 60_000), rate=size(150, 400))
     assert measured.acknowledged
     assert_holds(measured)
 
 
-@pytest.mark.slow
 def test_cluster_command_shows_killed_brokers_as_down(brokers):
     brokers.start()
     command = [sys.executable, "-m", "tautolog", "cluster", "--bootstrap", brokers.bootstrap]

@@ -28,8 +28,6 @@ from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
-pytestmark = pytest.mark.slow
-
 FIRST = "47867c5"
 """A commit with data version 1."""
 TAUTOLOG = (sys.executable, "-m", "tautolog")

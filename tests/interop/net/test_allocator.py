@@ -27,7 +27,6 @@ def page_faults(pid):
     return int(Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[7])
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has these settings")
 def test_large_answers_need_no_new_pages_and_an_idle_broker_returns_them(tmp_path):
     request = fetch_request("large", 0, max_bytes=50_000_000)

@@ -15,8 +15,6 @@ from support.storage import disks
 from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
 
-pytestmark = pytest.mark.slow
-
 STALLING = """
 import os, sys, time
 

@@ -3,7 +3,6 @@
 import asyncio
 from collections import Counter
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -66,7 +65,6 @@ limits = st.one_of(st.integers(1, 300), st.just(ENDLESS))
 peers = st.lists(st.tuples(limits, limits, st.integers(1, 100), st.booleans()), max_size=4)
 
 
-@pytest.mark.slow
 @settings(max_examples=size(50, 600), deadline=None)
 @given(peers, st.lists(st.sampled_from(["fetch", "beat"]), min_size=1, max_size=12))
 def test_every_call_has_one_outcome_and_is_executed_at_most_once(plan, channels):

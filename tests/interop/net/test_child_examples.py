@@ -10,8 +10,6 @@ import pytest
 from support import drivers
 from support.served import wait_for
 
-pytestmark = pytest.mark.slow
-
 EXAMPLES = drivers.ROOT / "examples" / "child_broker"
 JUNIT = ["org.junit.platform.console.ConsoleLauncher", "execute", "--fail-if-no-tests", "--select-class=OrdersTest"]
 RUNNERS = {

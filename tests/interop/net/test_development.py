@@ -22,8 +22,6 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.local.python import TAUTOLOG
 
-pytestmark = pytest.mark.slow
-
 CHILD = [*TAUTOLOG, "serve", "--child"]
 
 

@@ -60,7 +60,6 @@ def committed(client, group, topic):
     return answer.topics[0].partitions[0].committed_offset
 
 
-@pytest.mark.slow
 def test_acknowledged_records_survive_kill_9(tmp_path):
     with Served(tmp_path) as broker:
         with RawClient(broker.address) as client:
@@ -151,7 +150,6 @@ def test_damaged_log_end_is_truncated_and_reported(killed, tmp_path, damage):
         assert "Traceback" not in broker.log_text()
 
 
-@pytest.mark.slow
 def test_full_disk_refuses_records_until_space_is_free(tmp_path):
     """A file size limit of the process simulates a full disk: writes past the limit are partial, then they fail."""
     with Served(tmp_path) as broker, RawClient(broker.address) as client:
@@ -193,7 +191,6 @@ def after_power_cut(tmp_path):
     return Served(tmp_path / "two")
 
 
-@pytest.mark.slow
 def test_acknowledged_records_survive_a_power_cut(tmp_path):
     with powered(tmp_path) as broker:
         with RawClient(broker.address) as client:
@@ -217,7 +214,6 @@ def test_acknowledged_records_survive_a_power_cut(tmp_path):
         )
 
 
-@pytest.mark.slow
 def test_pipelined_produces_of_several_clients_survive_a_power_cut(tmp_path):
     acknowledged = {}
 
@@ -319,7 +315,6 @@ def test_exception_stops_the_broker_with_an_error(tmp_path):
         assert "Traceback" in broker.log_text()
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(disks.missing() is not None, reason=str(disks.missing()))
 def test_full_file_system(tmp_path):
     """Records fill a small tmpfs, and another program takes each byte that becomes free."""
@@ -351,7 +346,6 @@ def test_full_file_system(tmp_path):
         assert "Traceback" not in broker.log_text()
 
 
-@pytest.mark.slow
 def test_several_new_topics_survive_a_power_cut(tmp_path):
     with powered(tmp_path) as broker:
         with RawClient(broker.address) as client:

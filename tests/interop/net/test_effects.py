@@ -319,7 +319,6 @@ def test_storage_error_at_the_start_is_reported():
     run(scenario())
 
 
-@pytest.mark.slow
 def test_stop_sends_pending_answers_and_serves_no_new_requests():
     async def scenario():
         async with SmallServer(fsync=Fsync.ALWAYS) as server:
@@ -370,7 +369,6 @@ def test_stop_has_a_timeout_for_peers_that_do_not_read(monkeypatch):
     run(scenario())
 
 
-@pytest.mark.slow
 def test_stop_has_a_timeout_for_the_disk(monkeypatch):
     async def scenario():
         monkeypatch.setattr(server_module, "STOP_S", 0.01)

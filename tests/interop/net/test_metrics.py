@@ -63,7 +63,6 @@ def test_counts_are_exact(served, url):
     assert found["kafka_network_requestmetrics_totaltimems_count", "FetchConsumer"] == 2
 
 
-@pytest.mark.slow
 def test_requests_of_a_busy_connection_are_counted(serve):
     broker = serve(arguments=("--metrics=127.0.0.1:0",))
     with KafkaClient(broker.port, "busy") as client:
@@ -73,7 +72,6 @@ def test_requests_of_a_busy_connection_are_counted(serve):
     assert 3000 - MOST_SKIPPED <= found["kafka_network_requestmetrics_requests_total", "Produce"] <= 3000
 
 
-@pytest.mark.slow
 def test_share_groups_have_a_lag(serve):
     from confluent_kafka import ShareConsumer
 
@@ -90,7 +88,6 @@ def test_share_groups_have_a_lag(serve):
     assert (found[lag], found[f"{TOPICS}messagesout_total", "jobs"]) == (2, 2)
 
 
-@pytest.mark.slow
 def test_option_writes_the_changes_of_all_brokers_into_the_audit_log(tmp_path):
     path = tmp_path / "audit.log"
     with Served(tmp_path, brokers=2, arguments=("--audit-changes", f"--audit-log={path}")) as cluster:
@@ -163,7 +160,6 @@ def test_docs_and_dashboard_name_the_served_metrics(served, url):
     assert set(re.findall(r"(?:kafka|tautolog)_\w+", rules)) <= names
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="only Linux limits another process")
 def test_broker_that_cannot_write_is_alive_but_not_ready(serve, monkeypatch):
     monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")  # the limit would leave truncated .pyc files for later brokers

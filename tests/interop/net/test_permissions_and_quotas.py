@@ -41,7 +41,6 @@ def run(served, line, code=0):
     return result.output
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_running_consumer_gets_no_records_while_its_acl_is_deleted(served, protocol):
     topic = f"orders-{protocol}"
@@ -192,7 +191,6 @@ def test_produce_names_the_missing_permission(serve, resources):
     assert "Write permission on topic orders" in result.output
 
 
-@pytest.mark.slow
 def test_transaction_of_a_user_with_few_permissions_in_a_cluster(tmp_path):
     def login(user):
         return {

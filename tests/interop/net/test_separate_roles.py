@@ -30,7 +30,6 @@ def write(folder, **settings):
     return Configured(folder)
 
 
-@pytest.mark.slow
 def test_brokers_outside_the_quorum_serve_clients(tmp_path):
     controller, *ports = free_ports(7)
     common = {
@@ -99,7 +98,6 @@ def test_brokers_outside_the_quorum_serve_clients(tmp_path):
         wait_for(lambda: "running as broker 3" in duplicate.log_text())
 
 
-@pytest.mark.slow
 def test_node_says_that_it_waits_for_the_other_controllers(tmp_path):
     own, other = free_ports(2)
     node = write(
@@ -115,7 +113,6 @@ def test_node_says_that_it_waits_for_the_other_controllers(tmp_path):
     assert node.stop() == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("roles", ["broker", "broker,controller"])
 def test_node_that_cannot_create_its_directory_does_not_wait_for_its_cluster(tmp_path, roles):
     own, other = free_ports(2)
@@ -156,7 +153,6 @@ def test_invalid_role_settings_are_refused(tmp_path, settings, complaint):
     assert not (tmp_path / "1" / "data").exists()
 
 
-@pytest.mark.slow
 def test_founder_that_has_become_only_a_controller_is_removed_as_a_broker_and_keeps_its_vote(tmp_path):
     controller, *ports = free_ports(4)
     common = {

@@ -59,7 +59,6 @@ def test_ends_on_sigint(tmp_path):
         assert broker.ended() == 0
 
 
-@pytest.mark.slow
 def test_cluster_with_output_to_a_file(tmp_path):
     command = [sys.executable, "-m", "tautolog", "serve", "--brokers", "3", "--listen", "127.0.0.1:0"]
     with (tmp_path / "output").open("wb") as output:
@@ -96,7 +95,6 @@ def test_used_port_is_refused_and_no_file_is_written(tmp_path):
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.slow
 def test_directory_in_use_is_refused(tmp_path):
     with Served(tmp_path) as broker:
         assert "in use by another broker" in refused(serve("--listen", "127.0.0.1:0", "--data", str(broker.data)))

@@ -45,7 +45,6 @@ def run(node, *arguments, text=None):
     return result.output
 
 
-@pytest.mark.slow
 def test_three_nodes_found_one_cluster(tmp_path):
     ports = free_ports(3)
     nodes = [
@@ -70,7 +69,6 @@ def test_three_nodes_found_one_cluster(tmp_path):
         run(nodes[1], "cluster", "health", "--wait", "60")
 
 
-@pytest.mark.slow
 def test_brokers_without_a_listener_for_nodes_replicate(tmp_path):
     (port,) = free_ports(1)
     quorum = {"controller_quorum_bootstrap_servers": f"127.0.0.1:{port}"}
@@ -128,7 +126,6 @@ def test_tools_of_kafka_use_controllers_that_need_a_login(tmp_path):
         assert "max.connections=77" in tool("ConfigCommand", f"{entity} --describe")
 
 
-@pytest.mark.slow
 def test_node_that_reaches_nobody_writes_nothing_and_says_why(tmp_path):
     own, other = free_ports(2)
     node = Node(
@@ -162,7 +159,6 @@ def test_directory_without_voters_does_not_become_a_cluster_of_its_own(tmp_path)
     assert "does not name the voters: set controller.quorum.voters" in node.log_text()
 
 
-@pytest.mark.slow
 def test_single_broker_grows_and_then_loses_its_disk(tmp_path):
     """The first records of its metadata log name its listener for clients, because it had no other one."""
     ports = free_ports(3)

@@ -12,7 +12,6 @@ from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
-import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer
@@ -20,8 +19,6 @@ from confluent_kafka.serialization import SerializationContext
 
 from support import drivers
 from tautolog.testing.schema_registry.served import ServedRegistry
-
-pytestmark = pytest.mark.slow
 
 FIXTURES = Path(__file__).parents[2] / "fixtures" / "serializers"
 VALUES = (FIXTURES / "values.txt").read_text("utf-8")

@@ -65,7 +65,6 @@ def test_json_keys_columns_routes_and_metrics_of_a_broker(tmp_path):
     assert not (found := broken(outputs.served(tmp_path), "served", "column")), found
 
 
-@pytest.mark.slow
 def test_json_keys_of_a_worker_and_of_long_commands(tmp_path):
     assert not (found := broken(outputs.long(tmp_path), "long")), found
 

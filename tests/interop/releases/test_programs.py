@@ -21,8 +21,6 @@ from support.workers import QUICK, Environment, running, until
 from tautolog.testing.schema_registry.served import ServedRegistry
 from tautolog.worker import Worker
 
-pytestmark = pytest.mark.slow
-
 PROGRAMS = {
     f"{file.parent.name} {name}": code
     for file in (STORED / release / "programs.json" for release in COMMITS[1:])

@@ -94,7 +94,6 @@ def test_backup_is_restored(file, broker):
     assert_has_the_orders(topic, *bootstrap)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("release", size([COMMITS[0], COMMITS[-1]], COMMITS))
 def test_data_directory_grows_into_a_cluster_that_survives_its_loss(release, tmp_path):
     settings = {"allow.anonymous.listeners": "PLAINTEXT"}  # the directory can have users

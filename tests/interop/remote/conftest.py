@@ -39,7 +39,7 @@ def s3(_s3, point_at):
     return _s3
 
 
-@pytest.fixture(params=["directory", pytest.param("s3", marks=pytest.mark.slow)])
+@pytest.fixture(params=["directory", "s3"])
 def url(request, tmp_path):
     """The address of an empty store of each kind."""
     return request.getfixturevalue("s3").url if request.param == "s3" else str(tmp_path / "store")

@@ -3,14 +3,10 @@
 import json
 import shutil
 
-import pytest
-
 from support.forking import Served
 from support.served import wait_for
 from support.tiered.tiered_topics import SETTINGS, TOPIC, ask, assert_has, await_upload, create, problems, write
 from tautolog.core.remote.claims import READ_ONLY
-
-pytestmark = pytest.mark.slow
 
 
 def test_copy_leaves_the_store_of_its_stopped_original_until_it_adopts_one(serve, tmp_path):

@@ -29,8 +29,6 @@ from tautolog.client.remote_restore.bucket import Bucket
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import decode_state, encode_state
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def _lost(tmp_path_factory):

@@ -4,8 +4,6 @@ import pytest
 
 from tautolog.local.served import Served
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("hidden", [False, True])
 def test_start_warns_without_the_library(tmp_path, monkeypatch, hidden):

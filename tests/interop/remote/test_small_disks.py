@@ -13,7 +13,7 @@ from support.storage import disks
 from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(disks.missing() is not None, reason=str(disks.missing()))]
+pytestmark = pytest.mark.skipif(disks.missing() is not None, reason=str(disks.missing()))
 
 VALUE_BYTES = 100_000
 

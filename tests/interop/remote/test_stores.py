@@ -83,7 +83,6 @@ def test_pages_have_each_object_of_their_folder_once(url, monkeypatch):
     ]
 
 
-@pytest.mark.slow
 def test_list_of_s3_continues_after_the_first_page_of_the_server(s3):
     store, keys = open_store(s3.url), [f"many/{number:04}" for number in range(1005)]
     run(store, *(Put(key, b"") for key in keys))
@@ -403,7 +402,6 @@ def test_switch_of_kafka_must_agree_with_the_address():
     assert [BrokerConfig.check(settings) is None for settings in cases] == [True, False, False, True]
 
 
-@pytest.mark.slow
 def test_real_server_refuses_a_wrong_secret_and_a_wrong_bucket_even_for_a_cluster_that_exists(s3, monkeypatch):
     checked_store(s3.url, 1, None)
     assert listed(open_store(s3.url), "") == []
@@ -414,7 +412,6 @@ def test_real_server_refuses_a_wrong_secret_and_a_wrong_bucket_even_for_a_cluste
         checked_store(s3.url, 1, print)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("brokers", size([3], [1, 3]))
 def test_new_cluster_is_refused_in_one_sentence_if_the_store_does_not_answer(serve, tmp_path, brokers):
     with pytest.raises(StartError):
@@ -424,7 +421,6 @@ def test_new_cluster_is_refused_in_one_sentence_if_the_store_does_not_answer(ser
     assert not (tmp_path / "broker-0" / "data").exists()
 
 
-@pytest.mark.slow
 def test_health_says_how_to_use_a_copy_of_a_directory_that_lacks_its_hidden_folder(serve, tmp_path):
     store = tmp_path / "the store"
     broker = serve(tiered_topics.SETTINGS, arguments=["--remote-storage", str(store)])
@@ -440,7 +436,6 @@ def test_health_says_how_to_use_a_copy_of_a_directory_that_lacks_its_hidden_fold
     tiered_topics.assert_has(broker, range(300))
 
 
-@pytest.mark.slow
 def test_start_does_not_create_a_used_directory_again_below_its_mount_point(serve, tmp_path):
     broker = serve(arguments=["--remote-storage", str(tmp_path / "store")])
     (tmp_path / "store").rename(tmp_path / "not mounted")

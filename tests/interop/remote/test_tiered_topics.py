@@ -34,8 +34,6 @@ from tautolog.core.remote import keys
 from tautolog.local.python import TAUTOLOG
 from tautolog.net.stores.directory import UPLOADS
 
-pytestmark = pytest.mark.slow
-
 
 def objects(url):
     found = asyncio.run(Bucket(url, read_only=True).objects(""))

@@ -60,7 +60,6 @@ def test_tests_that_depend_on_a_size_are_found(project):
     assert found == {"test_fails_at_night": 0, "test_never_ends": 0, "test_long": 30}
 
 
-@pytest.mark.slow
 def test_night_names_its_failure_and_stops_a_test_when_the_time_is_over(project, monkeypatch):
     tests = nightly_tests.find(project / "tests")
     (project / "queue").write_text("".join(f"{test.name}\n" for test in tests))
@@ -154,7 +153,6 @@ def test_turn_counts_if_the_queue_can_no_longer_be_saved(project, monkeypatch, c
     assert (reports.REPEAT in summary) != passes
 
 
-@pytest.mark.slow
 def test_skip_fails_in_ci_and_the_small_size_has_seed_0(project):
     command = [sys.executable, "-m", "pytest", "--no-skips", "--failures-at-once", "-k", "at_night", "tests"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -182,7 +180,6 @@ def test_ended():
 """
 
 
-@pytest.mark.slow
 def test_cpu_times_count_each_child_once_also_while_it_runs(project):
     (project / "tests/test_it.py").write_text(CHILDREN)
     command = [sys.executable, "-m", "pytest", "-n1", "--cpu-times=5", "tests"]

@@ -10,7 +10,7 @@ from support.sizes import size
 from tautolog.testing.application import driver
 from tautolog.testing.application.check import Lost
 
-pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=2)]
+pytestmark = pytest.mark.kafka(partitions=2)
 
 BATCHES = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "services" / "batch_program.py")]
 COMPARE = {"compare": True, "records": 12}

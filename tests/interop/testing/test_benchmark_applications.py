@@ -10,8 +10,6 @@ from benchmarks.applications import runs
 from support.servers import postgresql_server
 from support.sizes import every
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(("version", "verdict"), every(2, [("bug", "violated"), ("correct", "holds")]))
 def test_batch_that_is_left_at_sigterm(version, verdict):

@@ -13,8 +13,6 @@ from support.application_histories import same_verdict_from_the_file  # noqa: F4
 from support.sizes import matrix, size
 from tautolog.testing.application.check import Different, Lost, NotRecovered, Unfinished
 
-pytestmark = pytest.mark.slow
-
 BILLING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "services" / "ledger_program.py")]
 
 

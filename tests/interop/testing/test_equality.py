@@ -16,8 +16,6 @@ from support.sizes import size
 from tautolog.testing.application.check import Circling, Different, Unfinished
 from tautolog.testing.application.equality.rules import EqualityCheck
 
-pytestmark = pytest.mark.slow
-
 SHAPED = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "services" / "shaped_program.py")]
 
 

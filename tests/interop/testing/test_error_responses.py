@@ -23,8 +23,6 @@ from tautolog.local.programs.dependencies import Dependency
 from tautolog.local.programs.faults import Route
 from tautolog.local.programs.protocols.redis import ALLOWED_ON_REPLICAS, WRITES
 
-pytestmark = pytest.mark.slow
-
 
 @contextmanager
 def proxy(port, *choices):

@@ -18,7 +18,6 @@ from tautolog.testing.application.program import Program
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "node_kafkajs"
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(
         not (shutil.which("node") and (EXAMPLE / "node_modules").exists()),
         reason="it needs Node.js, and `npm ci` in examples/node_kafkajs",

@@ -39,7 +39,6 @@ def run(example, libraries, folder, *options):
     return done.returncode, done.stdout
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("example", size(["test_redis.py"], [*BUGS]))
 def test_bug_is_found_only_in_the_version_that_has_it(example, tmp_path):
     broken, fixed = BUGS[example]

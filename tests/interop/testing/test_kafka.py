@@ -47,7 +47,6 @@ def send(kafka, topic, **options):
         producer.close(timeout=0)
 
 
-@pytest.mark.slow
 def test_killed_leader_is_replaced_at_once_and_comes_back(cluster):
     topic = cluster.topic("orders")
     first = cluster.leader("orders")
@@ -99,7 +98,6 @@ def test_slow_broker_needs_the_delay_for_the_request_and_for_the_answer(broker):
         broker.resume()
 
 
-@pytest.mark.slow
 def test_full_disk_refuses_records_until_the_broker_restarts(broker):
     topic = broker.topic("orders")
     assert send(broker, topic) == 0

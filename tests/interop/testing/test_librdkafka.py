@@ -1,19 +1,15 @@
 """The simulated confluent-kafka is compared with librdkafka on real brokers."""
 
-import pytest
-
 from support.confluent.comparison import KEPT, compare, draw
 from support.confluent.observer import SCENARIOS, recorded
 from support.confluent.real import run_all
 from support.sizes import needs_minutes, size
 
 
-@pytest.mark.slow
 def test_scenarios_see_what_was_recorded():
     assert run_all(sorted(SCENARIOS)) == recorded()
 
 
-@pytest.mark.slow
 @needs_minutes(20)
 def test_generated_sequences_see_the_same_in_the_simulator():
     differences = list(compare(size([], list(recorded(KEPT))) + draw(size(20, 2000))))

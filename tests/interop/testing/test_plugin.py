@@ -37,7 +37,6 @@ def run(pytester):
     return run
 
 
-@pytest.mark.slow
 def test_each_test_has_its_own_topics_and_settings(run):
     result = run("""
 def names(kafka):
@@ -68,7 +67,6 @@ def test_default_settings_again(kafka):
     result.assert_outcomes(passed=4)
 
 
-@pytest.mark.slow
 def test_kafka_of_a_module_or_a_session_keeps_its_data_and_loses_the_faults_of_a_test(run, pytester):
     pytester.makepyfile(
         test_later="""
@@ -105,7 +103,6 @@ def test_own_marker(shop): pass
     result.stdout.fnmatch_lines(["test: * kill: broker ?", "*kafka_cluster_module is shared*"])
 
 
-@pytest.mark.slow
 def test_broker_and_fixtures_do_not_import_kafka_python(run, pytester):
     pytester.makepyfile(kafka="raise SystemError('kafka-python was imported')")
     result = run("""
@@ -121,7 +118,6 @@ def test_it(kafka):
     result.assert_outcomes(passed=1)
 
 
-@pytest.mark.slow
 def test_failed_test_shows_the_log_and_the_path_of_its_history(run):
     result = run("""
 def test_cluster(kafka_cluster):
@@ -146,7 +142,6 @@ def test_next_one_gets_a_new_cluster(kafka_cluster):
     assert '"f": "kill"' in history
 
 
-@pytest.mark.slow
 def test_wrong_settings_are_explained(run):
     result = run("""
 @pytest.mark.kafka(config=["log.retention.hours"])
@@ -170,7 +165,6 @@ def test_good_one(kafka):
     )
 
 
-@pytest.mark.slow
 def test_each_process_of_xdist_has_its_own_brokers(run, pytester):
     result = run(
         """
@@ -186,7 +180,6 @@ def test_address(kafka):
     assert first.read_text() != second.read_text()
 
 
-@pytest.mark.slow
 def test_no_process_is_left_after_pytest_was_killed(pytester):
     path = pytester.makepyfile("""
 import signal
@@ -227,7 +220,6 @@ def test_modules():
     result.assert_outcomes(passed=1)
 
 
-@pytest.mark.slow
 def test_projects_that_do_not_use_it_load_only_the_plugin(run):
     result = run("""
 import sys

@@ -20,8 +20,6 @@ from support.servers import redis_server
 from tautolog.local.ports import free_port
 from tautolog.testing.application.check import Lost, NotRecovered, Unfinished
 
-pytestmark = pytest.mark.slow
-
 SHIPPING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "services" / "shipping_program.py")]
 TIMER = ("enable.auto.commit=true", "auto.commit.interval.ms=1500")
 SHORT = {"timeout": 6}

@@ -14,7 +14,6 @@ from tautolog.protocol.messages import api_keys
 from tautolog.testing.application.setup.service import Service
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows short connections"),
 ]
 

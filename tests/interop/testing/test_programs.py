@@ -21,7 +21,7 @@ from tautolog.local.programs.process_tree import ProcessTree
 from tautolog.testing import Kafka
 from tautolog.testing.application.check import Duplicated, Lost, Unfinished
 
-pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=2)]
+pytestmark = pytest.mark.kafka(partitions=2)
 pytest_plugins = ["pytester"]
 
 BILLING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "services" / "billing_program.py")]

@@ -1,7 +1,5 @@
 """The history of a test: what the clients of three libraries sent and got. A pytest process of its own, because recording changes the clients."""
 
-import pytest
-
 from support.inner_pytest import AS_A_USER
 
 pytest_plugins = ["pytester"]
@@ -193,7 +191,6 @@ def test_test_is_told_of_batches(kafka):
 """
 
 
-@pytest.mark.slow
 def test_what_three_libraries_send_and_get_is_recorded(pytester):
     pytester.makepyfile(TESTS)
     result = pytester.runpytest_subprocess(*AS_A_USER, "-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S)

@@ -17,7 +17,7 @@ SESSIONS = {
     "group.consumer.heartbeat.interval.ms": 500,
     "group.consumer.min.heartbeat.interval.ms": 500,
 }
-pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=1, config=SESSIONS)]
+pytestmark = pytest.mark.kafka(partitions=1, config=SESSIONS)
 
 FRAGILE = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "services" / "fragile_program.py")]
 COMPARE = {"compare": True, "records": 20}

@@ -14,8 +14,6 @@ from support.wire.serializers import MONEY, PRICE, round_trips
 from tautolog.cli.main import tautolog
 from tautolog.cli.testing.application.schemas import with_schema_registry
 
-pytestmark = pytest.mark.slow
-
 
 def test_serializers_find_the_texts_that_the_test_has_registered(kafka):
     registry = kafka.schema_registry(compatibility="BACKWARD")

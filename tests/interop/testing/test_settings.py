@@ -13,7 +13,6 @@ from tautolog.local.ports import free_port
 from tautolog.testing import Kafka
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.slow
 
 SASL = {
     "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",

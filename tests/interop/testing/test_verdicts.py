@@ -13,7 +13,7 @@ from support.application_histories import same_verdict_from_the_file  # noqa: F4
 from tautolog.local.ports import free_port
 from tautolog.testing.application.check import Different, Lost, Unfinished
 
-pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=2)]
+pytestmark = pytest.mark.kafka(partitions=2)
 
 SALES = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "services" / "sales_program.py")]
 USUAL = {"results_topics": "sold", "allow": "duplicates", "faults": "kill", "seeds": 1}

@@ -54,7 +54,6 @@ def test_late_thread_writes_nothing_and_its_key_waits(tmp_path):
     assert [letter.reason for letter in client.dead_letters] == ["TimeoutError: the handler did not end within 0.3 s"]
 
 
-@pytest.mark.slow
 def test_thread_that_never_ends_is_a_dead_letter_after_a_restart(broker, tmp_path, caplog):
     env, runs, release = Environment(broker.bootstrap), [], threading.Event()
 
@@ -125,7 +124,6 @@ def test_registry_decodes_each_format():
         SchemaRegistry("registry:8081")
 
 
-@pytest.mark.slow
 def test_registry_that_is_down_is_waited_for(broker, monkeypatch):
     for module in ("client.schemas.registry", "worker.schema_registry"):
         monkeypatch.setattr(f"tautolog.{module}.PAUSE_SECONDS", 0.01)
@@ -183,7 +181,6 @@ async def around(messages: list[Message], call_next: Callable[[], Awaitable[None
 """
 
 
-@pytest.mark.slow
 def test_mypy_knows_the_type_of_the_data(tmp_path, monkeypatch):
     mypy = pytest.importorskip("mypy.api")
     monkeypatch.chdir(tmp_path)
@@ -198,7 +195,6 @@ def test_mypy_knows_the_type_of_the_data(tmp_path, monkeypatch):
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("plain", [False, True])
 def test_timeout_ends_a_statement_of_postgresql(postgresql, plain):
     schema, worker = postgresql.schema(), Worker("shop", guarantee="inbox")

@@ -72,7 +72,6 @@ def test_message_comes_at_its_time_as_it_was_sent(bootstrap, run, tmp_path, guar
     run(scenario())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("guarantee", ["at-least-once", *size([], ["transactional"])])
 def test_dead_letters_have_the_original_and_the_reason(bootstrap, run, guarantee):
     env, seen = Environment(bootstrap), []
@@ -111,7 +110,6 @@ def test_dead_letters_have_the_original_and_the_reason(bootstrap, run, guarantee
     assert (rejected["source"], rejected["tautolog.id"][-4:]) == ("shop", ":0:3")
 
 
-@pytest.mark.slow
 def test_redriven_message_runs_once_unless_it_has_expired(bootstrap, run, tmp_path):
     env, tried, letters = Environment(bootstrap), [], []
 
@@ -154,7 +152,6 @@ def test_redriven_message_runs_once_unless_it_has_expired(bootstrap, run, tmp_pa
     run(scenario())
 
 
-@pytest.mark.slow
 def test_finished_records_are_deleted_and_a_new_mover_continues(bootstrap, run, monkeypatch):
     monkeypatch.setattr(topics, "TRIM_SECONDS", 0.3)
     env, seen = Environment(bootstrap), []
@@ -221,7 +218,6 @@ def test_header_without_delayed_gives_one_warning(broker, run, caplog):
     assert f"offset 1 has the header tautolog.deliver_at, but runs now: write @worker.on('{env.topic}'" in warning
 
 
-@pytest.mark.slow
 def test_history_has_each_message_in_both_of_its_partitions(broker, run, tmp_path):
     env, seen, path = Environment(broker.bootstrap), [], tmp_path / "history.jsonl"
     worker = env.worker(history=str(path))
@@ -240,7 +236,6 @@ def test_history_has_each_message_in_both_of_its_partitions(broker, run, tmp_pat
     assert CliRunner().invoke(tautolog, ["check", str(path)]).exit_code == 0
 
 
-@pytest.mark.slow
 def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(topics, "TRIM_SECONDS", 0.3)
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"

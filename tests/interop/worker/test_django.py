@@ -76,7 +76,6 @@ own_connection()
 """
 
 
-@pytest.mark.slow
 def test_json_time_zones_and_nested_blocks_work_as_on_djangos_own_connection(postgresql):
     schema = postgresql.schema()
     schema.ask("CREATE TABLE entries (id integer PRIMARY KEY, data jsonb, time timestamptz)")
@@ -237,7 +236,6 @@ connection.close_pool()
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("case", "rows"), [("settings", 1), ("on_commit", 1), ("after", 2), ("pool", 5), ("async", 5), ("request", 1)]
 )
@@ -323,7 +321,6 @@ call_command("test", "__main__", interactive=False)
 
 
 @sweep(each=["kind"])
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
 @pytest.mark.parametrize("apps", [["tautolog.worker.django"], []], ids=["app", "no app"])
 def test_project_can_test_what_it_sends(request, tmp_path, kind, apps):

@@ -15,7 +15,6 @@ from tautolog.local.python import TAUTOLOG
 from tautolog.testing.application.check import Lost
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.kafka(partitions=2),
     pytest.mark.filterwarnings("ignore:only the first 20 requests"),  # the worker's polls count too
 ]

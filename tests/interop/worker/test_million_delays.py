@@ -78,7 +78,6 @@ class Shop:
             time.sleep(0.5)
 
 
-@pytest.mark.slow
 @needs_minutes(20)
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads the memory from /proc")
 def test_many_messages_wait_with_flat_memory_and_come_once(tmp_path):

@@ -19,7 +19,6 @@ from tautolog.worker.connections import tokens
 from tautolog.worker.connections.own_threads import own_threads
 from tautolog.worker.handling.attempt_threads import note_default_threads
 
-pytestmark = pytest.mark.slow
 loops = pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 
 

@@ -53,7 +53,6 @@ class Shop(Environment):
         return {json.loads(one.value)["does"]: dict(one.headers)[REASON].decode() for one in letters}
 
 
-@pytest.mark.slow
 def test_keys_keep_their_order_and_only_the_message_that_crashes_is_a_dead_letter(broker):
     tasks = [(b"%d" % (number % 4), "crashes" if number == 5 else "works") for number in range(40)]
 
@@ -77,7 +76,6 @@ def test_keys_keep_their_order_and_only_the_message_that_crashes_is_a_dead_lette
     assert not multiprocessing.active_children()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("guarantee", size(["transactional"], ["lease", "transactional"]))
 def test_errors_timeouts_and_records_of_a_process(broker, guarantee):
     tasks = ["raises", "holds a lock", "exits", "reads the state", "hangs", "later", "uses the transaction"]
@@ -108,7 +106,6 @@ def test_errors_timeouts_and_records_of_a_process(broker, guarantee):
     assert reasons["hangs"] == "TimeoutError: the handler did not end within 0.3 s"
 
 
-@pytest.mark.slow
 def test_process_that_is_killed_while_idle_fails_no_run(broker):
     async def scenario():
         shop = Shop(broker.bootstrap)
@@ -207,7 +204,6 @@ def busy_child(program):
     return int(next(line for line in program.stdout if line.startswith("busy")).split()[1])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("number", size([signal.SIGINT], [signal.SIGINT, signal.SIGTERM]))
 def test_signal_to_all_processes_lets_the_run_finish(broker, tmp_path, number):
     with application(broker, tmp_path, "waits", [*TAUTOLOG, "work", "shop:worker"]) as (shop, program):
@@ -221,7 +217,6 @@ def test_signal_to_all_processes_lets_the_run_finish(broker, tmp_path, number):
     assert asyncio.run(shop.results(1))[0]["pid"] == child
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, a process that holds the GIL cannot end itself")
 def test_busy_process_ends_with_a_killed_script(broker, tmp_path):
     with application(broker, tmp_path, "hangs", [sys.executable, "shop.py"], MAIN) as (_, program):
@@ -230,7 +225,6 @@ def test_busy_process_ends_with_a_killed_script(broker, tmp_path):
         assert asyncio.run(until(lambda: not is_alive(child)))
 
 
-@pytest.mark.slow
 def test_script_that_runs_the_worker_when_it_is_imported_is_told_so(broker, tmp_path):
     with application(broker, tmp_path, "works", [sys.executable, "shop.py"], "asyncio.run(worker.run())") as (
         _,
@@ -241,7 +235,6 @@ def test_script_that_runs_the_worker_when_it_is_imported_is_told_so(broker, tmp_
     assert "call run() only under" in errors.splitlines()[-1]
 
 
-@pytest.mark.slow
 def test_programs_of_a_handler_end_with_its_process(broker, tmp_path, monkeypatch):
     """They would work beside the retry, and beside the next message with the key."""
     monkeypatch.chdir(tmp_path)
@@ -259,7 +252,6 @@ def test_programs_of_a_handler_end_with_its_process(broker, tmp_path, monkeypatc
     assert asyncio.run(scenario()) == [False, False]
 
 
-@pytest.mark.slow
 def test_process_logs_as_its_worker_does(broker, tmp_path):
     command = [*TAUTOLOG, "work", "shop:worker", "--log-level", "info"]
     with application(broker, tmp_path, "logs", command) as (_, program):

@@ -106,7 +106,6 @@ def test_calls_end_while_the_server_stands_still(postgresql, run, stack, monkeyp
     assert shop.state() == ([0, 1], [0, 1])
 
 
-@pytest.mark.slow
 def test_worker_notices_the_transactions_that_a_new_primary_lacks(postgresql, run, stack):
     old = stack.enter_context(PostgresqlServer())
     shop = Shop(old.schema(), run, stack)
@@ -203,7 +202,6 @@ def test_slow_handler_that_loses_its_session_each_time_fails(postgresql, monkeyp
     assert ("idle-in-transaction" in client.dead_letters[0].reason) == (ended_by == "a timeout")
 
 
-@pytest.mark.slow
 def test_store_works_behind_pgbouncer_in_transaction_mode(postgresql, run, stack):
     postgresql.ask("CREATE DATABASE pooled")
     schema = stack.enter_context(pgbouncer(postgresql, "pooled"))
@@ -258,7 +256,6 @@ worker.on("orders", first_delay=0.01, retries=20, id=ID)(HANDLER)
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("handler", "identity"), [("awaited", "None"), *size([], [("plain", "lambda order: order.value")])]
 )

@@ -112,7 +112,6 @@ def store_of(case, folder, request):
     return "memory:", None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("case", every(4, REAL), ids=str)
 def test_effects_are_right_after_a_kill(case, ports, tmp_path, request):
     site = Real(case, tmp_path, ports, *store_of(case, tmp_path, request))

@@ -37,7 +37,6 @@ def durable_redis(tmp_path):
     started.stop()
 
 
-@pytest.mark.slow
 def test_each_effect_in_redis_happens_once(serve, tmp_path, durable_redis):
     broker = serve(settings={"group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "1000"})
     (tmp_path / "app.py").write_text(APP)

@@ -67,7 +67,6 @@ def replicated(primary, replica):
     return state.get("master_link_status") == "up" and state["slave_repl_offset"] >= sent
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", CLUSTERS)
 def test_store_waits_while_its_slot_is_divided_and_follows_it(kind, tmp_path):
     async def scenario(setup):
@@ -124,7 +123,6 @@ def kill_node(setup, _group):
     return setup.other
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("product", size(["redis"], ["redis", "valkey"]))
 @pytest.mark.parametrize(
     ("form", "fault"), [("sentinel", kill_primary), *size([], [("cluster", move_slot), ("cluster", kill_node)])]
@@ -155,7 +153,6 @@ def test_worker_has_each_effect_once_after_a_failover(broker, tmp_path, product,
         assert sold(successor[0], key) == list(range(40))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", CLUSTERS)
 def test_store_finds_the_next_primary_when_all_nodes_of_its_url_are_gone(kind, tmp_path):
     async def scenario(setup):
@@ -175,7 +172,6 @@ def test_store_finds_the_next_primary_when_all_nodes_of_its_url_are_gone(kind, t
         assert sold(setup.other) == [0, 1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["redis-sentinel", *size([], ["valkey-sentinel"])])
 def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
     async def scenario(setup):
@@ -202,7 +198,6 @@ def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
         assert sold(setup.other) == [0, 1]
 
 
-@pytest.mark.slow  # the worker pauses for 20 seconds after it has lost its leases
 def test_effects_that_a_failover_has_lost_are_made_again(broker, tmp_path):
     env, faults = Environment(broker.bootstrap), [10, 20]
 
@@ -345,7 +340,6 @@ async def use(url):
         await sell(store, 0)
 
 
-@pytest.mark.slow
 @pytest.mark.filterwarnings(
     "ignore:.*_SelectorTransport.__del__"
 )  # redis-py does not wait until a refused TLS login is closed

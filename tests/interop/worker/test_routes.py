@@ -84,7 +84,6 @@ def test_delayed_record_is_copied_at_its_time_also_through_a_second_route(bootst
     assert copies[2].timestamp >= due
 
 
-@pytest.mark.slow
 def test_no_target_gets_a_record_that_one_of_them_refuses_and_the_others_do_not_wait(bootstrap, run, caplog):
     env = Environment(bootstrap)
     wide, narrow = f"{env.topic}-wide", f"{env.topic}-narrow"
@@ -146,7 +145,6 @@ def test_records_without_a_route_share_their_write_to_the_store(bootstrap, run, 
     assert 0 < len(writes) < 10
 
 
-@pytest.mark.slow
 def test_command_copies_each_record_once_and_in_order_although_it_is_killed(bootstrap, run, tmp_path):
     env, count = Environment(bootstrap, partitions=3), size(6000, 60_000)
     even, everything = f"{env.topic}-even", f"{env.topic}-all"

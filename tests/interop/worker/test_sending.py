@@ -277,7 +277,6 @@ worker.send(sys.argv[2], "plain")
 """
 
 
-@pytest.mark.slow
 def test_program_that_never_calls_run_sends_and_ends_quietly(broker):
     shop, out = asyncio.run(created(broker.bootstrap))
     command = [sys.executable, "-c", PROGRAM, broker.bootstrap, out]

@@ -16,8 +16,6 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 from support.served import TIMEOUT_S
 from support.workers import Environment
 
-pytestmark = pytest.mark.slow
-
 PATCH = "from gevent import monkey; monkey.patch_all()\n"
 HEAD = """
 import asyncio, atexit, os, sys, threading

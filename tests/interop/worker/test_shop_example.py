@@ -24,7 +24,6 @@ worker.kafka |= {"session_timeout_ms": 3000, "heartbeat_interval_ms": 200}
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not postgresql_server.find(), reason=postgresql_server.MISSING)
 def test_each_order_is_booked_and_reminded_once(serve, tmp_path):
     settings = {"group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "1000"}

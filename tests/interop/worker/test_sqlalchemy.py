@@ -581,7 +581,6 @@ assert (client.errors, client.sent) == ([], [])
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", ["1.4", "installed"])
 def test_sqlalchemy_is_left_alone_until_it_uses_a_connection_of_an_attempt(schema, version):
     subprocess.run([sys.executable, "-c", BESIDE, schema.url, version], check=True)

@@ -141,7 +141,6 @@ def test_dropped_tables_are_created_again_where_they_were(schema, postgresql, ru
     assert "had lost its tables" in caplog.text
 
 
-@pytest.mark.slow
 def test_user_who_may_not_migrate_works_on_until_an_administrator_has(broker, schema, caplog):
     user, env = f"user_{schema.name}", Environment(broker.bootstrap)
     schema.ask(FIRST_TABLES)
@@ -173,7 +172,6 @@ def test_user_who_may_not_migrate_works_on_until_an_administrator_has(broker, sc
     assert asyncio.run(forward(b"2", 2)) == ([b"1", b"2"], False)
 
 
-@pytest.mark.slow
 def test_tables_migrate_under_a_running_release_and_no_id_has_two_effects(broker, schema, tmp_path):
     schema.ask("CREATE TABLE booked (id text, by text)")
     env = Environment(broker.bootstrap)
@@ -208,7 +206,6 @@ def test_tables_migrate_under_a_running_release_and_no_id_has_two_effects(broker
     assert booked() == [("again", "release"), ("first", "release"), ("last", "release"), ("slow", "today")]
 
 
-@pytest.mark.slow
 def test_ids_of_the_first_workers_count_after_the_upgrade_of_the_guide(broker, tmp_path):
     """Those workers cannot read the ids of later ones. So the guide says to stop them first."""
     guide = (ROOT / "docs/upgrading/0.2-to-0.3.md").read_text(encoding="utf-8")

@@ -473,7 +473,6 @@ def test_record_in_redis_waits_for_the_result_of_its_run_but_not_for_a_dead_work
     assert run(scenario()) == (["expired"], [], ["out"])
 
 
-@pytest.mark.slow
 def test_repeated_serializable_runs_send_one_record_after_each_row(broker, schema):
     schema.ask("CREATE TABLE payments (id serial PRIMARY KEY, account integer)")
     env, runs, receipts = Environment(broker.bootstrap), [], []
@@ -699,7 +698,6 @@ def test_key_has_the_partition_of_the_other_producers(broker, tmp_path):
     assert len({(one.key, one.partition) for one in asyncio.run(scenario())}) == 21
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("quick")
 def test_refusal_holds_back_only_its_key_or_topic_and_is_shown(serve, url, capsys):
     broker = serve(settings={"auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": "0"})

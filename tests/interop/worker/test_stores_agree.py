@@ -138,7 +138,6 @@ async def compare(store, steps):
 numbers = iter(range(10**9))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "stores",
     [

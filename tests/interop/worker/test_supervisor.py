@@ -68,7 +68,6 @@ def supervised(broker, tmp_path):
         one.process.communicate()
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
 def test_killed_worker_is_restarted_and_sigterm_ends_all(supervised, tmp_path):
     shop = supervised()
@@ -83,7 +82,6 @@ def test_killed_worker_is_restarted_and_sigterm_ends_all(supervised, tmp_path):
     assert b"ended with exit code -9 and is started again" in shop.process.stderr.read()
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
 def test_workers_end_if_their_supervisor_is_killed(supervised):
     shop = supervised()
@@ -105,7 +103,6 @@ async def process(order):
 """
 
 
-@pytest.mark.slow
 def test_removed_process_finishes_its_job_and_ends(broker, tmp_path, monkeypatch):
     env, begun = Environment(broker.bootstrap, partitions=1), tmp_path / "begun"
     (tmp_path / "app.py").write_text(LONG_JOB.replace("GROUP", env.topic))
@@ -147,7 +144,6 @@ worker.on("GROUP")(print)
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
 def test_each_process_has_a_lifespan_and_starts_again_after_its_failure(supervised, tmp_path, monkeypatch):
     monkeypatch.setitem(globals(), "APP", LIFESPAN)
@@ -162,7 +158,6 @@ def test_each_process_has_a_lifespan_and_starts_again_after_its_failure(supervis
     assert b"ended with exit code 1" in errors
 
 
-@pytest.mark.slow
 def test_metrics_health_and_status(supervised, tmp_path):
     shop = supervised("--metrics", "127.0.0.1:0", "--log-level", "info")
     port = next(

@@ -56,7 +56,6 @@ def test_records_of_a_failed_run_are_not_written(env):
     assert asyncio.run(scenario()) == ([0, 1, 2, 3, 4, 6, 7, 8, 9], [5])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("key", [b"x" * 2_000_000, None], ids=["too large", "no key"])
 def test_a_message_becomes_a_dead_letter_if_kafka_refuses_its_record(env, monkeypatch, key):
     """A compacted topic refuses the record of message 2."""

@@ -151,7 +151,6 @@ def test_thread_that_outlives_its_worker_cannot_write(broker, tmp_path):
     assert "revoked" in errors[0]
 
 
-@pytest.mark.slow
 def test_worker_is_healthy_while_a_handler_holds_the_database(broker, tmp_path, caplog):
     caplog.set_level(logging.INFO, "tautolog.worker")
     env, begun, release = Environment(broker.bootstrap), [], asyncio.Event()
@@ -288,7 +287,6 @@ async def process(order):
 """
 
 
-@pytest.mark.slow
 def test_only_the_message_that_ends_the_process_is_a_dead_letter(serve, tmp_path):
     broker = serve(settings={"group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "1000"})
     env = Environment(broker.bootstrap)

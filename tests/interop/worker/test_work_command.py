@@ -96,7 +96,6 @@ def test_error_in_the_module_names_its_place(refused, source, sentence):
     assert sentence in refused("app:worker", source=source)
 
 
-@pytest.mark.slow
 def test_blocked_thread_does_not_prevent_the_end(broker, tmp_path):
     """The handler is a plain function that never returns."""
     (tmp_path / "app.py").write_text(f"""
@@ -138,7 +137,6 @@ def process(order):
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("named_by", ["manage.py", "the variable", "nothing"])
 def test_django_project_is_set_up_and_its_logging_hides_no_dead_letter(broker, tmp_path, named_by):
     (tmp_path / "shop").mkdir()

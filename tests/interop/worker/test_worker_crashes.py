@@ -80,7 +80,6 @@ class Workers:
         return [process.wait(60) for process in self.processes]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("guarantee", "worker_rules"),
     [

@@ -286,7 +286,6 @@ async def total(env, count):
     return sum((await env.committed()).values()) == count
 
 
-@pytest.mark.slow
 def test_leases_prevent_two_workers_on_one_partition(env, tmp_path):
     """The second worker gets the same partition while the first one still processes it."""
     env.partitions = 1

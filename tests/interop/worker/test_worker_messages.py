@@ -68,7 +68,6 @@ async def reached(env, offset):
     return await env.committed() == {0: offset}
 
 
-@pytest.mark.slow
 def test_only_the_failed_key_waits_for_its_retry(env):
     async def scenario():
         await env.create()

@@ -22,7 +22,6 @@ def env(broker):
     return Environment(broker.bootstrap)
 
 
-@pytest.mark.slow
 def test_worker_leaves_and_rejoins_the_group_if_the_broker_does_not_answer(serve, monkeypatch, caplog):
     """The broker is paused. As with a network partition, its connections stay open without data."""
     monkeypatch.setattr(observer, "SILENCE_SECONDS", 2.0)
@@ -132,7 +131,6 @@ def test_message_is_dead_lettered_if_its_id_function_fails(env):
     assert asyncio.run(scenario()) == (["7"], b"Reject: the id function failed: KeyError: 'id'")
 
 
-@pytest.mark.slow
 def test_dead_letter_waits_if_not_even_its_smallest_form_is_accepted(env, caplog, monkeypatch):
     """Its offset is not committed, and other keys continue."""
     monkeypatch.setattr("tautolog.worker.handling.processing.FIRST_DELAY", 3.0)  # the limit changes between two tries
@@ -198,7 +196,6 @@ def test_refused_group_membership_ends_the_worker(env):
         asyncio.run(asyncio.wait_for(worker.run(), 30))
 
 
-@pytest.mark.slow
 def test_worker_joins_a_full_group_later(serve, monkeypatch, caplog):
     monkeypatch.setattr(worker_running, "REJOIN_SECONDS", 0.2)
     broker = serve(settings={"group.initial.rebalance.delay.ms": "0", "group.max.size": "1"})
@@ -243,7 +240,6 @@ def test_invalid_dead_letter_topic_is_refused(env):
         asyncio.run(worker.run())
 
 
-@pytest.mark.slow
 def test_worker_waits_for_enough_brokers_for_its_dead_letter_topic(serve, monkeypatch):
     """During a rolling restart, one broker is missing. The worker must not end at once."""
     broker = serve(settings={"default.replication.factor": "3"})

@@ -25,8 +25,6 @@ from tautolog.protocol.messages.api_keys import SASL_AUTHENTICATE
 from tautolog.protocol.scram import LoginError
 from tautolog.worker import OAuthToken, Worker
 
-pytestmark = pytest.mark.slow
-
 
 class Endpoint(BaseHTTPRequestHandler):
     def do_POST(self):

@@ -72,7 +72,6 @@ def test_certificates_without_a_protocol_are_refused(run):
     assert "needs security.protocol" in run({"ssl.truststore.location": "ca.pem"}, "topic list", code=64)
 
 
-@pytest.mark.slow
 def test_workers_log_in(secured, run, tmp_path):
     run(secured.client_config("SASL_SSL", "OAUTHBEARER"), "topic create work")
     run(secured.client_config("SASL_SSL", "OAUTHBEARER"), "produce work", "x\n")
@@ -102,7 +101,6 @@ def cluster(tmp_path, more):
     return Served(tmp_path, Issuer(tmp_path).settings() | settings | more, brokers=3)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "nodes",
     [
@@ -132,7 +130,6 @@ def test_nodes_log_in_and_forward_the_user_of_a_client(tmp_path, run, nodes):
         assert (brokers.data / "1" / "node.toml").stat().st_mode & 0o077 == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "value", "reason"),
     [

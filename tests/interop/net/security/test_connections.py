@@ -206,7 +206,6 @@ def test_peer_can_send_little_before_its_login(secured):
         [client.ask(18, 0, ApiVersionsRequest()) for _ in range(5)]
 
 
-@pytest.mark.slow
 def test_first_user_ends_anonymous_connections_and_survives_a_crash(serve):
     listeners = "SASL_PLAINTEXT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0"
     broker = serve({"listeners": listeners, "sasl.enabled.mechanisms": "SCRAM-SHA-256"})
@@ -219,7 +218,6 @@ def test_first_user_ends_anonymous_connections_and_survives_a_crash(serve):
         assert client.log_in("ann", "secret").error_code == 0
 
 
-@pytest.mark.slow
 def test_slow_clients_use_little_memory_and_are_closed(secured):
     """On one listener 500 clients send almost a whole frame, and 500 never read. On another one, too many are silent."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (4096, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))

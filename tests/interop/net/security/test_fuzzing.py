@@ -5,12 +5,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from support.sizes import FIRST_SEED, needs_minutes, size
 
 
-@pytest.mark.slow
 @needs_minutes(30)
 def test_broker_survives_damaged_frames():
     frames = size(2000, 3_000_000)  # a frame needs up to 0.4 ms, and only a turn that ends is checked

@@ -8,7 +8,6 @@ import sys
 from pathlib import Path
 
 import httpx
-import pytest
 from click.testing import CliRunner
 
 from support.wire.secured import Secured
@@ -21,7 +20,6 @@ from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
 from tautolog.worker.worker import options_of
 
-pytestmark = pytest.mark.slow
 AUTHORIZED = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:admin",

@@ -114,7 +114,6 @@ def test_client_does_not_connect(secured, send, listener, options, reason):
         send(secured.client_config(listener, **options), "refused")
 
 
-@pytest.mark.slow
 def test_librdkafka_logs_in_again_before_its_login_expires(secured):
     results = []
     before = len(secured.log_text())

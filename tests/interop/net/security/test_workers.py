@@ -79,7 +79,6 @@ def test_refused_login_or_certificate_is_named(secured, monkeypatch, listener, l
         run_until_ready(worker)
 
 
-@pytest.mark.slow
 def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_path):
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
     section = GUIDE.read_text(encoding="utf-8").partition("## Allow a worker")[2].partition("\n## ")[0]
@@ -137,7 +136,6 @@ def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_p
         assert (admin("consume invoices"), admin("consume orders.dead")) == ("good\n", "bad\n")
 
 
-@pytest.mark.slow
 def test_send_names_a_missing_permission_and_a_wrong_password(tmp_path):
     async def scenario():
         async with Admin(root.bootstrap, root.kafka) as client:
@@ -162,7 +160,6 @@ def test_send_names_a_missing_permission_and_a_wrong_password(tmp_path):
         asyncio.run(scenario())
 
 
-@pytest.mark.slow
 def test_login_that_is_refused_later_is_named(secured, caplog):
     """The sessions of this listener expire after three seconds, so the worker logs in again."""
     worker = worker_with(secured.client_config("BRIEF"), "later")
