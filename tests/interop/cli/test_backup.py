@@ -58,6 +58,7 @@ def saved(broker, run, tmp_path_factory):
     return file
 
 
+@pytest.mark.quick("CreateTime")
 @pytest.mark.parametrize("timestamps", ["CreateTime", "LogAppendTime"])
 def test_restored_topic_equals_the_saved_one(broker, run, tmp_path, monkeypatch, timestamps):
     monkeypatch.setattr(sending, "WINDOW_BYTES", 2000)
@@ -71,6 +72,7 @@ def test_restored_topic_equals_the_saved_one(broker, run, tmp_path, monkeypatch,
     assert (second["configs"], len(second["partitions"])) == (first["configs"], 3)
 
 
+@pytest.mark.quick
 def test_aborted_and_open_transactions_are_not_saved(broker, run, tmp_path):
     topic, file = tmp_path.name, tmp_path / "backup.gz"
     run("topic", "create", topic)

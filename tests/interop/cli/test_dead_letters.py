@@ -83,6 +83,7 @@ def test_show_prints_value_and_headers(shell, topics):
     assert '"trace": "t1"' in shown
 
 
+@pytest.mark.quick
 def test_redriven_message_has_its_key_headers_and_id(shell, topics):
     source, dead = topics
     shell("dead-letters", "redrive", dead, "--all")
