@@ -113,7 +113,7 @@ DEFECTS = {
         "lost-commit for background-input-1, but got back None",
         request(keys.OFFSET_COMMIT, group_id=_elsewhere),
     ),
-    "list-groups": ("wrong-response closes the connection at each such request", closes_at(keys.LIST_GROUPS)),
+    "list-groups": ("wrong-response closes the connection at each try", closes_at(keys.LIST_GROUPS)),
     "batch-offsets": (
         "moved-record and now record",
         response(keys.PRODUCE, PRODUCED, base_offset=lambda part: min(part.base_offset, 2)),

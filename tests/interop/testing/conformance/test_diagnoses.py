@@ -62,9 +62,9 @@ def closes_if(api, condition):
 # versions
 
 
-def test_one_failing_request_is_no_missing_version_but_matches_the_line_that_said_so(other):
+def test_one_failing_request_is_no_missing_version(other):
     defect = closes_if(keys.DESCRIBE_CONFIGS, lambda request: request.resources[0].configuration_keys)
-    line = "wrong-response lacks DescribeConfigs v4: it advertises it, but closes the connection at each such request"
+    line = "wrong-response does not serve this DescribeConfigs v4 request: it closes the connection at each try"
     Path("known.txt").write_text(line, encoding="utf-8")
     code, [(verdict, detail)], _ = run(other, defect, "topic-configs", options=["--known", "known.txt"])
     assert (code, verdict) == (0, "violated")

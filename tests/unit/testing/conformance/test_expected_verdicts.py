@@ -103,10 +103,9 @@ def test_line_of_a_test_excuses_nothing_in_the_search(run, monkeypatch):
     assert [case.get("name") for case in failed] == ["lost-record"]
 
 
-@pytest.mark.parametrize("printed", ["works, try --max-version Fetch=10", "v11. --max-version Fetch=10 avoids this"])
-def test_line_may_quote_the_advice_that_the_command_has_printed(printed, run):
+def test_line_may_quote_the_advice_that_the_command_has_printed(run):
     advice = "to find out whether an older version works, try ExternalKafka(..., max_versions={'Fetch': 10})"
-    KNOWN.write_text(f"lost-record {printed}")
+    KNOWN.write_text("lost-record works, try --max-version Fetch=10")
     assert run([result("seek", "violated", f"in Fetch v11; {advice}")], "--known", KNOWN)[0] == 0
 
 

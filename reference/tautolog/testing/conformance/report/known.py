@@ -31,23 +31,11 @@ _NAMES: Final = re.compile(
 )
 """The topics, groups, clients and brokers in the findings of the search."""
 _CAUSE: Final = re.compile(r"(?:^|; )after ([\w-]+)(?:,.*)?$")
-_FORMER_WORDINGS: Final = {
-    r"does not serve this (\w+ v\d+) request: it": r"lacks \1: it advertises it, but",
-    r"closes the connection at each try": "closes the connection at each such request",
-    r"; to find out whether an older version works, try (ExternalKafka\(.*?\))": r". \1 avoids this version",
-}
-"""Turns a finding into that of release 0.9, which the lines of that time quote."""
 
 
 def _wordings(finding: str) -> set[str]:
-    """A line may quote a finding as this release or release 0.9 words it, and as the command prints it."""
-    former = finding
-    for pattern, replacement in _FORMER_WORDINGS.items():
-        former = re.sub(pattern, replacement, former)
-    if request := re.search(r"(\w+) v(\d+)", former):
-        advice = f". ExternalKafka(..., max_versions={{'{request[1]}': {int(request[2]) - 1}}}) avoids this version"
-        former = former.replace("; it has served other requests in this version", advice)
-    return {finding, former, in_options(finding), in_options(former)}
+    """A line may quote a finding as a test in Python words it, or as the command prints it."""
+    return {finding, in_options(finding)}
 
 
 class KnownFailure(NamedTuple):

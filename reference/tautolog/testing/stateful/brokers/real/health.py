@@ -185,7 +185,7 @@ class Health:
         return len(failures) >= LEAST_FAILURES and now_ms - failures[0] >= FAILING_MS
 
     def _does_not_serve(self, address: Destination, request: Request, evidence: str) -> None:
-        """One request says nothing about the others of its version. `report.known` has the wording of release 0.9."""
+        """One request says nothing about the others of its version."""
         finding = f"{self.name(address)} does not serve this {_api(request)} request: it {evidence}"
         self.report(MissingApiError(finding + self._advice(request)))
 
