@@ -81,7 +81,7 @@ HEAD = """\
 # Python modules
 
 Only the packages in this table are public. Their public API consists of the names on this page, the names that other pages import, and the names that a module
-exports with `__all__`. They [keep working](../how-to/upgrade-a-cluster.md#what-keeps-working) in later releases. All other modules, such as
+exports with `__all__`. They [keep working](../how-to/upgrade-a-cluster.md#what-keeps-working) in the next release, unless its changelog has an upgrade step. All other modules, such as
 `tautolog.core`, `tautolog.sim` and `tautolog_checkers.report`, can change in any release. The page is generated from the docstrings by
 `python -m tools`. A class without a constructor here takes its attributes as arguments, as in
 `SimulatedKafka(brokers=1)`, or Tautolog creates it for you. Long signatures omit the types, which your editor shows.
@@ -129,7 +129,7 @@ def _statements(module: str) -> list[ast.stmt]:
 
 def _class(node: ast.ClassDef, found: type, *, created: bool) -> Iterator[str]:
     methods = [one for one in node.body if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)]
-    shown = [name for name in map(ast.unparse, node.bases) if not name.startswith(("Old", "_"))]  # old names, private
+    shown = [name for name in map(ast.unparse, node.bases) if not name.startswith("_")]
     text, hidden = _docstring(node), INTERNAL.get(node.name, set())
     described = {name for cell in re.findall(r"^- `(.+?)`:", text, re.MULTILINE) for name in cell.split(", ")}
     fields = [ast.unparse(one).partition(" = ")[0] for one in node.body if isinstance(one, ast.AnnAssign)]

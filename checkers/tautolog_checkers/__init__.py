@@ -8,7 +8,6 @@ They work for any system, because they use only the requests of clients and the 
     verdict.outcome, verdict.anomalies, verdict.reason
 """
 
-from tautolog_checkers import old_names as _old_names  # noqa: F401  # it adds the names of earlier releases
 from tautolog_checkers.checker import check_history
 from tautolog_checkers.verdict import Outcome, Verdict
 

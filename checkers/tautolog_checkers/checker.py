@@ -23,7 +23,6 @@ from tautolog_checkers.linearizability.limits import Budget, LimitReached
 from tautolog_checkers.linearizability.models import ModelError, adapt, is_ours, load_model
 from tautolog_checkers.linearizability.models.base import Model, ShapeError
 from tautolog_checkers.linearizability.recognise import KNOWN, recognise_model
-from tautolog_checkers.old_keywords import also_takes
 from tautolog_checkers.verdict import Outcome, Verdict
 from tautolog_files import parse_json
 
@@ -32,7 +31,6 @@ class CheckError(ValueError):
     """The history cannot be checked as requested. The message is one sentence."""
 
 
-@also_takes(profile="rules")
 def check_history(
     events: History | Iterable[Event | Mapping[str, Any]] | str | Path,
     rules: Rules | str | None = None,

@@ -2,5 +2,3 @@
 
 All of it is data.
 """
-
-import tautolog_spec.old_names  # noqa: F401  # adds the names of the first release

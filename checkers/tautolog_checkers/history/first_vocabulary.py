@@ -1,4 +1,4 @@
-"""Translates the histories that the simulator of the first release wrote.
+"""Translates the stored histories that the simulator of release 0.1 wrote.
 
 There, a member of a group that got partitions wrote `assign` with the fields `group` and `member`; today it writes `assigned`. A
 request for the committed offsets was a `seek` with the field `group`; today it is `committed`.
@@ -18,10 +18,10 @@ def in_new_vocabulary(history: History) -> History:
     members = {one.process for one in events if one.f == "assign" and one.extra and "member" in one.extra}
     if members:
         members &= {one.process for one in events if one.f == "subscribe"}
-    return translated(history, members) if members else history
+    return _translated(history, members) if members else history
 
 
-def translated(history: History, members: Container[Any]) -> History:
+def _translated(history: History, members: Container[Any]) -> History:
     """Translate the operations that have a `group`: each `seek`, and each `assign` of these processes."""
     begun: dict[Any, Event] = {}
     events = []

@@ -25,7 +25,6 @@ import attrs
 
 from tautolog import __version__
 from tautolog.campaign.digests import old_digest_of
-from tautolog.campaign.old_names import TESTS_OF_DRILLS
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, make_run
 from tautolog.campaign.runs.base import BaseRun
@@ -150,7 +149,7 @@ def run_plan(
         raise PlanError(f"has a workload with {work['brokers']} brokers, but the limit is {MOST_BROKERS}")
     if not isinstance(work.get("clients"), list) or any(type(name) is not str for name in work["clients"]):
         raise PlanError("has a workload without a list of 'clients'")
-    if "drill" in work and (work["drill"] not in list(TESTS_OF_DRILLS) or not PROFILES[work["profile"]].swarm):
+    if "drill" in work and (not isinstance(work["drill"], str) or not PROFILES[work["profile"]].swarm):
         raise PlanError(f"has a workload with a wrong 'drill': {work['drill']}")
     blackouts = work.get("blackouts")
     if blackouts is not None and (type(blackouts) is not bool or PROFILES[work["profile"]].swarm or checks):

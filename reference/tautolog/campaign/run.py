@@ -47,10 +47,6 @@ def make_run(
     return kind(choices, profile, mix, common)
 
 
-Run = make_run
-"""Its name up to release 0.10."""
-
-
 class RunFailed(Exception):  # noqa: N818  # it is a bug, not an error of the caller
     """A run failed without a verdict, because of a bug in the simulator or its clients. The text has the seed."""
 

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from tautolog import __version__
-from tautolog.cli import old_names, windows
+from tautolog.cli import windows
 from tautolog.cli.errors import UNKNOWN, Problem, Usage, abandon_output, run
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.common.importing import without_collections
@@ -83,7 +83,6 @@ class LazyCommands(click.Group):
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002  # click's signature
-        cmd_name = old_names.COMMANDS.get(cmd_name, cmd_name)
         if cmd_name not in COMMANDS:
             return None
         if cmd_name in windows.POSIX_ONLY:
@@ -91,14 +90,14 @@ class LazyCommands(click.Group):
         with without_collections():
             module = import_module(f"tautolog.cli.{COMMANDS[cmd_name][0]}")
         command: click.Command = getattr(module, cmd_name.replace("-", "_"))
-        return old_names.with_old_options(command)
+        return command
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Suggest a command for a mistyped one. Click suggests only among the commands that are already imported."""
         name = args[0]
-        is_unknown = name not in COMMANDS and name not in old_names.COMMANDS and not name.startswith("-")
+        is_unknown = name not in COMMANDS and not name.startswith("-")
         short_name = name.lower().removeprefix("kafka-").removeprefix("console-")  # as in kafka-console-consumer
         if "-group" in short_name:  # by its spelling, consumer-groups is closer to `consume`
             short_name = "group"

@@ -14,8 +14,8 @@ from typing import Any
 
 import attrs
 
+from tautolog_modelcheck.conform.first_vocabulary import with_new_names
 from tautolog_modelcheck.conform.trace_file import Logged, Recording, Rows, Seen
-from tautolog_modelcheck.old_names import with_new_names
 from tautolog_spec.language import LanguageError, Model, Sort
 from tautolog_spec.language.models import quantified_sorts
 from tautolog_spec.language.relations import Kind

@@ -13,11 +13,11 @@ from functools import partial
 
 import attrs
 
+from tautolog_modelcheck.conform.first_vocabulary import with_new_names
 from tautolog_modelcheck.conform.ids import Ids, id_of
 from tautolog_modelcheck.conform.program import program_of
 from tautolog_modelcheck.conform.trace_file import Logged, Recording, Seen
 from tautolog_modelcheck.conform.transitions import Blocked, Stored, Transitions
-from tautolog_modelcheck.old_names import with_new_names
 from tautolog_spec.language.formulas import LanguageError, Sort
 from tautolog_spec.language.models import Action, Model
 from tautolog_spec.language.relations import Kind

@@ -86,7 +86,6 @@ def test_the_json_document(call):
     assert entry["model"] == "register"
     reference = Path(__file__).parents[3] / "docs" / "reference" / "checkers.md"
     documented = re.search(r'\{"verdict", "files": \[\{(.*?)\}\]\}', reference.read_text(), re.DOTALL)[1]
-    assert entry.pop("profile") == entry["rules"], "the old name, which the reference leaves out"
     assert set(entry) == set(re.findall(r'"(\w+)"', documented)), "exactly what the reference says"
 
 

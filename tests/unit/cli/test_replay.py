@@ -10,7 +10,6 @@ from click.testing import CliRunner
 
 from tautolog import __version__
 from tautolog.campaign.digests import old_digest_of
-from tautolog.campaign.old_names import TESTS_OF_DRILLS
 from tautolog.campaign.plans import differences, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -295,14 +294,11 @@ def test_saved_plan_may_keep_clients_for_other_seeds(run):
 
 
 @pytest.mark.slow
-def test_plan_with_a_drill_opens_and_names_its_test(run):
+def test_plan_with_a_drill_opens_and_is_unknown(run):
     workload = {"profile": "swarm", "brokers": 1, "seconds": 1, "clients": [], "focus": "groups", "features": []}
     plan = {"version": 1, "seed": 0, "settings": {"fsync": "always", "constant": []}, "without": [], "faults": []}
     done = run(plan | {"workload": workload | {"drill": "relay"}, "digest": ""})
     assert done.return_value == 2, done.exception
-    assert "pytest tests/properties/worker/test_relay_problems.py" in done.output
-
-
-def test_each_drill_of_a_release_names_a_test_that_exists():
-    folder = Path(__file__).parents[2] / "properties"
-    assert [name for name, test in TESTS_OF_DRILLS.items() if not (folder / test.partition("::")[0]).is_file()] == []
+    assert "the drill 'relay' that found it is now a test\n" in done.output
+    done = run(plan | {"workload": workload | {"drill": "store"}, "digest": ""})
+    assert (Path(__file__).parents[3] / re.search(r"`pytest (.*?)`", done.output)[1]).is_file()

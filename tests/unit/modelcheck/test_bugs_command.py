@@ -50,8 +50,7 @@ def test_the_list_as_json():
     found = json.loads(output)["bugs"]
     assert code == 0
     assert [one["fix"] for one in found] == [str(one.fix) for one in BUGS]
-    old = {"switch", "story", "reported", "promise"}
-    assert set(found[0]) == old | {
+    assert set(found[0]) == {
         *(
             "fix",
             "title",
@@ -167,8 +166,7 @@ def test_explore_prints_the_cycle(token, tmp_path):
 
 def test_the_json_of_explore_has_the_documented_keys():
     output = run("explore", "replication", "--json")[1]
-    old = {"broken", "never"}
-    assert set(json.loads(output)) == old | {
+    assert set(json.loads(output)) == {
         *("model", "distinct", "depth", "seconds", "verdict", "trace", "cycle", "violated", "unreached"),
     }
 

@@ -6,7 +6,6 @@ from collections.abc import Collection, Mapping, Sequence
 
 import attrs
 
-from tautolog.campaign.old_names import OldResult
 from tautolog.invariants.model_reports import ModelReport
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
@@ -14,7 +13,7 @@ from tautolog_checkers import Outcome, Verdict
 
 
 @attrs.frozen
-class Result(OldResult):
+class Result:
     """The result of one run. `digest` covers the history and the brokers' disks, but no log message."""
 
     seed: int
@@ -54,3 +53,10 @@ class Result(OldResult):
     def outcome(self) -> Outcome:
         """Holds, unknown or violated."""
         return self.verdict.outcome
+
+    @property
+    def replay(self) -> str:
+        """The command that runs this seed again."""
+        options = [f"--seeds {self.seed}..{self.seed}", f"--profile {self.profile}", f"--fsync {self.fsync}"]
+        options += [f"--without {name}" for name in self.plan.without]
+        return f"tautolog simulate {' '.join(options)}"

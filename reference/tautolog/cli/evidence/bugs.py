@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import old_names, option_types, printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.evidence.models import events, write
 from tautolog.cli.printing import show, show_json
@@ -132,7 +132,7 @@ def _in_broker(bug: Bug) -> bool:
 
 
 def _document(bug: Bug) -> dict[str, Any]:
-    document = {
+    return {
         "fix": str(bug.fix),
         "title": bug.title,
         "description": bug.description,
@@ -145,7 +145,6 @@ def _document(bug: Bug) -> dict[str, Any]:
         "proof": (bug.proof or bug.model) if bug.obligation else None,
         "in_broker": _in_broker(bug),
     }
-    return document | old_names.of_bug(document)
 
 
 def _changed(plan: Plan) -> Iterator[str]:

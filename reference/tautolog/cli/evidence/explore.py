@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import old_names, option_types, printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.evidence.models import (
     Warnings,
@@ -125,8 +125,7 @@ def explore(
     elif out is not None:
         printing.line(f"{out}: not written, because no guarantee is violated (verdict: {found.verdict})", err=True)
     if as_json:
-        document = _document(found)
-        show_json(document | old_names.of_exploration(document))
+        show_json(_document(found))
     else:
         _print(text, found, wanted)
     if found.verdict != "violated":

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tautolog.cli import old_names, option_types, printing
+from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.evidence.models import Warnings, events, load_model, refuse_empty, sentences, strict_option
 from tautolog.cli.printing import count, show, show_json
@@ -177,8 +177,7 @@ def _bounded(
             if isinstance(found, Trace):
                 lines += ["", f"violated: {one.name}: {one.meaning} ({one.source})", *trace_lines(model, found)]
     if as_json:
-        guarantees = [one | old_names.of_guarantee(one) for one in documents]
-        show_json({"steps": steps, "guarantees": guarantees, **old_names.of_bounded_proof(guarantees)})
+        show_json({"steps": steps, "guarantees": documents})
     else:
         show(("model", "guarantee", f"within {steps} steps", "trace"), rows)
         for line in lines:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import posixpath
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
@@ -190,8 +189,6 @@ def _tries(plan: Plan, replayed: Plan) -> Iterator[Plan]:
 
 
 def _warn_of_missing_parts(plan: Plan, result: Result) -> None:
-    from tautolog.campaign.old_names import TESTS_OF_DRILLS
-
     absent = dict(result.absent)
     if "clients" in absent and "features" not in plan.workload and plan.edited() == []:
         del absent["clients"]  # a saved plan of a fixed workload keeps the clients that only other seeds have
@@ -204,10 +201,10 @@ def _warn_of_missing_parts(plan: Plan, result: Result) -> None:
     if missed and not result.outcome:  # a violation can end a run before its faults
         printing.problem(f"the plan has faults that this run did not inject: {', '.join(missed.elements())}")
     if (drill := plan.workload.get("drill")) is not None:
-        printing.problem(
-            f"a replay cannot show this failure, because the drill {drill!r} that found it is now a test: "
-            f"run `pytest {posixpath.normpath('tests/properties/' + TESTS_OF_DRILLS[drill])}` in a clone of Tautolog"
-        )
+        text = f"a replay cannot show this failure, because the drill {drill!r} that found it is now a test"
+        if drill == "store":  # the plans of three known bugs name it
+            text += ": run `pytest tests/simulation/campaign/test_store_claim.py` in a clone of Tautolog"
+        printing.problem(text)
 
 
 def _changes(plan: Plan, result: Result) -> list[str]:
