@@ -90,6 +90,7 @@ def test_header_names_the_schema(registry, decoder):
         ('"string"', b"\x02\x1b", r'"\u001b"'),
         ('"float"', b"\0\0\xc0\x7f", '"NaN"'),
         ({"type": "int", "logicalType": "date"}, b"\x02", '"1970-01-02"'),
+        ({"type": "fixed", "name": "Term", "size": 12, "logicalType": "duration"}, bytes(12), '"AAAAAAAAAAAAAAAA"'),
         ({"type": "long", "logicalType": "timestamp-millis"}, b"\x02", '"1970-01-01T00:00:00.001000+00:00"'),
         ({"type": "long", "logicalType": "timestamp-millis"}, b"\xfe" + b"\xff" * 8 + b"\1", str(2**63 - 1)),
         ({"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2}, b"\x04\x07\xc6", '"19.90"'),
@@ -115,10 +116,16 @@ LIST = record_of("List", next=["null", "List"])
 
 
 def test_avro_value_may_have_100_levels(registry, decoder):
-    prefix = registry.add(LIST)
-    assert decoder.value(prefix + b"\x02" * 99 + b"\0").json == '{"next": ' * 100 + "null" + "}" * 100
+    prefix = registry.add(record_of("Tree", children={"type": "array", "items": "Tree"}))  # two levels for each node
+    assert decoder.value(prefix + b"\x02" * 49 + b"\0" * 50).json == '{"children": [' * 50 + "]}" * 50
     with pytest.raises(Undecodable, match="the limit is 100 levels"):
-        decoder.value(prefix + b"\x02" * 100 + b"\0")
+        decoder.value(prefix + b"\x02" * 50 + b"\0" * 51)
+
+
+def test_avro_value_may_have_64_levels_that_each_have_a_union_and_a_name(registry, decoder):
+    prefix = registry.add(["null", record_of("Tree", left=["null", "Tree"], right=["null", "Tree"])])
+    decoded = decoder.value(prefix + b"\x02\0" * 64 + b"\0")
+    assert decoded.json == '{"left": null, "right": ' * 64 + "null" + "}" * 64
 
 
 def test_recursive_avro_keeps_its_named_and_logical_types(registry, decoder):

@@ -19,13 +19,22 @@ from tautolog.client.schemas.registry import Schema
 from tautolog.common.text import count
 
 MOST_LEVELS: Final = 100
-"""How deeply the records, arrays and maps of a value may be nested."""
+"""How deeply the records, arrays and maps of a value may be nested.
+
+From 1.16 on, fastavro also stops at 200 nested calls, with a `RecursionError`. A level takes up to three of them: for a
+union, a name and the type. So 64 levels always fit.
+"""
 MOST_VALUES_A_BYTE: Final = 2 * MOST_LEVELS
 """Nulls and records need no bytes. With two fields of the type before, each record of a schema would double their number."""
 _ROOT: Final = "_TautologRoot"
 _NAMED: Final = frozenset({"record", "enum", "fixed"})
 _OWN: Final = "tautolog-"
 """The prefix of our own logical types. The application may use fastavro, too, so its types stay as they are."""
+_CONVERTED: Final = frozenset(
+    {"date", "decimal", "uuid"}
+    | {f"{kind}-{unit}" for kind in ("time", "timestamp", "local-timestamp") for unit in ("millis", "micros")}
+)
+"""The logical types that have a form in JSON. Others stay as written: fastavro makes 30 days of a duration's month."""
 _TOO_DEEP: Final = {"type": "null", "logicalType": "tautolog-too-deep"}
 
 
@@ -46,7 +55,11 @@ def _or_as_written(convert: Callable[..., Any], value: Any, *schemas: Any) -> An
 
 
 LOGICAL_READERS.update(
-    {name.replace("-", f"-{_OWN}", 1): partial(_or_as_written, convert) for name, convert in LOGICAL_READERS.items()}
+    {
+        name.replace("-", f"-{_OWN}", 1): partial(_or_as_written, convert)
+        for name, convert in LOGICAL_READERS.items()
+        if name.partition("-")[2] in _CONVERTED
+    }
 )
 LOGICAL_READERS["null-tautolog-too-deep"] = _refuse
 
@@ -95,7 +108,7 @@ def _parse(schema: Schema) -> Any:
 def _unrolled(named: dict[str, Any]) -> Any:
     """Return the root with a copy of each named type for each level at which it occurs, and `_TOO_DEEP` below the last level.
 
-    The compiled reader has no limit of depth, so a long linked list would overflow the stack of the process.
+    Before 1.16, fastavro has no limit of depth, so a long linked list would overflow the stack of the process.
     """
     sizes: dict[str, tuple[int, int]] = {}
 
