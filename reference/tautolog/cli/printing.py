@@ -100,8 +100,8 @@ def console(*, stderr: bool = False) -> Console:
 
     class Escaping(Console):
         def render_str(self, text: str, **options: Any) -> Text:
-            plain = {"markup": False, "emoji": False, "highlight": False}
-            return super().render_str(escaped(text), **options | plain)
+            options.update(markup=False, emoji=False, highlight=False)
+            return super().render_str(escaped(text), **options)
 
     return Escaping(stderr=stderr)
 

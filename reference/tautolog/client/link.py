@@ -145,15 +145,17 @@ class Link:
                 raise
             return own[node_id], answer
 
+        def discard(late: tuple[Connection, MetadataResponse]) -> None:
+            late[0].close()
+
         try:
-            node_id, (connection, found) = first_response_in_threads(
-                nodes, ask, (Unanswered,), lambda late: late[0].close()
-            )
+            node_id, response = first_response_in_threads(nodes, ask, (Unanswered,), discard)
         finally:
             self.silent.update(failed)
+        connection, metadata = response
         self._were_silent = self._were_silent.union(nodes[: nodes.index(node_id)]) - {node_id}
         self._connections = {node_id: connection} | self._connections
-        return node_id, found
+        return node_id, metadata
 
     def _bootstrap_again(self) -> bool:
         """Connect to another bootstrap address, because the other brokers are not known yet. Return whether one answers."""

@@ -28,7 +28,8 @@ _MIB: Final = 1 << 20
 def produce(topic: str, records: Any, index: int = 0, *, topic_id: bytes = ZERO_UUID, **fields: Any) -> ProduceRequest:
     """Append record batches. By default it waits for all in-sync replicas, for one second."""
     data = TopicProduceData(topic, topic_id, [PartitionProduceData(index, records)])
-    return ProduceRequest(topic_data=[data], **{"acks": -1, "timeout_ms": 1000} | fields)
+    fields = {"acks": -1, "timeout_ms": 1000} | fields
+    return ProduceRequest(topic_data=[data], **fields)
 
 
 def fetch(

@@ -127,10 +127,10 @@ def create_topic(
         raise InvalidInput(f"topic {name}: choose at most {2**31 - 1} partitions, and at most {2**15 - 1} replicas")
     own = [CreatableTopicConfig(*config) for config in configs.items()]
     wanted = CreatableTopic(name, partitions or -1, replication_factor or -1, configs=own)
-    made: CreatableTopicResult
-    (made,) = link.change_once(
+    results: list[CreatableTopicResult] = link.change_once(
         CREATE_TOPICS, CreateTopicsRequest([wanted], link.change_ms, validate_only), lambda answer: answer.topics
     )
+    (made,) = results
     link.cluster.check(f"topic {name}", made)
     if not validate_only:
         _wait_for_leaders(link, name)

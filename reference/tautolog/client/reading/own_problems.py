@@ -50,9 +50,8 @@ def ask(link: Link, view: View) -> dict[int, DescribeConfigsResponse | None]:
 
     def ask_one(node_id: int) -> DescribeConfigsResponse | None:
         body = DescribeConfigsRequest([DescribeConfigsResource(BROKER, str(node_id), [problems.CONFIG])])
-        answer: DescribeConfigsResponse | None
         if node_id not in view.fenced:
-            answer = link.maybe(node_id, DESCRIBE_CONFIGS, body)
+            answer: DescribeConfigsResponse | None = link.maybe(node_id, DESCRIBE_CONFIGS, body)
             return answer
         try:
             with closing(link.cluster.connection(view.fenced[node_id], FENCED_ANSWER_MS)) as connection:

@@ -56,10 +56,9 @@ async def restore(
         given = [CreatableTopicConfig(*pair) for pair in (wanted.configs | {restores.CONFIG: topic_id.hex()}).items()]
         topic = CreatableTopic(wanted.name, len(logs), wanted.replication_factor, [], given)
         with connect(cluster, CHANGE_MS) as link:  # a copy can take longer than an idle connection lives
-            result: CreatableTopicResult
-            (result,) = link.ask_controller(
-                CREATE_TOPICS, CreateTopicsRequest([topic], CHANGE_MS, validate_only)
-            ).topics
+            request = CreateTopicsRequest([topic], CHANGE_MS, validate_only)
+            results: list[CreatableTopicResult] = link.ask_controller(CREATE_TOPICS, request).topics
+        (result,) = results
         return result
 
     topic_id = uuid.uuid4().bytes

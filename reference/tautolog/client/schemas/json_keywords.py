@@ -140,7 +140,8 @@ def _if(given: Keyword) -> Keyword:
         before = _DOUBTS.get()
         validator.evolve(schema=condition).is_valid(instance)
         if _DOUBTS.get() == before:
-            return given(validator, condition, instance, schema)
-        return iter(validator.descend(instance, {"anyOf": [schema.get("then", True), schema.get("else", True)]}))
+            yield from given(validator, condition, instance, schema)
+        else:
+            yield from validator.descend(instance, {"anyOf": [schema.get("then", True), schema.get("else", True)]})
 
     return check

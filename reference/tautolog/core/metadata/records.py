@@ -8,7 +8,7 @@ An unknown type or version raises `RecordsError`: a newer Tautolog has written i
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, cast
 
 from tautolog.core.metadata.doubts import DOUBTS, Doubts
 from tautolog.core.remote.segments import SEGMENT, RemoteSegment
@@ -503,12 +503,9 @@ def decode(value: Buffer | None) -> MetadataRecord:
     layout = _BY_TYPE.get((kind, version))
     if layout is None:
         raise RecordsError(f"metadata record type {kind} version {version} is not known here")
-    record: MetadataRecord
     if layout in _OF_PARTITIONS:
         partition_id, position = INT32.read(value, position)
         topic_id, position = UUID.read(value, position)
         alike = _decoded_state(layout, bytes(value[position:]))
-        record = alike._make((partition_id, topic_id, *alike[2:]))
-    else:
-        record = layout.read(value, position)[0]
-    return record
+        return cast("MetadataRecord", alike._make((partition_id, topic_id, *alike[2:])))
+    return cast("MetadataRecord", layout.read(value, position)[0])

@@ -120,10 +120,13 @@ class ProgramState:
             name: CommandState(**command | {"uncommitted": list(map(tuple, command["uncommitted"]))})
             for name, command in fields["commands"].items()
         }
-        reads, skips = list(map(tuple, fields["reads"])), [Skip(**skip) for skip in fields["skips"]]
-        consumers = [Consumer(**consumer) for consumer in fields["consumers"]]
-        abandoned = [AbandonedMember(**member) for member in fields["abandoned"]]
-        parts = {"commands": commands, "reads": reads, "skips": skips, "consumers": consumers, "abandoned": abandoned}
+        parts: dict[str, Any] = {
+            "commands": commands,
+            "reads": list(map(tuple, fields["reads"])),
+            "skips": [Skip(**skip) for skip in fields["skips"]],
+            "consumers": [Consumer(**consumer) for consumer in fields["consumers"]],
+            "abandoned": [AbandonedMember(**member) for member in fields["abandoned"]],
+        }
         return cls(**fields | parts)
 
     @property

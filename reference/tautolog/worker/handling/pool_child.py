@@ -103,9 +103,9 @@ class Failure(NamedTuple):
 
     def error(self) -> BaseException:
         """The error itself, or one with the same name, text and meaning for the worker."""
-        error: BaseException
         try:
-            error, arguments = pickle.loads(self.pickled)  # noqa: S301  # from our own child
+            loaded: tuple[BaseException, tuple[Any, ...]] = pickle.loads(self.pickled)  # noqa: S301  # from our child
+            error, arguments = loaded
             error.args = arguments  # a constructor that formats its text has now done so twice
         except BaseException:  # noqa: BLE001  # as above
             error = type(self.name, (self.base,), {"original_classes": self.classes})(self.text)

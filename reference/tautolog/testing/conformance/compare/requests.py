@@ -53,7 +53,7 @@ class Request:
     def from_json(cls, entry: Values) -> Request:
         """The inverse of `attrs.asdict`."""
         usual = entry.get("usual") and cls.from_json(entry["usual"])
-        return cls(**entry | {"unusual": tuple(entry["unusual"]), "usual": usual})
+        return attrs.evolve(cls(**entry), unusual=tuple(entry["unusual"]), usual=usual)
 
     @property
     def title(self) -> str:

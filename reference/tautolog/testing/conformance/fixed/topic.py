@@ -134,7 +134,8 @@ class OwnTopic:
     def record(self, **options: Any) -> Content:
         """A record with the next number, and by default a key of its own. The options are those of `content_of`."""
         number = self.kafka.session.next_number()
-        return content_of(number, **{"key": f"key-{number}"} | options)
+        options.setdefault("key", f"key-{number}")
+        return content_of(number, **options)
 
     def stamped(self, contents: Sequence[Content]) -> list[Content]:
         """Give the records of a batch consecutive timestamps, unless they have their own.

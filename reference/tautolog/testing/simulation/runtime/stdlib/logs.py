@@ -20,7 +20,10 @@ _STANDARD: Final = frozenset({*vars(logging.Logger("")), "manager", "__class__"}
 """The attributes of each logger. An application may add others, as in `logger.is_configured = True`."""
 
 
-def _of_process(_: Threads) -> dict[tuple[logging.Logger, str], tuple[list[Any], list[Any]]]:
+_Lists = dict[tuple[logging.Logger, str], tuple[list[Any], list[Any]]]
+
+
+def _of_process(_: Threads) -> _Lists:
     """For each logger, the handlers and the filters of this process, and the common ones that it has seen."""
     return {}
 
@@ -34,8 +37,7 @@ def _items(name: str, logger: logging.Logger) -> list[Any]:
     common: list[Any] = vars(logger).setdefault(name, [])
     if own_state() is None:
         return common
-    loggers = current_thread().threads.part(_of_process)
-    own: list[Any]
+    loggers: _Lists = current_thread().threads.part(_of_process)
     own, seen = loggers.get((logger, name)) or loggers.setdefault((logger, name), ([], []))
     if seen != common:
         own[:] = [one for one in own if one in common or one not in seen] + [one for one in common if one not in seen]
