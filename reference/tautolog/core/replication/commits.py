@@ -111,7 +111,8 @@ class InSync:
             known.caught_up_ms = now_ms
         elif offset >= known.leader_end:
             # Under a steady load a follower never reaches the end, but it has all that the leader had at its last fetch.
-            known.caught_up_ms = known.fetched_ms
+            # That fetch is old if the partition was idle, and `membership.lagging` has noted a later time since.
+            known.caught_up_ms = max(known.caught_up_ms, known.fetched_ms)
         known.end_offset, known.fetched_ms, known.leader_end = offset, now_ms, log_end
 
     @property

@@ -75,3 +75,12 @@ def test_follower_lags_if_it_has_not_caught_up_in_time(fetches, lags):
 
 def test_new_leader_gives_each_follower_the_whole_time():
     assert list(membership.lagging(leader({}), END, LAG_MS, LAG_MS)) == []
+
+
+def test_follower_of_an_idle_partition_does_not_lag_when_records_arrive():
+    """A fetch session leaves an idle partition out, so the last fetch that has named it is old."""
+    state, now_ms = leader({2: END}, isr=(1, 2)), 10 * LAG_MS
+    assert list(membership.lagging(state, END, now_ms, LAG_MS)) == []
+    state.fetched(2, BROKER_EPOCH, END + 1, END + 2, now_ms + 1)
+    assert list(membership.lagging(state, END + 2, now_ms + 2, LAG_MS)) == []
+    assert list(membership.lagging(state, END + 2, now_ms + LAG_MS + 1, LAG_MS)) == [2]
