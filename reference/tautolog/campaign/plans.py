@@ -159,7 +159,7 @@ def run_plan(
     for fault in plan.faults:
         needs_broker = fault.kind == "wipe" or FAULTS[fault.kind].layer in _OF_BROKERS
         if needs_broker and fault.target[0] in work["clients"]:
-            raise PlanError(f"has the fault {fault.name} on the client {fault.target[0]}, but it needs a broker")
+            raise PlanError(f"has the fault {fault.kind} on the client {fault.target[0]}, but it needs a broker")
     profile = attrs.evolve(PROFILES[work["profile"]], brokers=work["brokers"], seconds=work["seconds"])
     choices = Constant(Seeded(plan.seed), constant)
     run = make_run(

@@ -9,14 +9,14 @@ from typing import Final
 
 import attrs
 
-NETWORK = ("latency", "loss", "cut", "cut-requests", "cut-answers", "isolate", "clog", "slow-link", "reset")
+NETWORK = ("latency", "loss", "cut", "cut-requests", "cut-answers", "cut-off", "clog", "slow-link", "reset")
 PROCESS = ("kill", "pause", "stop")
 CLIENT = ("client-kill", "client-pause", "client-power-off")
-DISK = ("disk-full", "disk-slow", "disk-stall", "write-error", "read-error")
+DISK = ("fill-disk", "disk-slow", "disk-stall", "write-error", "read-error")
 CLOCK = ("clock-drift", "clock-forward", "clock-back")
 POWER = ("power-off",)
 """Faults that lose data that was not synced. Other profiles use them only if the broker syncs."""
-SYNC = ("sync-error",)
+SYNC = ("fail-sync",)
 
 
 @attrs.frozen

@@ -1,27 +1,27 @@
-"""Translates between the names of a tool's faults and the keys under which that tool stores them.
+"""The two spellings of a fault: with `-`, as users read it, and with `_`, as in the name of a method.
 
-The *name* is what users write and read, such as `cut-off`. The *key* is what a tool has in its tables, plans, histories and JSON.
-Keys cannot change, because users have stored them. So a tool also accepts its keys, and `_` for `-`, as in the name of a method.
+The *name* is what users read, such as `cut-off`. The *key* is the spelling that a tool has in its tables and results.
+Each tool accepts both.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 
 class FaultNames:
-    """The faults of one tool. `renamed` has the name of each key that differs from it by more than `_`.
+    """The faults of one tool.
 
-    >>> names = FaultNames(["kill", "isolate", "fail_commit"], renamed={"isolate": "cut-off"})
+    >>> names = FaultNames(["kill", "cut_off"])
     >>> str(names)
-    'kill, cut-off, fail-commit'
-    >>> [names.key(given) for given in ("cut-off", "cut_off", "isolate", "fail-commit", "flood")]
-    ['isolate', 'isolate', 'isolate', 'fail_commit', None]
+    'kill, cut-off'
+    >>> [names.key(given) for given in ("cut-off", "cut_off", "flood")]
+    ['cut_off', 'cut_off', None]
     """
 
-    def __init__(self, keys: Iterable[str], renamed: Mapping[str, str] | None = None) -> None:
-        self._names = {key: (renamed or {}).get(key, _with_hyphens(key)) for key in keys}
-        self._keys = {spelling: key for key, name in self._names.items() for spelling in (_with_hyphens(key), name)}
+    def __init__(self, keys: Iterable[str]) -> None:
+        self._names = {key: _with_hyphens(key) for key in keys}
+        self._keys = {name: key for key, name in self._names.items()}
 
     def __str__(self) -> str:
         return self.listed(self._names)

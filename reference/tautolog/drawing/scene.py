@@ -187,10 +187,10 @@ def _faults(faults: Iterable[Fault], end_ns: int) -> Iterator[Moment]:
         event = f", on {fault.on}" if fault.on else ""
         note = FAULTS[fault.kind].text.replace("`amount`", str(fault.amount))
         if begin <= end_ns:
-            text = f"{fault.name}: {' and '.join(fault.target)}{length}{event}"
+            text = f"{fault.kind}: {' and '.join(fault.target)}{length}{event}"
             yield Moment(begin, "fault", text, fault.target, note, min(until, end_ns))
         if FAULTS[fault.kind].layer != "process" and begin < until < end_ns:
-            yield Moment(until, "end", f"{fault.name} ends: {' and '.join(fault.target)}", fault.target)
+            yield Moment(until, "end", f"{fault.kind} ends: {' and '.join(fault.target)}", fault.target)
 
 
 def _changes(states: Iterable[LogState], started: Sequence[tuple[int, str]]) -> Iterator[Moment]:

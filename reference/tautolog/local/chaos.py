@@ -22,13 +22,13 @@ from tautolog.local.supervised import Supervised
 FAULTS: Final = {
     "kill": ("kill", "restart", 1.0),
     "pause": ("pause", "resume", 6.0),
-    "cut": ("cut_off", "resume", 9.0),
+    "cut-off": ("cut_off", "resume", 9.0),
 }
-"""Key -> how the fault begins, how it ends, and its longest time in seconds.
+"""Name -> how the fault begins, how it ends, and its longest time in seconds.
 
 A pause can be longer than the session of a broker, and `cut-off` can be longer than the session of a consumer.
 """
-NAMES: Final = FaultNames(FAULTS, renamed={"cut": "cut-off"})
+NAMES: Final = FaultNames(FAULTS)
 SEVERAL: Final = 0.25
 """The probability that a fault gets a random number of brokers instead of one."""
 _FAILED: Final = re.compile(r"^broker (\d+): .*(the broker (?:is stopping|cannot run).*)$", re.MULTILINE)

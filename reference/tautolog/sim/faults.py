@@ -35,7 +35,7 @@ from tautolog.sim.world import World
 OPTIONAL: Final = {"on": "", "skip": 0, "delay_us": 0, "lasting": False, "repairable": False}
 """The fields that a plan has only if they differ from these values. So the checksums of plans without them stay the same."""
 DNS: Final = ("dns-slow", "dns-down")
-LASTING: Final = ("kill", "power-off", "cut", "cut-one-way", "isolate", *DNS)
+LASTING: Final = ("kill", "power-off", "cut", "cut-one-way", "cut-off", *DNS)
 """The kinds of faults that can last."""
 _COORDINATORS: Final = ("groups", "transactions", "share_coordinator")
 _OWN_LOGS: Final = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC, "dlq.*")
@@ -65,11 +65,6 @@ class Fault:
     repairable: bool = False
     """Whether bit rot or a misdirected write damages only what the broker guarantees to notice (`tautolog.sim.damage`)."""
 
-    @property
-    def name(self) -> str:
-        """The name of its kind, as users read it."""
-        return NAMES.name(self.kind)
-
     def as_json(self) -> dict[str, Any]:
         """The fields, in the form that plans and histories use."""
         return {
@@ -88,7 +83,7 @@ class Fault:
         length = "    good" if self.lasting else f"{self.for_ms / 1000:6.3f} s"
         event = f", on {self.on}" + (f" number {self.skip + 1}" if self.skip else "") if self.on else ""
         delay = f", {self.delay_us / 1000:g} ms later" if self.delay_us else ""
-        return f"at {self.at_ms / 1000:7.3f} s for {length}  {self.name}: {' and '.join(self.target)}{amount}{event}{delay}"
+        return f"at {self.at_ms / 1000:7.3f} s for {length}  {self.kind}: {' and '.join(self.target)}{amount}{event}{delay}"
 
 
 Act: TypeAlias = Callable[[World, Fault], None]
@@ -108,7 +103,7 @@ class Kind(NamedTuple):
     @property
     def targets(self) -> int:
         """The number of machines that a fault of this kind names."""
-        return 2 if self.layer == "network" and self.name != "isolate" else 1
+        return 2 if self.layer == "network" and self.name != "cut-off" else 1
 
 
 def apply(world: World, fault: Fault) -> Callable[[], None]:
@@ -142,7 +137,7 @@ def _keep(world: World, fault: Fault, *, stays: bool) -> None:
             if host in {process.name, process.host}:
                 process.stays_down = stays
         return
-    if fault.kind == "isolate":
+    if fault.kind == "cut-off":
         links = [link for link in network.links() if host in {link.source, link.target}]
         if stays:
             network.unreachable[host] = None  # also for clients that come later
@@ -199,7 +194,7 @@ def _heal(world: World, fault: Fault) -> None:
     world.network.heal(fault.target[0], fault.target[1])
 
 
-def _isolate(world: World, fault: Fault) -> None:
+def _cut_off(world: World, fault: Fault) -> None:
     world.isolate(fault.target[0])
 
 
@@ -591,7 +586,7 @@ _KINDS: Final = (
     ),
     Kind("cut", "network", "nothing passes between two machines", _cut, _heal, lasts_ms=(100, 9000)),
     Kind("cut-one-way", "network", "nothing passes from the first machine to the second", _cut_one_way, _heal),
-    Kind("isolate", "network", "nothing passes between one machine and any other", _isolate, _rejoin),
+    Kind("cut-off", "network", "nothing passes between one machine and any other", _cut_off, _rejoin),
     Kind("clog", "network", "everything from the first machine to the second waits", _clog, _nothing),
     Kind(
         "stall", "network", "data from the first machine to the second waits on the `amount` connections that were used last",
@@ -670,7 +665,7 @@ _KINDS: Final = (
     ),
     Kind("disk-slow", "disk", "each sync takes `amount` ms longer", _slow_disk, _end_slow_disk, (1, 300)),
     Kind("disk-stall", "disk", "no sync ends before the fault does", _stalled_disk, _end_stalled_disk, lasts_ms=(500, 5000)),
-    Kind("disk-full", "disk", "room for `amount` bytes more", _full_disk, _end_full_disk, (0, 5000)),
+    Kind("fill-disk", "disk", "room for `amount` bytes more", _full_disk, _end_full_disk, (0, 5000)),
     Kind("write-error", "disk", "the next `amount` appends and replacements fail and change nothing", _failing("append", "replace"), _end_disk_errors, (1, 20)),
     Kind(
         "coordinator-write-error", "disk", "`amount` percent of the appends to the logs of coordinators and dead letters fail",
@@ -684,7 +679,7 @@ _KINDS: Final = (
     Kind("truncate-error", "disk", "the next `amount` truncations fail", _failing("truncate"), _end_disk_errors, (1, 5)),
     Kind("remove-error", "disk", "the next `amount` removals of files fail", _failing("remove"), _end_disk_errors, (1, 5)),
     Kind("rename-error", "disk", "the next `amount` renames fail", _failing("rename"), _end_disk_errors, (1, 5)),
-    Kind("sync-error", "disk", "the next sync fails, and its data is lost", _failing("sync"), _end_disk_errors, (1, 1)),
+    Kind("fail-sync", "disk", "the next sync fails, and its data is lost", _failing("sync"), _end_disk_errors, (1, 1)),
     Kind("bit-rot", "disk", "one stored bit is flipped, the one that `amount` says", _rot, _nothing, (0, 1 << 40), (0, 0)),
     Kind("damaged-segment", "disk", "a bit, a header or two batches of old data change; `amount` chooses them", _rot_old_data, _nothing,
          (0, 1 << 40), (0, 0)),
@@ -721,5 +716,4 @@ _KINDS: Final = (
 FAULTS: Final = {kind.name: kind for kind in _KINDS}
 """Every kind of fault by its name. After `power-off` a machine does not know its connections, so the connections of its
 peers are half open."""
-NAMES: Final = FaultNames(FAULTS, renamed={"isolate": "cut-off", "disk-full": "fill-disk", "sync-error": "fail-sync"})
-"""The digests of stored plans and histories cover the keys, so the simulator writes those."""
+NAMES: Final = FaultNames(FAULTS)

@@ -22,6 +22,8 @@ from tautolog.sim.roles import ROLES
 from tautolog_files import UnreadableError, read_json
 
 VERSION: Final = 1
+_FORMER_KINDS: Final = {"isolate": "cut-off", "disk-full": "fill-disk", "sync-error": "fail-sync"}
+"""The plans that releases up to 0.13 have stored call these faults by other names."""
 _DIGEST: Final = re.compile(r"[0-9a-f]*", re.ASCII)
 _LEAST_AMOUNTS: Final = {"clock-drift": -999_999, "clock-back": -math.inf, "clock-jump": -math.inf}
 """The kinds of faults whose amount can be negative. A clock that drifts by -1,000,000 parts per million stands still."""
@@ -89,10 +91,14 @@ class Plan:
         data = self.as_json()
         entries = {**self.settings, **self.workload} | {name: data[name] for name in ("seed", "without", "faults")}
         return {
-            name: f"{zlib.crc32(json.dumps(value).encode()):08x}"
+            name: _checksum(value)
             for name, value in entries.items()
             if name not in {"checksums", "guarantee", "tautolog"}
         }
+
+
+def _checksum(entry: Any) -> str:
+    return f"{zlib.crc32(json.dumps(entry).encode()):08x}"
 
 
 def read(path: Path) -> Plan:
@@ -127,7 +133,7 @@ def from_json(data: Any) -> Plan:
             raise PlanError(f"has a wrong {name!r}: {json.dumps(value)}")
         return value
 
-    return Plan(
+    plan = Plan(
         seed=field("seed", int, lambda seed: seed >= 0),
         faults=tuple(map(_fault, field("faults", list))),
         settings=field("settings", dict),
@@ -135,13 +141,19 @@ def from_json(data: Any) -> Plan:
         workload=field("workload", dict),
         digest=field("digest", str, lambda text: _DIGEST.fullmatch(text) is not None),
     )
+    checksums = plan.settings.get("checksums")
+    if isinstance(checksums, dict) and checksums.get("faults") == _checksum(data["faults"]):
+        # The faults are as they were saved. A translated name must not make them look edited.
+        checksums = checksums | {"faults": _checksum(plan.as_json()["faults"])}
+        return attrs.evolve(plan, settings={**plan.settings, "checksums": checksums})
+    return plan
 
 
 def _fault(data: Any) -> Fault:
     names = {field.name for field in attrs.fields(Fault)} - OPTIONAL.keys()
     if not isinstance(data, dict) or data.keys() - OPTIONAL.keys() != names:
         raise PlanError(f"has a fault that does not have the fields {', '.join(sorted(names))}: {json.dumps(data)}")
-    kind = NAMES.key(data["kind"])
+    kind = NAMES.key(data["kind"]) or _FORMER_KINDS.get(str(data["kind"]).replace("_", "-"))
     if kind is None:
         raise PlanError(f"has a fault of an unknown kind: {json.dumps(data['kind'])}")
     numbers = [data["at_ms"], data["for_ms"], data["amount"]]
@@ -162,5 +174,5 @@ def _fault(data: Any) -> Fault:
     if fault.on and fault.on not in EVENTS:
         raise PlanError(f"has a fault that waits for an unknown event: {json.dumps(fault.on)}")
     if fault.lasting and fault.kind not in LASTING:
-        raise PlanError(f"has a lasting {fault.name}, but only these faults can last: {NAMES.listed(LASTING)}")
+        raise PlanError(f"has a lasting {fault.kind}, but only these faults can last: {NAMES.listed(LASTING)}")
     return fault

@@ -44,7 +44,7 @@ def setup():
 
 
 def test_fault_waits_for_its_event_and_strikes_before_the_record_is_replicated(setup):
-    nemesis = setup.nemesis(Fault(0, "isolate", ("@node",), 5000, on="unreplicated", skip=1))
+    nemesis = setup.nemesis(Fault(0, "cut-off", ("@node",), 5000, on="unreplicated", skip=1))
     setup.send()
     assert nemesis.struck == []
     setup.send()
@@ -117,7 +117,7 @@ def test_lasting_faults_survive_the_ends_of_other_faults_and_the_first_healing(s
         Fault(0, "power-off", ("broker-3",), 50),
         Fault(0, "kill", ("broker-3",), lasting=True),
         Fault(0, "kill", ("producer",), lasting=True),
-        Fault(0, "isolate", ("broker-1",), 50),
+        Fault(0, "cut-off", ("broker-1",), 50),
         Fault(0, "cut", ("broker-3", "broker-1"), lasting=True),
         Fault(0, "pause", ("broker-2",), 60_000),
         Fault(0, "kill", ("@node",), 60_000, on="metadata-appended", skip=1),
@@ -136,7 +136,7 @@ def test_lasting_faults_survive_the_ends_of_other_faults_and_the_first_healing(s
 
 
 def test_lasting_isolation_also_cuts_off_later_clients(setup):
-    nemesis = setup.nemesis(Fault(0, "isolate", ("broker-1",), lasting=True))
+    nemesis = setup.nemesis(Fault(0, "cut-off", ("broker-1",), lasting=True))
     setup.world.run_for(1)
     link = setup.world.network.link("later", "broker-1")
     assert link.cut
@@ -151,7 +151,7 @@ def test_two_voters_elect_a_leader_after_it_has_appended_its_own_removal(crashes
         cluster.start()
         (leader,) = [broker for broker in cluster.brokers if broker.node.quorum.leader is not None]
         (other,) = [broker for broker in cluster.brokers if broker is not leader]
-        plan = [Fault(0, "isolate", (leader.name,), 8000), Fault(0, "remove-voter", (leader.name,))]
+        plan = [Fault(0, "cut-off", (leader.name,), 8000), Fault(0, "remove-voter", (leader.name,))]
         plan += [Fault(0, "kill", (leader.name,), 100, delay_us=1_000_000)] * crashes
         Nemesis(world, Recorder(lambda: world.now_ns), plan)
         assert world.run_for(30_000, lambda: other.node.quorum.leader is not None)
@@ -179,7 +179,7 @@ def test_new_voter_that_has_not_read_its_addition_lets_the_other_one_be_elected(
         recorder = Recorder(lambda: world.now_ns)
         Nemesis(world, recorder, [Fault(0, "remove-voter", (other.name,))])
         world.run_for(1000)
-        plan = [Fault(0, "isolate", (leader.name,), 2000), Fault(0, "add-voter", (other.name,))]
+        plan = [Fault(0, "cut-off", (leader.name,), 2000), Fault(0, "add-voter", (other.name,))]
         Nemesis(world, recorder, [*plan, Fault(0, "kill", (leader.name,), 100, delay_us=100_000)])
         world.run_for(1000)
         assert (len(leader.node.quorum.voters), other.node.quorum.is_voter) == (2, False)
@@ -188,7 +188,7 @@ def test_new_voter_that_has_not_read_its_addition_lets_the_other_one_be_elected(
 
 def test_rare_event_is_one_whose_kind_has_not_happened_lately(setup):
     start_ms = setup.world.now_ms
-    nemesis = setup.nemesis(Fault(start_ms + 5000, "isolate", ("@node",), 1, on="rare", skip=0))
+    nemesis = setup.nemesis(Fault(start_ms + 5000, "cut-off", ("@node",), 1, on="rare", skip=0))
     while not nemesis.struck and setup.world.now_ms < start_ms + 6000:
         setup.send()
     assert {fault.on for fault in nemesis.struck} <= {"sent:broker-heartbeat"}, "sends and syncs happen all the time"

@@ -19,7 +19,7 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.cluster import Cluster, Topic
 from tautolog.sim.events import EVENTS
-from tautolog.sim.faults import FAULTS, NAMES, Fault
+from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.plan import Plan, from_json
 from tautolog.sim.roles import ROLES
 from tautolog.sim.work import charge_work
@@ -82,7 +82,7 @@ def test_seeds_draw_valid_plans_with_every_kind_of_fault():
         ("wipe", "power-off", Fsync.ALWAYS, False),
         ("wipe", "remove-voter", Fsync.ALWAYS, False),
         ("remove-voter", "lasting kill", Fsync.ALWAYS, False),
-        ("lasting isolate", "lasting kill", Fsync.ALWAYS, False),
+        ("lasting cut-off", "lasting kill", Fsync.ALWAYS, False),
     ],
 )
 def test_fault_of_a_second_broker_strikes_only_within_the_guarantees(cluster, first, second, fsync, allowed):
@@ -151,5 +151,5 @@ def test_long_work_takes_simulated_time():
 
 def test_docs_list_all_faults_events_and_roles():
     page = (Path(__file__).parents[3] / "docs/reference/faults.md").read_text(encoding="utf-8")
-    names = {*map(NAMES.name, FAULTS), *ROLES, *(event for event in EVENTS if ":" not in event)}
+    names = {*FAULTS, *ROLES, *(event for event in EVENTS if ":" not in event)}
     assert names - set(re.findall(r"`([^`\n]+)`", page)) == set()

@@ -70,13 +70,13 @@ def segments(broker):
     return [name for folder in folders for name in broker.disk.list(folder) if name.endswith(".log")]
 
 
-@pytest.mark.quick("disk-full-follower-settings2-interval")
+@pytest.mark.quick("fill-disk-follower-settings2-interval")
 @pytest.mark.parametrize(
     ("fault", "role", "settings", "fsync"),
     [
-        ("disk-full", "controller", {}, Fsync.INTERVAL),
-        ("disk-full", "controller", NO_RESERVE, Fsync.ALWAYS),
-        ("disk-full", "follower", NO_RESERVE, Fsync.INTERVAL),
+        ("fill-disk", "controller", {}, Fsync.INTERVAL),
+        ("fill-disk", "controller", NO_RESERVE, Fsync.ALWAYS),
+        ("fill-disk", "follower", NO_RESERVE, Fsync.INTERVAL),
         ("disk-stall", "controller", {}, Fsync.INTERVAL),
         ("disk-stall", "follower", {}, Fsync.ALWAYS),
     ],
@@ -92,11 +92,11 @@ def test_broker_hands_over_and_returns(fault, role, settings, fsync):
         began_ms = lab.now_ms
         assert lab.sent(producer, b"during", partition=index).outcome == "ok"
         assert lab.until(lambda: lab.is_out(bad))
-        assert lab.now_ms - began_ms < (3000 if fault == "disk-full" else 9000)
+        assert lab.now_ms - began_ms < (3000 if fault == "fill-disk" else 9000)
         assert lab.sent(producer, b"handed over", 2000, partition=index).outcome == "ok"
         assert "the disk" in why_not_ready(bad.node)
         assert [one.kind for one in bad.node.problems.now()] == [
-            "disk-full" if fault == "disk-full" else "disk-stalled"
+            "disk-full" if fault == "fill-disk" else "disk-stalled"
         ]
         assert not lab.until(lambda: not lab.is_out(bad), began_ms + 11_900 - lab.now_ms)
         bad.disk.capacity = None
@@ -214,7 +214,7 @@ def test_broker_without_a_reserve_follows_a_new_controller_and_its_snapshots(mon
         assert bad.runs == 1
 
 
-@pytest.mark.parametrize("fault", ["disk-full", "disk-stall"])
+@pytest.mark.parametrize("fault", ["fill-disk", "disk-stall"])
 def test_broker_without_a_vote_finds_the_next_controller(fault):
     with Brokers(4, NO_RESERVE | {"disk.stall.timeout.ms": "500"}) as lab:
         bad, first = lab.follower, lab.controller

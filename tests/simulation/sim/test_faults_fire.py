@@ -86,10 +86,10 @@ def test_one_way_partition_delivers_the_request_and_delays_the_answer(lab):
     assert [delivery.offset for delivery in producer.node.take()] == [1]
 
 
-@covers("isolate")
+@covers("cut-off")
 def test_isolation_affects_all_clients(lab):
     producers = [lab.producer(f"producer-{number}") for number in (1, 2)]
-    lab.fault("isolate", BROKER, for_ms=2000)
+    lab.fault("cut-off", BROKER, for_ms=2000)
     assert [lab.sent(producer, b"x", limit_ms=800) for producer in producers] == [None, None]
     lab.run(5000)
     assert [producer.node.take()[0].outcome for producer in producers] == ["ok", "ok"]
@@ -298,11 +298,11 @@ def test_stalled_disk_delays_answers_until_it_continues(lab):
     assert (delivery.outcome, 3900 < took_ms < 4300) == ("ok", True)
 
 
-@covers("disk-full")
+@covers("fill-disk")
 def test_broker_continues_after_a_full_disk_without_a_restart(lab):
     producer = lab.producer(idempotent=False, retries=0)
     lab.sent(producer, b"warm up")
-    lab.fault("disk-full", BROKER, for_ms=3000, amount=10)
+    lab.fault("fill-disk", BROKER, for_ms=3000, amount=10)
     refused = lab.sent(producer, b"no room")
     assert (refused.outcome, refused.reason) == ("fail", "KAFKA_STORAGE_ERROR")
     lab.run(3000)
@@ -363,11 +363,11 @@ def test_read_error_delays_the_consumer(lab):
     assert any("cannot be read" in text for _, _, text in lab.reports)
 
 
-@covers("sync-error")
+@covers("fail-sync")
 def test_failed_sync_stops_the_broker_before_it_answers(lab):
     producer = lab.producer(idempotent=False, retries=0)
     lab.sent(producer, b"warm up")
-    lab.fault("sync-error", BROKER, for_ms=100)
+    lab.fault("fail-sync", BROKER, for_ms=100)
     unknown = lab.sent(producer, b"never answered")
     assert unknown.outcome == "info"
     assert any("a sync failed" in text for _, _, text in lab.reports)
@@ -377,7 +377,7 @@ def test_failed_sync_stops_the_broker_before_it_answers(lab):
 
 
 def sync_fails_with_a_pending_answer(lab, producer):
-    lab.fault("sync-error", BROKER, for_ms=100)
+    lab.fault("fail-sync", BROKER, for_ms=100)
     assert lab.sent(producer, b"never answered").outcome == "info"
 
 
@@ -385,13 +385,13 @@ def sync_fails_at_a_graceful_stop(lab, producer):
     lab.send(producer, b"never answered")
     while not lab.broker.disk.dirty:
         lab.world.scheduler.step()
-    lab.fault("sync-error", BROKER, for_ms=100)
+    lab.fault("fail-sync", BROKER, for_ms=100)
     lab.broker.stop()
     assert lab.until(producer.node.take)
     assert lab.until(lambda: lab.broker.state is State.DOWN)
 
 
-@covers("sync-error")
+@covers("fail-sync")
 @pytest.mark.parametrize("sync_fails", [sync_fails_with_a_pending_answer, sync_fails_at_a_graceful_stop])
 def test_restarted_broker_does_not_return_data_of_a_failed_sync(lab, sync_fails):
     producer = lab.producer(idempotent=False, retries=0)

@@ -1,7 +1,8 @@
-"""Each fault has one name in all tools, and the words of earlier releases keep their meanings."""
+"""Each fault has one name in all tools, and stored plans keep their meanings."""
 
 import json
 import time
+import zlib
 from unittest.mock import Mock
 
 import attrs
@@ -32,10 +33,10 @@ def test_a_fault_of_cluster_that_is_one_fault_of_the_simulator_has_its_name():
     """The clocks are left out, because `Cluster` has a name for each direction of `clock-jump`."""
     for name, (effect, *more) in EFFECTS.items():
         if not more and not effect.peers and not name.startswith("clock-"):
-            assert faults.NAMES.name(effect.kind) == name
+            assert effect.kind == name
 
 
-@pytest.mark.parametrize("name", [*SPELLINGS, "cut"])
+@pytest.mark.parametrize("name", SPELLINGS)
 def test_chaos_cuts_off_and_reports_the_word_that_it_was_given(name):
     cluster, recorder = Mock(), Mock()
     stopping = Mock(wait=lambda _: cluster.cause.called)
@@ -66,15 +67,24 @@ def test_unknown_fault_is_refused_with_the_names(arguments):
 
 
 @pytest.mark.parametrize(
-    ("name", "key"), [("cut-off", "isolate"), ("fill-disk", "disk-full"), ("fail-sync", "sync-error")]
+    ("name", "former"), [("cut-off", "isolate"), ("fill-disk", "disk-full"), ("fail-sync", "sync-error")]
 )
-def test_plan_reads_the_name_and_the_key_and_writes_the_key(name, key):
-    stored = attrs.evolve(empty_plan("cluster", 0, 1, ()), faults=[faults.Fault(9, key, ("broker-1",), 5, 1)]).as_json()
-    assert stored["faults"][0]["kind"] == key
-    for word in (name, key):
-        read = plan.from_json(json.loads(json.dumps(stored).replace(f'"{key}"', f'"{word}"')))
-        assert read.as_json() == stored
-        assert f"  {name}: broker-1" in str(read.faults[0])
+def test_stored_plan_gets_the_current_name_and_does_not_look_edited(name, former):
+    fault = faults.Fault(9, name, ("broker-1",), 5, 1)
+    current = attrs.evolve(empty_plan("cluster", 0, 1, ()), faults=(fault,)).with_checksums()
+    stored = json.loads(current.text())
+    stored["faults"][0]["kind"] = former
+    stored["settings"]["checksums"]["faults"] = f"{zlib.crc32(json.dumps(stored['faults']).encode()):08x}"
+    assert plan.from_json(stored).text() == current.text()
+    stored["faults"][0]["at_ms"] += 1
+    assert plan.from_json(stored).edited() == ["faults"]
+
+
+def test_isolate_is_a_fault_of_cluster_only():
+    with pytest.raises(ValueError, match=r"there is no fault 'isolate'; choose from .*cut-off"):
+        Scenario().fault("isolate", "broker-1", for_ms=10)
+    with pytest.raises(ValueError, match=r"expected a list with some of .*cut-off"):
+        Settings(1, ["isolate"])
 
 
 def test_cut_of_the_simulator_still_needs_two_machines():
@@ -94,14 +104,13 @@ def test_cluster_cuts_off_from_clients_and_isolates_from_brokers(name, is_reache
 
 
 @pytest.mark.slow
-def test_simulated_test_has_the_same_run_with_the_name_and_with_the_key(tmp_path):
+def test_simulated_test_has_the_same_run_with_each_spelling(tmp_path):
     def sleeps(world):
         world.host("shop").run(lambda: time.sleep(2))
         world.healed()
 
     first, *others = (
-        Explorer(sleeps, Settings(1, [name], fault_seconds=1), "test", tmp_path).explore()
-        for name in [*SPELLINGS, "isolate"]
+        Explorer(sleeps, Settings(1, [name], fault_seconds=1), "test", tmp_path).explore() for name in SPELLINGS
     )
     assert (first.failure, first.faults > 0) == ("", True)
-    assert [report.digests for report in others] == [first.digests] * 2
+    assert [report.digests for report in others] == [first.digests]

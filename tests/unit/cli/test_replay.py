@@ -116,7 +116,7 @@ def test_plan_of_a_replay_has_new_checksums(violated):
         ({"faults": [fault("clock-forward", 10**30, "broker-1")]}, "exceeds the limit"),
         ({"faults": [fault("clock-back", -(10**30), "broker-1")]}, "exceeds the limit"),
         ({"faults": [fault("wipe", 0, "producer-1")]}, "wipe on the client producer-1, but it needs a broker"),
-        ({"faults": [fault("disk-full", 0, "producer-1")]}, "but it needs a broker"),
+        ({"faults": [fault("fill-disk", 0, "producer-1")]}, "but it needs a broker"),
         ({"workload": {"profile": "calm", "brokers": 1, "seconds": 1, "clients": ["x"]}}, "has the client x, which"),
         ({"workload": {"test": "tests/test_x.py::test_x"}}, "belongs to a simulated test"),
         ({"workload": {"profile": "none"}}, "has an unknown profile: none"),

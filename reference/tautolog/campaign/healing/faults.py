@@ -21,7 +21,7 @@ from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault
 
 CRASHES: Final = ("stop", "kill", "power-off")
-OUTAGES: Final = (*CRASHES, "pause", "isolate")
+OUTAGES: Final = (*CRASHES, "pause", "cut-off")
 """A cluster needs no operator after any number of these faults."""
 _OF_FILES: Final = ("missing-folder", "missing-file", "shortened-file", "damaged-file", "bit-rot", "damaged-segment")
 _HOUR_MS: Final = 3_600_000

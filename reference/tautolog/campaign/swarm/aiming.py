@@ -20,7 +20,7 @@ def draw_aimed_faults(stream: Stream, mix: Mix, *, after_ms: int) -> Iterator[Fa
     count = 0 if mix.focus is Focus.MOVES else stream.pick([0, 0, 0, 1, 2, 3])
     for _ in range(count):
         at_ms = after_ms + stream.between(100, mix.seconds * 1000 - mix.timeout_ms)
-        kind = stream.pick(["kill", "power-off", "power-off", "isolate"])
+        kind = stream.pick(["kill", "power-off", "power-off", "cut-off"])
         target = stream.pick(["@node", "@node", "@node", "@peer"])
         for_ms = stream.between(1, mix.timeout_ms * stream.pick([1, 1, 6]) // 2)
         delay_us = stream.below(stream.pick([1, 1, 300, 3000, 30_000]))  # within a step, a sync or a message

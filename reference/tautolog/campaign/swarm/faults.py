@@ -28,10 +28,10 @@ from tautolog.sim.work import charge_work
 from tautolog.sim.world import World
 
 _ENDS: Final = ("kill", "kill", "power-off", "power-off", "stop")
-_SILENCES: Final = ("pause", "isolate")
+_SILENCES: Final = ("pause", "cut-off")
 _LINKS: Final = ("cut", "cut-one-way", "clog", "stall", "reset", "latency", "loss", "slow-link")
 _DISK: Final = (
-    "disk-full", "disk-slow", "disk-stall", "write-error", "read-error", "sync-error", "truncate-error", "remove-error",
+    "fill-disk", "disk-slow", "disk-stall", "write-error", "read-error", "fail-sync", "truncate-error", "remove-error",
     "rename-error", "bit-rot-on-read",
 )  # fmt: skip
 _CLOCK: Final = ("clock-drift", "clock-forward", "clock-back")
@@ -146,7 +146,7 @@ def draw_new_disks(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms
         target = stream.pick([*brokers, "@controller"])
         yield Fault(at_ms, "wipe", (target,), stream.between(1, timeout // 4))
         if not stream.below(3):  # with luck, between the two changes of the voters
-            kind, victim = stream.pick(["kill", "kill", "pause", "isolate"]), stream.pick(["@node", "@node", "@other"])
+            kind, victim = stream.pick(["kill", "kill", "pause", "cut-off"]), stream.pick(["@node", "@node", "@other"])
             for_ms, delay_us = stream.between(1, timeout), stream.below(stream.pick([1, 3000, 30_000]))
             yield Fault(at_ms, kind, (victim,), for_ms, on="voters-changed", skip=stream.below(6), delay_us=delay_us)
         at_ms += stream.between(timeout, 4 * timeout)
@@ -162,7 +162,7 @@ def draw_bad_disks(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms
         return
     at_ms, for_ms = after_ms + stream.between(100, mix.seconds * 500), stream.between(2 * timeout, 4 * timeout)
     target = stream.pick([stream.pick(brokers), "@controller", "@leader", "@coordinator", "@brokers"])
-    kind = stream.pick(["disk-full", "disk-full", "disk-stall"])
+    kind = stream.pick(["fill-disk", "fill-disk", "disk-stall"])
     yield Fault(at_ms, kind, (target,), for_ms)
     if not stream.below(3):
         ended, delay_ms = stream.pick([target, "@controller"]), stream.below(for_ms)
@@ -349,7 +349,7 @@ class _Drawing:
         amounts = {
             "latency": (timeout // 20, timeout // 2),
             "disk-slow": (5, timeout // 3),
-            "disk-full": (0, 600),
+            "fill-disk": (0, 600),
             "write-error": (1, 4),
             "read-error": (1, 4),
             "stall": (1, 3),
@@ -470,7 +470,7 @@ class _Drawing:
 
     def _refused_writes(self, at_ms: int) -> Iterator[Fault]:
         """No coordinator can write for so long that sessions, locks and transactions time out meanwhile."""
-        yield Fault(at_ms, "disk-full", ("@brokers",), self._stream.between(self._timeout_ms, 3 * self._timeout_ms))
+        yield Fault(at_ms, "fill-disk", ("@brokers",), self._stream.between(self._timeout_ms, 3 * self._timeout_ms))
 
     def _late_request(self, at_ms: int) -> Iterator[Fault]:
         """A request or its answer waits on its connection. The sender gives up and goes on, and then the message arrives."""
@@ -485,7 +485,7 @@ class _Drawing:
     def _client_trouble(self, at_ms: int) -> Iterator[Fault]:
         stream, trigger = self._stream, self._trigger(at_ms)
         for client in self._subset(self._clients, 300_000):
-            kind = stream.pick(["kill", "power-off", "pause", "pause", "isolate", stream.pick(self._links)])
+            kind = stream.pick(["kill", "power-off", "pause", "pause", "cut-off", stream.pick(self._links)])
             pair = stream.pick([(client, self._broker()), (self._broker(), client)])
             target = pair if FAULTS[kind].targets == 2 else (client,)
             for_ms = stream.pick([self._length_ms(), self._long_ms()])
@@ -687,5 +687,5 @@ class _Drawing:
         if len(self._brokers) >= 3 and stream.below(3):
             moment = stream.pick(stream.pick(self._moments)) if stream.below(2) else None
             trigger, broker = self._trigger(self._any_time(), moment), self._broker() if moment is None else "@node"
-            kind = stream.pick(["kill", "power-off", "isolate"])
+            kind = stream.pick(["kill", "power-off", "cut-off"])
             yield attrs.evolve(trigger, kind=kind, target=(broker,), lasting=True)

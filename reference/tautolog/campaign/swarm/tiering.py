@@ -42,7 +42,7 @@ def draw_store_faults(stream: Stream, mix: Mix, brokers: Sequence[str], *, after
         if stream.below(3):
             yield Fault(at_ms, kind, (stream.pick([*brokers, "@leader", "@brokers", "@brokers"]),), for_ms, amount)
         if stream.below(2):  # its write arrives when the next leader works
-            end = stream.pick(["kill", "kill", "power-off", "pause", "isolate"])
+            end = stream.pick(["kill", "kill", "power-off", "pause", "cut-off"])
             down_ms = stream.between(1, stream.pick([timeout // 4, 3 * timeout]))
             event, delay_us = stream.pick(_EVENTS), stream.below(stream.pick([1, 3000, 30_000]))
             yield Fault(at_ms, end, ("@node",), down_ms, on=event, skip=stream.below(4), delay_us=delay_us)
@@ -57,7 +57,7 @@ def _left_behind(stream: Stream, mix: Mix, brokers: Sequence[str], at_ms: int) -
     """
     timeout = mix.timeout_ms
     away_ms = stream.between(2 * timeout, 3 * timeout)
-    yield Fault(at_ms, stream.pick(["kill", "isolate"]), (stream.pick(brokers),), away_ms)
+    yield Fault(at_ms, stream.pick(["kill", "cut-off"]), (stream.pick(brokers),), away_ms)
     kind, target = stream.pick(
         [
             ("kill", "@node"),

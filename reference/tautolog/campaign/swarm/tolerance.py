@@ -5,7 +5,7 @@ that shrinking or a campaign makes from another one.
 
 * A fault that loses acknowledged records strikes only if `min.insync.replicas` is 2, and all other brokers are in sync again after their
   unclean shutdowns, because KIP-966 covers one at a time. These faults are `wipe`, `bit-rot`, `misdirected-write`, and without `--fsync
-  always` also `power-off` and `sync-error`.
+  always` also `power-off` and `fail-sync`.
 * With the focus `blackout`, any number of brokers may lose their unsynced records. None loses synced ones, and all return.
 * Any unclean shutdown needs that no other broker is still without such records.
 * `wipe`, `damaged-metadata` and a lasting fault of a broker need three brokers or more, no other one that has a lasting fault or waits for its vote, and no
@@ -40,9 +40,9 @@ _DESTROY: Final = ("wipe", "bit-rot", "misdirected-write")
 """These faults lose synced records."""
 _NO_VOTE: Final = ("wipe", "damaged-metadata")
 """After these faults, a broker is not the voter that it was, until it has copied the metadata."""
-_CRASH: Final = ("power-off", "sync-error")
+_CRASH: Final = ("power-off", "fail-sync")
 """These faults lose the records that are not synced."""
-_NO_EPOCH: Final = ("write-error", "disk-full")
+_NO_EPOCH: Final = ("write-error", "fill-disk")
 """These faults can keep a broker from storing its epoch, so that its next start counts as unclean."""
 
 

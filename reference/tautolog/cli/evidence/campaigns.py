@@ -135,14 +135,11 @@ class Totals:
 
     def print(self, *, missed: bool) -> None:
         """Print the totals. With `missed`, name the situations that no run has reached."""
-        from tautolog.sim.faults import NAMES
-
         printing.line(str(self))
         runs.print_models(self.models)
         if self.seeds <= 1:  # its own line has the faults, and one run cannot reach much
             return
-        faults = Counter({NAMES.name(kind): number for kind, number in self.faults.items()})
-        for title, counts in (("faults", faults), ("rare situations", self.reached)):
+        for title, counts in (("faults", self.faults), ("rare situations", self.reached)):
             if counts:
                 printing.line(f"{title}: {', '.join(f'{name} {number}' for name, number in counts.most_common())}")
         if missed and (names := [name for name in Situation if not self.reached[name]]):
@@ -369,7 +366,6 @@ def _print_checks(checks: list[str], missed: list[str]) -> None:
 
 
 def _print_coverage(coverage: Coverage) -> None:
-    from tautolog.sim.faults import NAMES
 
     printing.line("coverage:")
     for kind, missed in coverage.missed().items():
@@ -377,8 +373,7 @@ def _print_coverage(coverage: Coverage) -> None:
             _print_checks(coverage.all[kind], missed)
             continue
         total = len(coverage.all[kind])
-        listed = NAMES.listed(missed) if kind == "faults" else ", ".join(missed)
-        names = f"; not reached: {listed}" if missed else ""
+        names = f"; not reached: {', '.join(missed)}" if missed else ""
         printing.line(f"  {kind}: {total - len(missed)} of {total}{names}")
     for request in ("fetch", "produce"):
         short, long = coverage.paths[f"short {request}"], coverage.paths[f"long {request}"]

@@ -103,12 +103,9 @@ def fields(result: Result, files: dict[str, Path]) -> dict[str, Any]:
 def print_result(result: Result, files: dict[str, Path]) -> None:
     """Print the result of a run. `files` has the path of each kind of file."""
     from tautolog.invariants.model_reports import other_rejections
-    from tautolog.sim.faults import NAMES
     from tautolog_checkers.guarantees import broken_guarantee
 
-    # Steps have the faults of a `Cluster`, where `isolate` and `cut-off` differ. Other plans store older names.
-    name = str if "steps" in result.plan.workload else NAMES.name
-    faults = ", ".join(f"{name(kind)} {number}" for kind, number in result.faults.items()) or "no faults"
+    faults = ", ".join(f"{kind} {number}" for kind, number in result.faults.items()) or "no faults"
     size = f"{count(result.verdict.operations, 'operation')} in {result.virtual_ms / 1000:.1f} simulated seconds"
     printing.line(f"seed {result.seed}: {result.outcome} {result.digest} ({size}; {faults})")
     if result.outcome:

@@ -67,7 +67,7 @@ class Observer:
 
     def _note_faults(self) -> None:
         for fault in self._faults[self._known_faults :]:
-            words = f"fault: {fault.name}, for {fault.for_ms / 1000:g} s"
+            words = f"fault: {fault.kind}, for {fault.for_ms / 1000:g} s"
             for host in fault.target:
                 actor = host if host in self._brokers else self._actor(host)
                 self._unread.append((fault.at_ms / 1000, partial(self._traffic.note, actor, "outage", words)))

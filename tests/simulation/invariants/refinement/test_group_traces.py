@@ -101,7 +101,7 @@ def test_trace_goes_on_after_a_static_member_has_missed_a_rebalance(monkeypatch)
     absent = group.join(instance_id="two", **timeouts)
     group.commit(absent, 1)
     group.run(200)
-    group.lab.fault("isolate", absent.host, for_ms=3000)
+    group.lab.fault("cut-off", absent.host, for_ms=3000)
     group.join(instance_id="one", **timeouts)
     group.run(15_000, pause_ms=100)
     events = [json.loads(line) for line in group.traces.files()["groups"].splitlines()[1:]]

@@ -97,5 +97,5 @@ def draw_outdating_faults(stream: Stream, mix: Mix, brokers: Sequence[str], *, a
         at_ms += for_ms
     while (at_ms := at_ms + stream.between(timeout, 2 * timeout)) < after_ms + mix.seconds * 1000 - timeout:
         for_ms = stream.between(timeout, 3 * timeout)
-        yield Fault(at_ms, stream.pick(["pause", "isolate", "kill"]), (stream.pick(brokers),), for_ms)
+        yield Fault(at_ms, stream.pick(["pause", "cut-off", "kill"]), (stream.pick(brokers),), for_ms)
         at_ms += for_ms

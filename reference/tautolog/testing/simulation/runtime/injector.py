@@ -14,7 +14,7 @@ from tautolog.testing.simulation.runtime.threads import EFFECT_SECONDS, SimThrea
 from tautolog.testing.simulation.runtime.unsupported import place_of
 
 DEFAULT: Final = (
-    "kill", "power-off", "stop", "pause", "isolate", "cut", "latency", "loss", "reset", "clock-drift", "disk-slow",
+    "kill", "power-off", "stop", "pause", "cut-off", "cut", "latency", "loss", "reset", "clock-drift", "disk-slow",
 )  # fmt: skip
 """The kinds of faults that a correct application survives. `tautolog.sim.faults` describes them."""
 MOST_AIMED_KILLS: Final = 3
