@@ -80,13 +80,19 @@ class GroupWorld(PartOfBroker):
         self.disk_full = self.unreadable = False
         self.refused = 0
         self.partitions: list[MemoryPartition] = []
-        self.replicas = SimpleNamespace(get=lambda _topic, index: self.partitions[index])
+        self.replicas = SimpleNamespace(get=self._replica)
         self.topic_creation = SimpleNamespace(create=self.create)
         self.others = ShareCoordinators(self)
         self.tokens = 0
         self.boot()
         for name, partitions in topics:
             self.controller.make(name, partitions)
+
+    def _replica(self, topic, index):
+        """This broker also leads each partition that a group reads, and has all its records."""
+        if topic == OFFSETS_TOPIC:
+            return self.partitions[index]
+        return SimpleNamespace(node_id=self.node_id, leads=True, log_end_offset=2**63, high_watermark=2**63)
 
     def answer(self, request, message):
         self.reply(request.token, message)

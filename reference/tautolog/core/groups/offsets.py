@@ -257,13 +257,11 @@ class Offsets:
             return ErrorCode.NONE
         if self._groups.of_type(ShareGroup, group_id) is not None:  # a transaction that names no member is not checked
             return ErrorCode.GROUP_ID_NOT_FOUND
-        if self._runtime.syncs_at_intervals:
-            commits = {
-                (topic, index): self._limits.stamped(
-                    topic, index, new, self.fetch(group_id, topic, new.topic_id, index)
-                )
-                for (topic, index), new in commits.items()
-            }
+        # With each `--fsync`, because the mode of this node says nothing about the replicas of these partitions.
+        commits = {
+            (topic, index): self._limits.stamped(topic, index, new, self.fetch(group_id, topic, new.topic_id, index))
+            for (topic, index), new in commits.items()
+        }
         records = (
             (offset_key(group_id, topic, partition), offset_value(committed))
             for (topic, partition), committed in commits.items()
