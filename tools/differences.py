@@ -95,14 +95,14 @@ OTHERS: dict[str, list[Other]] = {
             Why.LOSS,
         ),
         Other(
-            "All replicas have crashed, for example in a power cut without `--fsync always`",
+            "All replicas have crashed, for example in a power cut",
             "waits a limited time for their logs, and elects the most complete one",
             "elects the last known leader, and the other replicas truncate their logs to match",
             Why.LOSS,
         ),
         Other(
             "Records below a committed offset are lost in a power cut",
-            "with `--fsync interval`, OffsetFetch returns the offset at which the log resumed; an offset that no "
+            "OffsetFetch returns the offset at which the log resumed; an offset that no "
             "leader has checked gets a leader epoch, even if its commit had none",
             "returns the committed offset, so a consumer that does not validate it skips new records",
             Why.LOSS,
@@ -122,7 +122,7 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "A machine loses power",
-            "by default, it has synced all but the last second; in a simulated test, everything that it has acknowledged",
+            "by default, it has synced everything that it has acknowledged",
             "it has only the records that the kernel has flushed on its own",
             Why.LOSS,
         ),

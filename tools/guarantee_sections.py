@@ -21,7 +21,7 @@ LATE_REQUEST = (
     "([KAFKA-17754](stateful-test.md#kafka-17754))."
 )
 POWER_CUT = "losses.md#what-a-power-cut-can-still-do"
-SKIPS_AFTER_POWER_CUT = f"Without `--fsync always`, a consumer can [skip new records after a power cut]({POWER_CUT})."
+SKIPS_AFTER_POWER_CUT = f"With `--fsync interval`, a consumer can [skip new records after a power cut]({POWER_CUT})."
 REUSED_OFFSETS = "If Kafka has lost records, a worker can [skip new ones](../explanation/workers.md#reused-offsets)."
 STORE_FAILOVER = (
     "A failover of [Redis](../explanation/workers.md#redis-failovers) or [PostgreSQL](postgresql.md#failures) can lose "
@@ -58,7 +58,7 @@ PARTS: dict[str, dict[str, Section]] = {
             ),
         ),
         "early-acknowledgement": Section(
-            "Safe means replicated to the in-sync replicas, and with `--fsync always` also synced. "
+            "Safe means replicated to the in-sync replicas, and with the default `--fsync always` also synced. "
             "With the default `min.insync.replicas=1`, the leader can be the only one. "
             "Violation: with `acks=all`, a leader responds before its in-sync follower has the record.",
             ("replication-elr.committed_to_min_isr", "idempotence.acknowledged_is_stored"),

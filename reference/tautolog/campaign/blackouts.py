@@ -1,4 +1,4 @@
-"""Checks the runs in which the power of one broker or of all fails with `--fsync interval`, which is the default of `tautolog serve`.
+"""Checks the runs in which the power of one broker or of all fails with `--fsync interval`.
 
 These are the runs of the profile `blackout`, about an eighth of `swarm`, and half of the runs of the other profiles with disk faults, if
 they get `--fsync interval` and write no traces. The power sometimes fails soon after a kill. These runs have no operators, the clients

@@ -70,7 +70,7 @@ def measure(combinations: Sequence[Settings]) -> list[Row]:
     silence_client_log()
     with (
         tempfile.TemporaryDirectory(prefix="tautolog-experiment-") as folder,
-        Served(Path(folder), QUICK_GROUPS, brokers=3) as brokers,
+        Served(Path(folder), QUICK_GROUPS, brokers=3, fsync="interval") as brokers,
     ):
         return _run(brokers, combinations)
 

@@ -145,7 +145,8 @@ def measure(combinations: Sequence[Settings]) -> list[Row]:
     with tempfile.TemporaryDirectory(prefix="tautolog-experiment-") as folder, contextlib.ExitStack() as stack:
         # all brokers first: the workers need the processors for a while when they start
         places = [
-            stack.enter_context(Served(Path(folder, str(number)), QUICK_GROUPS)) for number in range(len(combinations))
+            stack.enter_context(Served(Path(folder, str(number)), QUICK_GROUPS, fsync="interval"))
+            for number in range(len(combinations))
         ]
         trials = [
             stack.enter_context(processed(brokers, settings))

@@ -145,7 +145,7 @@ def measure(combinations: Sequence[Settings]) -> list[Row]:
             "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
             **QUICK_GROUPS,
         }
-        brokers = Served(Path(folder), settings, brokers=len(RACKS))
+        brokers = Served(Path(folder), settings, brokers=len(RACKS), fsync="interval")
         with Proxy(len(RACKS), brokers.address_of) as proxy:
             brokers.arguments = "--advertise", ",".join(proxy.addresses), "--racks", ",".join(RACKS.values())
             with brokers:

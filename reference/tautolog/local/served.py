@@ -39,7 +39,7 @@ class Served:
         settings: Mapping[str, object] | None = None,
         *,
         brokers: int = 1,
-        fsync: str = "interval",
+        fsync: str = "always",
         arguments: Sequence[str] = (),
         program: Sequence[str] = TAUTOLOG,
         starter: Starter = start_fresh,

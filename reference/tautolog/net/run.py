@@ -121,7 +121,7 @@ class Options(NamedTuple):
     host: str = "127.0.0.1"
     port: int = 9092
     advertise: Address | None = None
-    fsync: Fsync = Fsync.INTERVAL
+    fsync: Fsync = Fsync.ALWAYS
     fsync_interval_ms: int = 1000
     node_id: int | None = None
     settings: dict[str, str] = {}  # noqa: RUF012  # never changed

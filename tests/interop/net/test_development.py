@@ -19,6 +19,7 @@ from support.served import TIMEOUT_S, Program, is_alive, wait_for
 from tautolog.cli.main import tautolog
 from tautolog.client.admin import topics
 from tautolog.client.cluster import Cluster
+from tautolog.client.config_files import read_settings
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.local.python import TAUTOLOG
 
@@ -65,7 +66,7 @@ def test_topics_and_schemas_are_there_when_ready_and_after_a_restart(tmp_path):
             assert topics.describe_topic(link, "users")["configs"]["cleanup.policy"]["value"] == "compact"
         ids = [ask(line, "/subjects/a/versions", "POST", schema=schema)["id"] for schema in ('"long"', '"int"')]
         ask(line, "/config/a", "PUT", compatibility="FULL")
-    assert "group.initial.rebalance.delay.ms=0 and max.replication.factor=1" in line["log"]
+    assert "group.initial.rebalance.delay.ms=0 and max.replication.factor=1 and fsync=interval" in line["log"]
     assert "does not check compatibility" in line["log"]
     assert not file.exists()
 
@@ -92,6 +93,24 @@ def test_container_starts_without_the_topics_of_its_variable_that_cannot_be_crea
         assert listed(line) == {"orders": (2, 1)}
     assert "without the topic wide, which cannot be created: Unable to replicate" in line["log"]
     assert "without the topic a/b:1:1" in line["log"]
+
+
+@pytest.mark.parametrize(
+    ("options", "mode", "said"),
+    [
+        pytest.param(["--data={}"], "always", "", id="own data"),
+        pytest.param(["--data={}", "--fsync-interval-ms=50"], "always", "no effect without --fsync", id="only a time"),
+        pytest.param(["--data={}", "--dev"], "interval", "and fsync=interval", id="dev"),
+        pytest.param(["--data={}", "--dev", "--fsync=always"], "always", "", id="dev with a mode"),
+        pytest.param([], "interval", "temporary, so the broker runs with fsync=interval", id="temporary data"),
+        pytest.param(["--set=fsync=never"], "never", "", id="temporary data with a mode"),
+    ],
+)
+def test_only_dev_and_temporary_data_sync_at_intervals_and_say_so(tmp_path, options, mode, said):
+    with child("--brokers=1", *(option.format(tmp_path) for option in options)) as line:
+        assert read_settings(Path(line["data"], "1", "node.toml"))["fsync"] == mode
+    assert said in line["log"]
+    assert ("fsync=interval" in line["log"]) == (mode == "interval")
 
 
 def test_no_client_connects_before_the_topics_exist():

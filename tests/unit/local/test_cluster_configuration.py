@@ -13,7 +13,7 @@ from tautolog.local.brokers import Plan, _tell, configure
 def test_restarted_broker_syncs_as_before(tmp_path):
     plan = Plan(tmp_path, "127.0.0.1", 0, 3, (), (), {}, "always", 250, "info")
     for path in configure(plan).values():
-        assert syncing(read_settings(path), None, None) == ("always", 250)
+        assert syncing(read_settings(path)) == ("always", 250)
 
 
 def test_hint_for_a_restart_can_be_pasted_into_a_shell(tmp_path, caplog):

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from tautolog.cli.server.child import Parent
 
 READY_FILE: Final = "TAUTOLOG_READY_FILE"
+_LATE_SYNCS: Final = {"fsync": "interval"}
 _log = logging.getLogger("tautolog")
 
 
@@ -36,7 +37,8 @@ def development_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--dev",
         is_flag=True,
-        help="For development: groups start without a delay, and a topic may ask for more replicas than there are brokers.",
+        help="For development: groups start without a delay, a topic may ask for more replicas than there are brokers, "
+        "and --fsync is interval.",
     )
     @click.option(
         "--topic",
@@ -91,6 +93,8 @@ class DevelopmentOptions:
     cleanup: ExitStack = attrs.field(init=False, factory=ExitStack)
     failure: Usage | None = attrs.field(init=False, default=None)
     _chosen: dict[str, str] = attrs.field(init=False, factory=dict)
+    _has_temporary_data: bool = attrs.field(init=False, default=False)
+    _chosen_for_data: dict[str, str] = attrs.field(init=False, factory=dict)
     _parent: Parent | None = attrs.field(init=False, default=None)
 
     def begin(self) -> None:
@@ -109,14 +113,22 @@ class DevelopmentOptions:
         """Return the configs that `--dev` adds to these."""
         if not self.dev:
             return {}
-        chosen = {"group.initial.rebalance.delay.ms": "0", "max.replication.factor": str(brokers)}
+        chosen = {"group.initial.rebalance.delay.ms": "0", "max.replication.factor": str(brokers), **_LATE_SYNCS}
         self._chosen = {name: value for name, value in chosen.items() if name not in settings}
         return self._chosen
 
+    def defaults_of_data(self, settings: Mapping[str, str]) -> dict[str, str]:
+        """Return the configs to add to these after `place`. Nobody reads temporary data after a power cut."""
+        if self._has_temporary_data and "fsync" not in settings:
+            self._chosen_for_data = dict(_LATE_SYNCS)
+        return self._chosen_for_data
+
     def tell_defaults(self) -> None:
-        """Log what `--dev` has chosen. It is a warning, because a topic may get fewer replicas than it asks for."""
+        """Log the chosen configs. Those of `--dev` are a warning, because they can cost replicas and records."""
         if self._chosen:
             _log.warning("--dev sets %s", " and ".join(map("=".join, self._chosen.items())))
+        if self._chosen_for_data:
+            _log.info("the data is temporary, so the broker runs with fsync=%s", self._chosen_for_data["fsync"])
 
     def place(
         self, data: Path | None, listen: str | None, settings: Mapping[str, str]
@@ -126,6 +138,7 @@ class DevelopmentOptions:
             from tautolog.cli.server.child import temporary_directory
 
             data = self.cleanup.enter_context(temporary_directory()) / "data"
+            self._has_temporary_data = True
         if self.child and not listen and "listeners" not in settings:
             listen = "127.0.0.1:0"
         return data, listen

@@ -66,7 +66,8 @@ class _Serve(click.Command):
 @click.option(
     "--fsync",
     type=click.Choice(POLICIES),
-    help="When to sync data to disk. 'always' syncs before a record is acknowledged.  [default: interval]",
+    help="When to sync data to disk. 'always' syncs before a record is acknowledged.  "
+    "[default: always; interval with --dev or temporary data]",
 )
 @click.option(
     "--fsync-interval-ms",
@@ -160,6 +161,8 @@ def serve(
     for name, text in overridden.items():
         with suppress(ValueError):  # the next start refuses such a line
             overridden[name] = spellings.config(name, text, lambda _warning: None)
+    if fsync is not None:
+        settings["fsync"] = fsync
     settings |= development.defaults(settings, brokers or 1)
     topic_texts = topics.of_variables(os.environ) if from_env or development.dev else []
     optional_topics: set[str] = set()
@@ -174,10 +177,11 @@ def serve(
     if brokers is not None:
         topics.check_replicas(first_topics, settings, brokers)
     data, listen = development.place(data, listen, settings)
+    settings |= development.defaults_of_data(settings)
     if overridden:
         settings[forgotten_configs.OVERRIDDEN] = json.dumps(overridden)
     listen, advertise = (text and ",".join(map(values.plain_address, text.split(","))) for text in (listen, advertise))
-    policy, interval_ms = syncing(settings, fsync, fsync_interval_ms)
+    policy, interval_ms = syncing(settings, fsync_interval_ms)
     paths = {URL: remote_storage or settings.get(URL), "audit.log": observing.audit_log or settings.get("audit.log")}
     if remote_storage is not None or settings.get(URL):
         settings[URL] = store_url(settings[URL] if remote_storage is None else remote_storage)
@@ -265,19 +269,22 @@ def store_url(text: str) -> str:
         raise Usage(f"--remote-storage: {error}") from None
 
 
-def syncing(settings: dict[str, str], policy: str | None, interval_ms: int | None) -> tuple[str, int]:
-    """Take the configs `fsync` and `fsync.interval.ms` out of the settings. The options of the command line override them.
+def syncing(settings: dict[str, str], interval_ms: int | None = None) -> tuple[str, int]:
+    """Take the configs `fsync` and `fsync.interval.ms` out of the settings. `interval_ms` overrides the second one.
 
-    >>> syncing({"fsync": "always"}, None, 500)
-    ('always', 500)
+    >>> syncing({"fsync": "interval"}, 500)
+    ('interval', 500)
     """
-    configured = settings.pop("fsync", "interval")
-    if configured not in POLICIES:
-        raise Usage(f"fsync={configured}: choose {', '.join(POLICIES)}")
+    has_interval = interval_ms is not None or "fsync.interval.ms" in settings
+    if has_interval and "fsync" not in settings:
+        printing.problem("the time between syncs has no effect without --fsync interval, because the default is always")
+    policy = settings.pop("fsync", "always")
+    if policy not in POLICIES:
+        raise Usage(f"fsync={policy}: choose {', '.join(POLICIES)}")
     milliseconds = settings.pop("fsync.interval.ms", "1000")
     if not milliseconds.isdecimal() or int(milliseconds) == 0:
         raise Usage(f"fsync.interval.ms={milliseconds}: expected a number of milliseconds, at least 1")
-    return policy or configured, interval_ms or int(milliseconds)
+    return policy, interval_ms or int(milliseconds)
 
 
 def read_pairs(pairs: tuple[str, ...]) -> dict[str, str]:
