@@ -151,7 +151,7 @@ OTHERS: dict[str, list[Other]] = {
             Why.LOSS,
         ),
         Other(
-            "The clocks of all brokers jump ahead",
+            "The clocks of all brokers jump ahead, or the brokers start after more than an hour",
             "expiry continues after `clock.settle.ms`, which is 0 in a simulated test",
             "expiry continues immediately",
             Why.LOSS,

@@ -17,6 +17,7 @@ from typing import Final, cast
 from tautolog.core import identity
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.identity import NodeIdentity
+from tautolog.core.last_time import LastTime
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.quorum import given_up, splits
@@ -72,6 +73,7 @@ class Peers:
         self._identity = own
         self._lifecycle = lifecycle
         self._address = address
+        self._last_time = LastTime(runtime, quorum.log)
         self._peers: dict[int, Address] = {}
         self._asking: set[Address] = set()
         self._own_addresses: set[Address] = set()
@@ -88,12 +90,17 @@ class Peers:
         runtime.problems.watch(self._problems)
 
     def start(self) -> None:
-        """Begin to watch the clock, and to ask."""
+        """Begin to watch the clock, and to ask. Raises `StorageError`."""
         config, runtime = self._config, self._runtime
         max_difference_ms = config.get_int(clock.MAX_DIFFERENCE)
         if Protection.CLOCK_SUSPENDS_EXPIRY in runtime.without:
             max_difference_ms = 2**65
-        runtime.clock.start(runtime.now, max_difference_ms=max_difference_ms, settle_ms=config.get_int(clock.SETTLE))
+        runtime.clock.start(
+            runtime.now,
+            max_difference_ms=max_difference_ms,
+            settle_ms=config.get_int(clock.SETTLE),
+            last_ms=self._last_time.load(),
+        )
         self._round()
 
     @property
@@ -111,6 +118,7 @@ class Peers:
             self._ask(address)
         self._found = {at: found for at, found in self._found.items() if found[0] > runtime.now.monotonic_ms}
         runtime.clock.settle()
+        self._last_time.update()
         self._conclude()
 
     def look(self) -> None:

@@ -141,14 +141,61 @@ def test_jump_of_all_clocks_counts_when_it_has_lasted(count):
         assert lab.until(lambda: lab.starts() == [5] * count and lab.is_healthy(), 8000)
 
 
-def test_single_broker_expires_at_once_after_a_long_stop():
+def restart_after(lab, gap_ms, *processes):
+    for process in processes:
+        process.stop()
+    assert lab.until(lambda: not any(process.is_alive for process in processes))
+    step(gap_ms, *processes)
+    for process in processes:
+        process.start()
+    assert lab.until(lab.cluster.is_ready)
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_start_after_a_long_gap_counts_when_it_has_lasted(count):
+    with Lab(count, OFTEN | {"clock.settle.ms": "30000"}) as lab:
+        lab.write(5)
+        restart_after(lab, MONTH_MS, *lab.brokers)
+        lab.run(5000)
+        assert (lab.starts(), kinds(lab.leader)) == ([0] * count, {"clock-unconfirmed"})
+        assert lab.said(lab.leader, "ahead of its last known activity")
+        assert lab.until(lambda: lab.starts() == [5] * count and lab.is_healthy(), 35_000)
+        restart_after(lab, 0, *lab.brokers)
+        assert not any(map(kinds, lab.brokers))
+
+
+@pytest.mark.quick("at a start")
+@pytest.mark.parametrize("when", ["at a start", "while it runs"])
+def test_wrong_date_deletes_nothing_however_often_the_broker_restarts_with_it(when):
     with Lab(1, OFTEN) as lab:
         lab.write(5)
-        lab.brokers[0].kill()
-        step(MONTH_MS, lab.brokers[0])
-        lab.brokers[0].start()
-        lab.run(2000)
-        assert lab.starts() == [5]
+        if when == "at a start":
+            restart_after(lab, MONTH_MS, lab.broker)
+        else:
+            step(MONTH_MS, lab.broker)
+        for gap_ms in (0, 0, -MONTH_MS):
+            lab.run(3000)
+            restart_after(lab, gap_ms, lab.broker)
+        lab.run(3000)
+        assert (lab.starts(), kinds(lab.broker)) == ([0], set())
+
+
+def test_short_stop_delays_no_expiry_although_the_broker_was_idle_for_long():
+    with Lab(1, OFTEN) as lab:
+        step(DAY_MS, lab.broker)
+        lab.run(25_000)
+        restart_after(lab, 1_800_000, lab.broker)
+        assert lab.broker.node.clock.may_expire
+
+
+def test_running_nodes_confirm_the_clock_of_one_that_starts_after_a_long_gap():
+    with Lab(3, OFTEN) as lab:
+        absent = lab.follower
+        absent.kill()
+        step(DAY_MS, *lab.brokers)
+        lab.run(25_000)
+        absent.start()
+        assert lab.until(lambda: absent.is_serving and absent.node.clock.may_expire, 10_000)
 
 
 def test_small_difference_is_no_problem():

@@ -74,6 +74,8 @@ class MetadataLog:
         self.snapshot_bytes = 0
         self.unsnapshotted_bytes = 0
         """The bytes that were appended since the newest snapshot, or since the disk refused one."""
+        self.opened_timestamp_ms: int | None = None
+        """The timestamp of the last batch that `open` has found, in the log or in the snapshot."""
 
     def open(self) -> Snapshot:
         """Open the files, and return the content of the newest snapshot. Raises `StorageError`."""
@@ -96,6 +98,7 @@ class MetadataLog:
                 offset = batch.next_offset
                 self._note(batch, chunk)
                 self.unsnapshotted_bytes += batch.size
+                self.opened_timestamp_ms = batch.max_timestamp
         except RecordsError as error:
             raise UnreadableMetadataError(f"{METADATA_FOLDER}: {error}") from error
         if offset < self._log.end_offset:
@@ -110,6 +113,7 @@ class MetadataLog:
         except RecordsError as error:
             raise UnreadableMetadataError(f"{snapshot.path} cannot be read: {error}") from error
         self.snapshot, self.snapshot_bytes = snapshot, len(data)
+        self.opened_timestamp_ms = parse(data).max_timestamp
         self._epochs = {start.epoch: start for start in content.epochs}
         if content.voters is not None:
             self.voters.add(snapshot.offset - 1, content.voters)

@@ -3,10 +3,12 @@
 A clock that is a month ahead for three seconds makes each record, offset and tombstone look expired. So nothing expires while
 
 * more than half of the known clocks of the cluster are not near this one,
-* the time of day has just jumped against the monotonic clock, and no steady clock of another node confirms the new time, or
+* the time of day has just jumped against the monotonic clock, and no steady clock of another node confirms it,
+* this node has started long after it last ran, which counts as such a jump (`tautolog.core.last_time`), or
 * this node has just started, and has not yet compared its clock with that of another node.
 
-The last two doubts end after `clock.settle.ms`, because a laptop that has slept and a node without peers have a right clock, too.
+The last three doubts end after `clock.settle.ms`, because a laptop that has slept and a node without peers have a right
+clock, too.
 
 A clock that is behind deletes later: what it stamps looks old to the next leader. So such a node uses the time of the others (`read`). A
 clock that is ahead is never set back, because it may be the only one that has noticed a sleep, and a late stamp only delays an expiry.
@@ -29,6 +31,9 @@ MAX_DIFFERENCE: Final = "clock.max.difference.ms"
 SETTLE: Final = "clock.settle.ms"
 QUIET_START_MS: Final = 10_000
 """For this time after the start, a missing comparison of the clocks is not reported as a problem."""
+LONG_GAP_MS: Final = 3_600_000
+"""A start that comes this much later than the last known time counts as a jump. A wrong time zone is at least as far
+off, and a usual restart is much shorter."""
 BEFORE_ALL_MS: Final = -(2**63)
 """A time of day at which nothing has expired."""
 
@@ -59,6 +64,8 @@ class Clock:
         self._started_ms = self._steady_offset_ms = 0
         self._jump: tuple[int, int] | None = None
         """The new offset, and the monotonic time since which it holds."""
+        self._started_after_gap = False
+        """Whether the jump that is in doubt has come before the start."""
         self._others: dict[int, _Other] = {}
         self._has_peers = False
         self._corrected = False
@@ -66,11 +73,14 @@ class Clock:
         its own clock is right."""
         self._agreed_offset_ms = self._least_offset_ms = BEFORE_ALL_MS
 
-    def start(self, now: Instant, *, max_difference_ms: int, settle_ms: int) -> None:
-        """Begin to watch the clock."""
+    def start(self, now: Instant, *, max_difference_ms: int, settle_ms: int, last_ms: int | None = None) -> None:
+        """Begin to watch the clock. `last_ms` is the last time of day that is known from before this start."""
         self._max_difference_ms, self._settle_ms = max_difference_ms, settle_ms
         self._own, self._started_ms = now, now.monotonic_ms
         self._steady_offset_ms = self._offset_ms
+        if last_ms is not None and now.wall_ms - last_ms > LONG_GAP_MS:
+            self._steady_offset_ms = last_ms - now.monotonic_ms
+            self._started_after_gap = True
         self._agree()
 
     def read(self, now: Instant) -> Instant:
@@ -123,6 +133,11 @@ class Clock:
         """Whether the time of day has kept pace with the monotonic clock."""
         return not self._settle_ms or self._is_near(self._steady_offset_ms)
 
+    @property
+    def expected_ms(self) -> int:
+        """The time of day without the jump that is in doubt."""
+        return self._own.monotonic_ms + self._steady_offset_ms
+
     def expect(self, peers: Collection[int]) -> None:
         """Only the clocks of these nodes count from now on."""
         self._has_peers = bool(peers)
@@ -147,6 +162,7 @@ class Clock:
             self._jump = self._offset_ms, now_ms
         if self.steady or self.doubt is None or now_ms - self._jump[1] >= self._settle_ms:
             self._steady_offset_ms, self._jump = self._offset_ms, None
+            self._started_after_gap = False
         self._agree()
 
     @property
@@ -175,9 +191,10 @@ class Clock:
             )
             yield OwnProblem("clock-differs", f"{text}, so it has suspended all expiry", advice)
         elif doubt is Doubt.JUMPED:
-            text = (
-                f"has a clock that has jumped {_distance(self._offset_ms - self._steady_offset_ms)} the expected time"
-            )
+            distance = _distance(self._offset_ms - self._steady_offset_ms)
+            text = f"has a clock that has jumped {distance} the expected time"
+            if self._started_after_gap:
+                text = f"has started with a clock that is {distance} its last known activity"
             yield OwnProblem("clock-unconfirmed", f"{text}, so it has suspended all expiry", wait)
         elif doubt is Doubt.NOT_COMPARED and self.running_ms > QUIET_START_MS:
             text = "could not compare its clock with another node's, so it has suspended all expiry"
