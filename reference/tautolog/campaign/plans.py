@@ -28,7 +28,7 @@ from tautolog.campaign.digests import old_digest_of
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, make_run
 from tautolog.campaign.runs.base import BaseRun
-from tautolog.campaign.swarm.features import Feature, Focus, Mix, draw_mix
+from tautolog.campaign.swarm.features import FLAGS, Feature, Focus, Mix, draw_mix
 from tautolog.campaign.swarm.shipped import SUBJECTS
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
@@ -66,7 +66,7 @@ WORKLOAD: Final = (
     "clients",
     "focus",
     "features",
-    "slow_links",
+    *FLAGS,
     "shipped",
     "blackouts",
     "drill",
@@ -211,9 +211,13 @@ def _absent(plan: Plan, result: Result, run: BaseRun) -> dict[str, list[str]]:
 
 def _mix(plan: Plan, choices: Choices) -> Mix | None:
     work = plan.workload
-    features, slow_links = work.get("features"), work.get("slow_links", False)
-    if type(slow_links) is not bool or (slow_links and not PROFILES[work["profile"]].swarm):
-        raise PlanError(f"has a workload with a wrong 'slow_links': {slow_links}; the profile swarm can have true")
+    features = work.get("features")
+    flags = {name: work.get(name, False) for name in FLAGS}
+    for name, flag in flags.items():
+        if type(flag) is not bool or (flag and not PROFILES[work["profile"]].swarm):
+            raise PlanError(f"has a workload with a wrong {name!r}: {flag}; the profile swarm can have true")
+    if flags["mixed_fsync"] and plan.settings["fsync"] != Fsync.INTERVAL:
+        raise PlanError("has a workload with a wrong 'mixed_fsync': true; it needs the setting 'fsync': interval")
     shipped, subjects = work.get("shipped", []), list(SUBJECTS) if PROFILES[work["profile"]].swarm else []
     if not isinstance(shipped, list) or any(name not in subjects for name in shipped):
         raise PlanError(
@@ -238,9 +242,9 @@ def _mix(plan: Plan, choices: Choices) -> Mix | None:
         features=list(map(Feature, features)),
         brokers=work["brokers"],
         seconds=work["seconds"],
-        slow_links=slow_links,
+        slow_links=flags.pop("slow_links"),
     )
-    return attrs.evolve(mix, shipped=tuple(shipped))
+    return attrs.evolve(mix, shipped=tuple(shipped), **flags)
 
 
 def _is_member(options: Any) -> bool:

@@ -66,6 +66,8 @@ class Profile:
     """How many of a million of the other seeds of `swarm` cut the power with `--fsync interval` (`tautolog.campaign.blackouts`)."""
     absences_ppm: int = 0
     """How many of a million seeds of `swarm` have the focus `absences`. It is drawn before the other two."""
+    mixed_fsync_ppm: int = 0
+    """How many of a million seeds of `swarm` with `--fsync interval` have some processes with `always`."""
 
 
 _ALL = NETWORK + PROCESS + CLIENT + DISK + CLOCK
@@ -85,6 +87,7 @@ PROFILES: Final = {
             all_features=True,
             blackout_ppm=250_000,
             absences_ppm=220_000,
+            mixed_fsync_ppm=400_000,
         ),
         Profile(
             "healing",
@@ -100,6 +103,15 @@ PROFILES: Final = {
             traceable=False,
             swarm=True,
             blackout_ppm=1_000_000,
+        ),
+        Profile(
+            "mixed-fsync",
+            "seeds of swarm in which each start of a broker draws --fsync always or interval; half have blackouts",
+            fsync="interval",
+            traceable=False,
+            swarm=True,
+            blackout_ppm=500_000,
+            mixed_fsync_ppm=1_000_000,
         ),
         Profile("calm", "no faults"),
         Profile("network", "slow, lossy, blocked and reset connections", NETWORK),

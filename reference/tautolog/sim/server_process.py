@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from tautolog.core.broker import Broker
@@ -67,6 +67,9 @@ class ServerProcess(Process):
         self.listeners = listeners
         """Names of listeners and their ports."""
         self.fsync = fsync
+        """The mode of the current incarnation. A change applies at the next start."""
+        self.fsync_modes: Sequence[Fsync] = ()
+        """If there are any, each incarnation draws its mode from them."""
         self.node: Any = None
         """The node of the current incarnation; None while the process is down."""
         self.server: Server | None = None
@@ -113,6 +116,7 @@ class ServerProcess(Process):
         """Return a process with the same configs and the same node id on another machine."""
         twin = ServerProcess(machine, machine.host, self.listeners, self._make, fsync=self.fsync, store=self._store)
         twin.adapt, twin.discovery, twin.refuses_empty = self.adapt, self.discovery, self.refuses_empty
+        twin.fsync_modes = self.fsync_modes
         return twin
 
     def start(self) -> None:
@@ -122,6 +126,8 @@ class ServerProcess(Process):
                 self.machine.power_off()
             self._stopping = self._start_again = False
             self.wrong_reads_of_openings = 0
+            if self.fsync_modes:
+                self.fsync = self.site.choices.stream(f"{self.host}/fsync").pick(self.fsync_modes)
             super().start()
         else:
             self._start_again = self._stopping

@@ -40,9 +40,25 @@ def first_that_breaks(guarantee, results):
 
 
 @pytest.mark.parametrize("seed", seeds(1, 20))
-def test_seed_holds(seed):
-    result = run_seed(seed, BLACKOUT)
+@pytest.mark.parametrize("profile", ["blackout", "mixed-fsync"])
+def test_seed_holds(profile, seed):
+    result = run_seed(seed, PROFILES[profile])
     assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
+
+
+def test_mixed_modes_differ_between_brokers_and_between_the_starts_of_one():
+    run, modes = make_run(Seeded(0), PROFILES["mixed-fsync"], Fsync.INTERVAL), []
+    brokers = run.participants.brokers
+    with run.world:
+        for _ in range(6):
+            for broker in brokers:
+                broker.start()
+            run.world.run_for(10)
+            modes.append(tuple(broker.node.syncs_at_intervals for broker in brokers))
+            for broker in brokers:
+                broker.kill()
+    assert any(len(set(of_start)) == 2 for of_start in modes)
+    assert any(len(set(of_broker)) == 2 for of_broker in zip(*modes, strict=True))
 
 
 @pytest.mark.parametrize(

@@ -61,7 +61,9 @@ def test_reordered_log_violates_a_drawn_plan():
 
 @pytest.mark.parametrize("name", PROFILES)
 def test_only_accepted_losses_and_repeated_sends_allow_a_reordered_log(name):
-    profile = attrs.evolve(PROFILES[name], **({"healing_ppm": 0, "blackout_ppm": 0} if name == "swarm" else {}))
+    profile = PROFILES[name]
+    if name in {"swarm", "mixed-fsync"}:
+        profile = attrs.evolve(profile, healing_ppm=0, blackout_ppm=0)
     run = make_run(Seeded(0), profile, Fsync(profile.fsync or "always"))
     is_forbidden = "log-nonlinearizable" in named_rules(run._rules()).forbidden
     assert is_forbidden == (name not in {"healing", "blackout", "control-duplicates"})

@@ -41,7 +41,9 @@ def test_plan_has_defaults_only_if_it_names_their_subject(entries):
     assert result.plan.workload.get("shipped") == entries.get("shipped")
 
 
-@pytest.mark.parametrize("entries", [{"shipped": ["all"]}, {"shipped": "logs"}, {"blackouts": True}])
+@pytest.mark.parametrize(
+    "entries", [{"shipped": ["all"]}, {"shipped": "logs"}, {"blackouts": True}, {"mixed_fsync": True}]
+)
 def test_wrong_entry_is_refused(entries):
     with pytest.raises(PlanError, match=f"wrong '{min(entries)}'"):
         run_plan(plan_with(**entries))

@@ -44,7 +44,12 @@ def mix_of(choices: Choices, profile: Profile, fsync: Fsync | None, seed: int) -
     if profile.all_features and (planned := planned_mix(choices, seed, fsync)) is not None:
         return planned
     mix = draw_mix(choices, fsync, focus=_focus(choices, profile, fsync))
-    return attrs.evolve(mix, shipped=shipped.draw_subjects(choices.stream("mix/shipped"), mix))
+    may_mix = mix.fsync is Fsync.INTERVAL and mix.focus is not Focus.HEALING
+    return attrs.evolve(
+        mix,
+        shipped=shipped.draw_subjects(choices.stream("mix/shipped"), mix),
+        mixed_fsync=may_mix and choices.stream("mix/mixed-fsync").happens(profile.mixed_fsync_ppm),
+    )
 
 
 class DrawnRun(BaseRun):

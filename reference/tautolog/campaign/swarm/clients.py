@@ -46,6 +46,7 @@ from tautolog.campaign.transactional import (
 )
 from tautolog.core.broker import Broker
 from tautolog.core.groups.consumer import patterns
+from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer
@@ -76,6 +77,9 @@ class Swarm(Participants):
     def __init__(self, world: World, shared: SharedState, mix: Mix, make_broker: Callable[..., Broker]) -> None:
         discovery, racks = Feature.BOOTSTRAP_SERVERS in mix, Feature.RACKS in mix
         cluster = Cluster(world, mix.brokers, mix.settings, mix.fsync, make_broker, discovery=discovery, racks=racks)
+        if mix.mixed_fsync:
+            for process in cluster.processes:
+                process.fsync_modes = Fsync.ALWAYS, Fsync.INTERVAL
         super().__init__(cluster, shared, mix.settings)
         self.mix = mix
         self._timeout_ms = mix.timeout_ms

@@ -227,6 +227,10 @@ _ODDS: Final = {
 }  # fmt: skip
 
 
+FLAGS: Final = ("slow_links", "mixed_fsync")
+"""The attributes of `Mix` that a plan names if they are true."""
+
+
 @attrs.frozen
 class Mix:
     """What one seed has drawn."""
@@ -245,15 +249,17 @@ class Mix:
     """Whether clients on slow links crowd the queues of a broker (`neighbours.py`)."""
     shipped: tuple[str, ...] = ()
     """The subjects whose configs have their defaults (`shipped.py`)."""
+    mixed_fsync: bool = False
+    """Whether each start of a broker draws `always` or `interval`. The guarantees are those of `interval`."""
 
     def __contains__(self, feature: Feature) -> bool:
         return feature in self.features
 
     def as_json(self) -> dict[str, object]:
         """The entries that a plan of `swarm` has in addition to those of other profiles."""
-        slow_links = {"slow_links": True} if self.slow_links else {}
+        flags = {name: True for name in FLAGS if getattr(self, name)}
         shipped = {"shipped": list(self.shipped)} if self.shipped else {}
-        return {"focus": str(self.focus), "features": sorted(map(str, self.features)), **slow_links, **shipped}
+        return {"focus": str(self.focus), "features": sorted(map(str, self.features)), **flags, **shipped}
 
     @property
     def pause_ms(self) -> int:

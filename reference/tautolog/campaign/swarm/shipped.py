@@ -1,11 +1,10 @@
 """Lets some seeds have the values that `tautolog serve` ships, where `settings.py` draws only shorter or smaller ones.
 
-A bug may need the default, as torn transactions needed `--fsync interval`. With all defaults at once, a run of a few seconds would
+A bug may need the default. With all defaults at once, a run of a few seconds would
 see no timeout. So a seed takes those of one or two subjects. The configs of a subject limit each other, and change together.
 
 | setting | `serve` | typical in `swarm` | seeds with the shipped value |
 |---|---|---|---|
-| `--fsync` | `interval` | `always` | the focus `blackout`, and half of those with `late-syncs` |
 | broker heartbeats and sessions, `disk.stall.timeout.ms` | 2, 9 and 5 s | 0.2 to 3 s; a stall up to 20 s | `broker-sessions` |
 | follower lag, wait, backoff and timeout | 0.5 to 30 s | up to 4 s | `replication` |
 | retention, segment age, dirty ratio | 7 days, 7 days, 0.5 | none, up to 3 s, up to 0.3 | `logs` |
