@@ -13,11 +13,12 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.metadata import cordons, data_version, disks, displaced
+from tautolog.core.metadata import cordons, data_version, disks, displaced, features
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.runtime.control import HEARTBEATS
 from tautolog.core.runtime.node import METADATA_FOLDER, Answer, Outcome, Ready
@@ -48,8 +49,17 @@ OPENING_MS: Final = 10
 """The pause between two heartbeats while logs are opened, so that the broker serves soon after the last one."""
 
 
+def own_features() -> list[Feature]:
+    """The features with which each broker of this release registers."""
+    return [
+        *(Feature(name, *levels) for name, levels in features.SUPPORTED.items()),
+        Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT),
+        Feature(displaced.FEATURE, 1, 1),
+    ]
+
+
 class Lifecycle:
-    """The membership of one broker. `features` are the feature levels that it supports.
+    """The membership of one broker.
 
     A broker that starts stays fenced while `opening()` says that some of its logs are not open yet. When it may stop, it first
     calls `before_stop` with the next step.
@@ -66,7 +76,6 @@ class Lifecycle:
         cluster_id: str,
         directory_id: bytes,
         listeners: list[Listener],
-        features: list[Feature],
         kept_data: bool,
         opening: Callable[[], bool] = bool,
         before_stop: Callable[[Action], None],
@@ -80,8 +89,7 @@ class Lifecycle:
         self._cluster_id = cluster_id
         self._directory_id = directory_id
         self._listeners = listeners
-        self._features = [*features, Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)]
-        self._features.append(Feature(displaced.FEATURE, 1, 1))
+        self._features = own_features()
         if cordons.entries(config.text(cordons.CONFIG) or ""):
             self._features.append(Feature(cordons.FEATURE, 1, 1))
         self._kept_data = kept_data
@@ -94,6 +102,8 @@ class Lifecycle:
         self._beats = 0
         self._hurries_until = 0  # the number of the last heartbeat that may repeat the state of the disk early
         self._refusal = ErrorCode.NONE
+        self._old_brokers_error_ms: float | None = None
+        """When to say that this broker waits for brokers that are too old."""
         self._heartbeat: Timer | None = None
         self._stopped: Callable[[], None] | None = None
 
@@ -198,9 +208,27 @@ class Lifecycle:
         if not self._sees_registration:
             return
         if not self._published:
+            if old_brokers := data_version.unfenced_old_brokers(self._metadata.image):
+                self._wait_for_old_brokers(old_brokers)
+                return
             self._published = True
             self._metadata.publish()
         self._beat()
+
+    def _wait_for_old_brokers(self, node_ids: list[int]) -> None:
+        """Stay fenced, and open no log. A broker that has stopped is fenced within a session, so that is no error."""
+        now_ms = self._runtime.now.monotonic_ms
+        if self._old_brokers_error_ms is None:
+            session_ms = self._config.get_int("broker.session.timeout.ms")
+            self._old_brokers_error_ms = now_ms + session_ms + self._interval_ms()
+        elif now_ms >= self._old_brokers_error_ms:
+            self._old_brokers_error_ms = inf
+            named = ", ".join(f"broker {node_id}" for node_id in sorted(node_ids))
+            text = f"this broker cannot start beside a release of Tautolog that is too old ({named})"
+            self._runtime.report("error", f"{text}; {data_version.WAY_OUT}")
+        if self._heartbeat is not None:
+            self._heartbeat.cancel()
+        self._heartbeat = self._runtime.after(RETRY_MS, self._catch_up)
 
     def changed(self, changes: Changes) -> None:
         """Called after each change of the metadata, as the last subscriber.

@@ -28,7 +28,6 @@ from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.identity import NodeIdentity
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.log.log import local_log_of
-from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
@@ -80,7 +79,7 @@ from tautolog.core.transactions.coordinator import TransactionCoordinator
 from tautolog.core.transactions.verification import Verification
 from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.messages._base import Message
-from tautolog.protocol.messages.broker_registration import Feature, Listener
+from tautolog.protocol.messages.broker_registration import Listener
 
 CLIENTS: Final = "PLAINTEXT"
 RELOAD_AGAIN_MS: Final = 5000
@@ -161,7 +160,6 @@ class Services(Runtime):
             node_id=node_id,
             cluster_id=cluster_id,
             directory_id=directory_id,
-            features=[Feature(name, *levels) for name, levels in features.SUPPORTED.items()],
             listeners=[*for_clients, Listener(CONTROLLERS, *self.node_endpoint, 0)],
             kept_data=kept_data,
             opening=lambda: (

@@ -7,6 +7,7 @@
 
 from functools import partial
 
+from support.broker.metadata import FEATURES
 from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
@@ -66,7 +67,6 @@ class Broker(FakeRuntime):
             cluster_id="id",
             directory_id=bytes(16),
             listeners=[],
-            features=[],
             kept_data=True,
             opening=lambda: self.opening,
             before_stop=self.before_stop,
@@ -120,7 +120,7 @@ class Broker(FakeRuntime):
         if self.errors == 0:
             return Answer(4, BrokerRegistrationResponse(0, ErrorCode.DUPLICATE_BROKER_REGISTRATION))
         self.epoch = self.metadata.end_offset
-        record = RegisterBrokerRecord(1, self.lifecycle.incarnation_id, self.epoch, [], [], None)
+        record = RegisterBrokerRecord(1, self.lifecycle.incarnation_id, self.epoch, [], FEATURES, None)
         self.after(4 * ANSWER_MS, partial(self.write, record))
         return Answer(4, BrokerRegistrationResponse(0, 0, self.epoch))
 

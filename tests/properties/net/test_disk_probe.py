@@ -12,6 +12,7 @@ from itertools import product
 import attrs
 import pytest
 
+from support.broker.metadata import FEATURES
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs.broker import BrokerConfig
@@ -143,7 +144,9 @@ class Machine:
     def episode(self, kind, rounds, cause, rest):
         alone, good = self.draws.choose("the other broker is fenced", [False, True]), Disk(self.ample, busy=True)
         for node_id in (1, 2):
-            self.image.apply(RegisterBrokerRecord(node_id, bytes(16), 1, [], [], None, fenced=alone and node_id == 2))
+            self.image.apply(
+                RegisterBrokerRecord(node_id, bytes(16), 1, [], FEATURES, None, fenced=alone and node_id == 2)
+            )
         self.rounds(rounds - 1, cause)
         self.needed = min(2 * self.needed, GOOD_ROUNDS[1]) if self.good < FORGOTTEN_ROUNDS else GOOD_ROUNDS[0]
         self.rounds(1, cause, kind)

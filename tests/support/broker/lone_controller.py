@@ -6,26 +6,17 @@ from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
-from tautolog.core.metadata import data_version, displaced
-from tautolog.core.metadata.features import SUPPORTED
+from tautolog.core.lifecycle import own_features
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.messages import alter_partition as proposing
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
-from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest, Listener
 from tautolog.sim import requests
 from tautolog.sim.choices import SeededStream
 from tautolog.sim.cluster import CLUSTER_ID, CONTROLLER_ID, NODE_PORT
 from tautolog.sim.stepped.cluster import directory_id, host_of
-
-FEATURES = (
-    *(Feature(name, *levels) for name, levels in SUPPORTED.items()),
-    Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT),
-    Feature(displaced.FEATURE, 1, 1),
-)
-OLD_FEATURES = tuple(one for one in FEATURES if one.name != data_version.FEATURE)
-"""Those of a release whose brokers report no logs."""
 
 
 class InstantQuorum:
@@ -80,11 +71,11 @@ class LoneController(FakeRuntime):
         others = BrokerChannel(self, self.metadata, lambda *_: None, CONTROLLER_ID)
         return controller, brokers, partitions, Spreading(controller, partitions, others)
 
-    def register(self, node_id, *, clean=True, disk=0, port=NODE_PORT, features=FEATURES):
+    def register(self, node_id, *, clean=True, disk=0, port=NODE_PORT, features=None):
         """A new process of a broker registers. Return its epoch, or an error."""
         known, listeners = self.image.brokers.get(node_id), [Listener(CONTROLLERS, host_of(node_id), port, 0)]
         body = BrokerRegistrationRequest(
-            node_id, CLUSTER_ID, self.chance.uuid(), listeners, list(features), self.racks.get(node_id)
+            node_id, CLUSTER_ID, self.chance.uuid(), listeners, features or own_features(), self.racks.get(node_id)
         )
         body.log_dirs = [directory_id(node_id, disk)]
         body.previous_broker_epoch = known.epoch if known is not None and clean else -1

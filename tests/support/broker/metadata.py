@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tautolog.core.lifecycle import own_features
 from tautolog.core.metadata.image import PartitionImage, partition_record
 from tautolog.core.metadata.records import (
     ClientQuotaRecord,
@@ -11,11 +12,14 @@ from tautolog.core.metadata.records import (
     QuotaPart,
     RegisterBrokerRecord,
     RemoveTopicRecord,
+    SupportedFeature,
     TopicRecord,
     encode,
 )
 
 TOPIC = 2
+FEATURES = [SupportedFeature(f.name, f.min_supported_version, f.max_supported_version) for f in own_features()]
+"""What the metadata has in the registration of a broker of this release."""
 
 
 class WrittenMetadata:
@@ -26,7 +30,7 @@ class WrittenMetadata:
         self._node_id = node_id
         self._next_id = next_id
         listeners = [Endpoint("PLAINTEXT", *endpoint)]
-        self._commit(RegisterBrokerRecord(node_id, bytes(16), 0, listeners, [], None, fenced=False))
+        self._commit(RegisterBrokerRecord(node_id, bytes(16), 0, listeners, FEATURES, None, fenced=False))
 
     @property
     def topics(self):

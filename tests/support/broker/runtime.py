@@ -2,13 +2,13 @@
 
 from functools import partial
 
+from support.broker.metadata import FEATURES
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
-from tautolog.core.metadata import data_version
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.metadata.records import Endpoint, RegisterBrokerRecord, SupportedFeature
+from tautolog.core.metadata.records import Endpoint, RegisterBrokerRecord
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.folders import folder_of
 from tautolog.core.runtime.limits import SHIPPED
@@ -57,10 +57,7 @@ class FakeRuntime(Runtime):
     def register(self, node_id, broker_epoch=1):
         """Put a broker of this release into the metadata. Its port is its id."""
         endpoints = [Endpoint(CONTROLLERS, "node", node_id)]
-        features = [
-            SupportedFeature(data_version.FEATURE, 1, data_version.CURRENT),
-        ]
-        self.metadata.image.apply(RegisterBrokerRecord(node_id, bytes(16), broker_epoch, endpoints, features, None))
+        self.metadata.image.apply(RegisterBrokerRecord(node_id, bytes(16), broker_epoch, endpoints, FEATURES, None))
 
     def open_log(self, folder, config=None, **options):
         work = RecoveryWork(limits=self.limits)

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from operator import call
 from types import SimpleNamespace
 
@@ -18,7 +19,7 @@ from tautolog.core.partition.replicas import Replicas
 from tautolog.core.quotas import Quotas
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.reading import RemoteReads
-from tautolog.core.runtime.node import Disconnect, Peer, Reply, Report
+from tautolog.core.runtime.node import Disconnect, Failure, FailureKind, Peer, Reply, Report
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
 from tautolog.protocol.records.record import Record, build
@@ -26,6 +27,16 @@ from tautolog.sim import requests
 from tautolog.sim.disk import SimDisk
 
 START = Instant(1_000, WALL_MS)
+
+
+class SilentController:
+    """A channel whose requests time out at once, because the test writes the metadata itself."""
+
+    def __init__(self, runtime):
+        self._runtime = runtime
+
+    def send(self, _key, _versions, _body, then):
+        self._runtime.after(0, partial(then, Failure(FailureKind.TIMED_OUT)))
 
 
 class SmallBroker(PartOfBroker):
@@ -41,7 +52,13 @@ class SmallBroker(PartOfBroker):
         self.metadata = Metadata()
         remote_reads = RemoteReads(self, self.metadata, self.config, ObjectStore(self, self.config), "cluster")
         self.replicas = Replicas(
-            self, self.metadata, self.config, None, remote_reads, node_id=self.node_id, when_confirmed=call
+            self,
+            self.metadata,
+            self.config,
+            SilentController(self),
+            remote_reads,
+            node_id=self.node_id,
+            when_confirmed=call,
         )
         self.quotas = Quotas(self, self.metadata, self.config)
         self.refused_batches = RefusedBatches()

@@ -9,6 +9,7 @@ from functools import partial
 from operator import call
 from typing import ClassVar
 
+from support.broker.metadata import FEATURES
 from support.broker.stepper import NoDelays
 from support.searches.core_parts import Process, Search
 from support.searches.core_search import Reordered, event, fingerprint
@@ -38,7 +39,7 @@ TOPIC_ID = bytes(15) + b"t"
 BROKERS = 1, 2, 3
 CREATION = [
     *(
-        RegisterBrokerRecord(n, bytes(16), n, [Endpoint(CONTROLLERS, "host", n)], [], None, fenced=False)
+        RegisterBrokerRecord(n, bytes(16), n, [Endpoint(CONTROLLERS, "host", n)], FEATURES, None, fenced=False)
         for n in BROKERS
     ),
     TopicRecord("orders", TOPIC_ID),

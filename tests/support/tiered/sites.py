@@ -146,7 +146,7 @@ class Site:
 
     def holds_claim(self):
         """Whether all brokers may change the store."""
-        return all(one.node is not None and one.node.tiering.claim.may_remove for one in self.cluster.brokers)
+        return all(one.node is not None and one.node.tiering.claim.may_write for one in self.cluster.brokers)
 
     def lacking(self, process, replica):
         """The published segments that are not whole in the store of this broker."""

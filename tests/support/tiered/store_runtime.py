@@ -6,9 +6,10 @@ with `skip`, so it cannot hide a lost wake-up.
 
 from enum import Enum, auto
 
+from support.broker.metadata import FEATURES
 from support.broker.runtime import FakeRuntime
 from support.storage.memory_disk import MemoryDisk
-from tautolog.core.metadata import data_version, records
+from tautolog.core.metadata import records
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.remote import claims
@@ -112,8 +113,7 @@ class StoreRuntime(FakeRuntime):
 
     def register(self, node_id):
         """Add a broker of this release."""
-        features = [records.SupportedFeature(data_version.FEATURE, 1, data_version.CURRENT)]
-        self.commit(records.RegisterBrokerRecord(node_id, bytes(16), 0, [], features, None, fenced=False))
+        self.commit(records.RegisterBrokerRecord(node_id, bytes(16), 0, [], FEATURES, None, fenced=False))
 
     # the store
 

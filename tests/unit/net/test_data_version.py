@@ -1,4 +1,4 @@
-"""Data directories and brokers name their data version, so that no program gets data that it cannot read."""
+"""Data directories name their data version, so that no program gets data that it cannot read."""
 
 import os
 
@@ -8,10 +8,8 @@ from support.broker.whole_broker import WholeBroker
 from support.clusters.cluster_world import ClusterWorld
 from support.command import command
 from tautolog.core.metadata import data_version
-from tautolog.core.metadata.records import ProducerIdsRecord, RegisterBrokerRecord
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.disk.directory import Refused, claim
-from tautolog.protocol.errors import ErrorCode
 
 
 def start(root):
@@ -41,21 +39,6 @@ def test_directory_without_a_version_gets_one_and_keeps_its_ids(tmp_path):
     marker.write_text(text.replace(line, "data.version=x\n"))
     with pytest.raises(Refused, match="is damaged"):
         start(tmp_path)
-
-
-def test_new_record_is_refused_until_all_brokers_can_read_it(monkeypatch):
-    monkeypatch.delitem(data_version._SINCE, (15, 0))
-    new = [ProducerIdsRecord(1, 0, 1000)]
-    controller = WholeBroker().controller
-    old = RegisterBrokerRecord(2, bytes(16), 50, [], [], None)
-    assert controller.write([old]) is None
-    assert controller.write(new) == (
-        ErrorCode.UNSUPPORTED_VERSION,
-        "This change needs a newer Tautolog on broker 2: upgrade or unregister it.",
-    )
-    assert controller.create_topic("orders", 1, {}).name == "orders"
-    assert controller.write([old._replace(features=controller.state.brokers[1].features)]) is None
-    assert controller.write(new) is None
 
 
 def test_unknown_metadata_record_stops_the_node_with_one_sentence():

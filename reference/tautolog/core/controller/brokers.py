@@ -12,7 +12,7 @@ of the fenced broker have an old epoch, and the others refuse them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import cache, partial
 from typing import Final
 
@@ -25,7 +25,7 @@ from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.controller.partition_changes import change_record
 from tautolog.core.metadata import data_version, disks, features
-from tautolog.core.metadata.doubts import SINCE_VERSION, Loss, LostReplica
+from tautolog.core.metadata.doubts import Loss, LostReplica
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.records import (
     BrokerRegistrationChangeRecord,
@@ -79,6 +79,10 @@ def has_new_disk(before: Sequence[bytes], now: Sequence[bytes]) -> bool:
     return any(map(any, before)) and list(before) != list(now)
 
 
+def _features(body: BrokerRegistrationRequest) -> list[SupportedFeature]:
+    return [SupportedFeature(f.name, f.min_supported_version, f.max_supported_version) for f in body.features]
+
+
 class Brokers:
     """The sessions of all registered brokers.
 
@@ -93,6 +97,8 @@ class Brokers:
         self._sessions: dict[int, BrokerSession] = {}
         self._stopping: dict[int, int] = {}
         """The brokers in controlled shutdown, with the metadata offset that moved their partitions to other leaders."""
+        self._too_old: dict[int, bytes] = {}
+        """The incarnation id of each broker whose refusal is in the log. Such a broker retries for ever."""
 
     def lead(self) -> None:
         """Wait for heartbeats of each unfenced broker.
@@ -160,6 +166,9 @@ class Brokers:
             return ErrorCode.INCONSISTENT_CLUSTER_ID
         if body.broker_id < 0:  # in a record, a negative leader means no leader or no change
             return ErrorCode.INVALID_REGISTRATION
+        if data_version.is_too_old(_features(body)):
+            self._report_too_old(body)
+            return ErrorCode.UNSUPPORTED_VERSION
         ranges = {one.name: (one.min_supported_version, one.max_supported_version) for one in body.features}
         if not features.can_run(controller.image, ranges):
             return ErrorCode.UNSUPPORTED_VERSION
@@ -170,6 +179,14 @@ class Brokers:
             return ErrorCode.DUPLICATE_BROKER_REGISTRATION
         self._last_followers.settle()
         return self._register_process(known, body)
+
+    def _report_too_old(self, body: BrokerRegistrationRequest) -> None:
+        if self._too_old.get(body.broker_id) != body.incarnation_id:
+            self._too_old[body.broker_id] = body.incarnation_id
+            text = (
+                f"broker {body.broker_id} is refused, because its release of Tautolog is too old to run beside this one"
+            )
+            self._runtime.report("error", f"{text}; {data_version.WAY_OUT}")
 
     def _is_clone(self, known: RegisteredBroker, body: BrokerRegistrationRequest) -> bool:
         """Whether a second process has the id of a live broker.
@@ -202,19 +219,17 @@ class Brokers:
             body.incarnation_id,
             epoch,
             [Endpoint(end.name, end.host, end.port, end.security_protocol) for end in body.listeners],
-            [SupportedFeature(f.name, f.min_supported_version, f.max_supported_version) for f in body.features],
+            _features(body),
             body.rack,
             log_dirs=body.log_dirs,
         )
-        emptied = known is not None and has_new_disk(known.log_dirs, body.log_dirs)
-        moved = [] if known is None else self._moved_away(body.broker_id, lost=lost, emptied=emptied)
+        moved = [] if known is None else self._moved_away(body.broker_id, lost=lost)
         refusal = self._write([record], moved)
         if refusal:
             return refusal
         self._forget(body.broker_id)
         if known is not None and 0 <= body.previous_broker_epoch < known.epoch:
             self._warn_of_older_copy(body.broker_id)
-        controller.add_first_user()  # before an upgrade of this broker, the cluster could not store users
         return epoch
 
     def _warn_of_older_copy(self, node_id: int) -> None:
@@ -235,7 +250,8 @@ class Brokers:
         broker = controller.image.brokers.get(node_id)
         if broker is None:
             return BrokerHeartbeatResponse(0, ErrorCode.BROKER_ID_NOT_REGISTERED)
-        if broker.epoch != epoch:
+        # An old broker may have registered with an earlier controller. It now registers again, and learns the reason.
+        if broker.epoch != epoch or data_version.is_too_old(broker.features):
             return BrokerHeartbeatResponse(0, ErrorCode.STALE_BROKER_EPOCH)
         session = self._expect(node_id, epoch)
         session.heard = True
@@ -409,14 +425,11 @@ class Brokers:
             return node_id == back or (node_id != gone and broker is not None and broker.active)
 
         min_isr = int(controller.topic_setting(topic, "min.insync.replicas"))
-        by_logs = not data_version.older_than(image, SINCE_VERSION)
-        return Rules(active, min_isr, unclean, prefer_first, controller.without, by_logs)
+        return Rules(active, min_isr, unclean, prefer_first, controller.without)
 
     def _doubts(self, node_id: int, log_dirs: Sequence[bytes], *, crashed: bool) -> list[MetadataRecord]:
         """Return the new doubts about the replicas of a broker that registers with these directories, or is unregistered."""
         controller = self._controller
-        if data_version.older_than(controller.image, SINCE_VERSION):
-            return []
         known = controller.image.brokers.get(node_id)
         before = [] if known is None else [one for one in known.log_dirs if one not in controller.quorum.voters.lost]
         replaced = has_new_disk(before, log_dirs)
@@ -448,37 +461,27 @@ class Brokers:
             for index, partition in enumerate(topic.partitions):
                 yield topic, index, partition
 
-    def _moved_away(
-        self, node_id: int, *, lost: Collection[int] = (), leaving: bool = False, emptied: bool = False
-    ) -> list[MetadataRecord]:
+    def _moved_away(self, node_id: int, *, lost: Collection[int] = (), leaving: bool = False) -> list[MetadataRecord]:
         """Return the changes of all partitions that need another leader or other in-sync replicas without this broker."""
         changes: list[MetadataRecord] = []
         rules = cache(partial(self.rules, gone=node_id))
         for topic, index, partition in self._partitions():
-            blind = emptied and not elections.needs_logs(partition, rules(topic))
-            heir = _heir(partition, node_id, rules(topic).active) if blind else None
             counts = node_id in partition.isr or node_id == partition.leader or node_id in partition.elr
-            if not counts and heir is None:
+            if not counts:
                 continue
             isr = [node for node in partition.isr if node != node_id]
             if leaving and not isr:
                 continue  # the last in-sync replica stays the leader until its broker stops
-            roles = self._elect(partition, rules(topic), isr=isr, lost=lost, last_leader=heir)
-            change = change_record(topic.topic_id, index, partition, roles, last_leader=heir)
+            roles = self._elect(partition, rules(topic), isr=isr, lost=lost)
+            change = change_record(topic.topic_id, index, partition, roles)
             if change is not None:
                 changes += [*self._last_followers.note(topic, index, node_id, roles, rules(topic)), change]
         return changes
 
     def _elect(
-        self,
-        partition: PartitionImage,
-        rules: Rules,
-        *,
-        isr: Sequence[int] | None = None,
-        lost: Collection[int] = (),
-        last_leader: int | None = None,
+        self, partition: PartitionImage, rules: Rules, *, isr: Sequence[int], lost: Collection[int]
     ) -> elections.Roles:
-        roles = elections.elect(partition, rules, isr=isr, lost=lost, last_leader=last_leader)
+        roles = elections.elect(partition, rules, isr=isr, lost=lost)
         if roles.leader in partition.elr:
             self._runtime.reached.add(Situation.ELIGIBLE_LEADER)
         elif roles.recovering and not partition.recovering:
@@ -489,18 +492,3 @@ class Brokers:
         """Write records that belong together. A very large number of changes needs several batches."""
         refusal = self._controller.write_in_batches(first + changes)
         return ErrorCode.NONE if refusal is None else refusal.error
-
-
-def _heir(partition: PartitionImage, emptied: int, active: Callable[[int], bool]) -> int | None:
-    """Return the replica that counts as the last leader in place of one that has a new disk, or None if nothing changes.
-
-    An empty leader would make the others delete all their records. They may lack the newest ones, but each of them is a better choice.
-    This is needed only during an upgrade, while the logs cannot be compared.
-    """
-    last = [
-        node for node in (partition.leader, *partition.isr, *partition.last_known_elr) if node in partition.replicas
-    ]
-    if last[:1] != [emptied] or set(partition.isr) - {emptied}:
-        return None
-    others = (node for node in partition.replicas if node != emptied and node not in partition.adding)
-    return min(others, key=lambda node: (node not in partition.elr, not active(node)), default=None)

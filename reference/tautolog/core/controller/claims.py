@@ -18,7 +18,6 @@ from typing import Final
 
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.creation import Refusal
-from tautolog.core.metadata.data_version import older_than
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import StoreClaimRecord
 from tautolog.core.remote import claims
@@ -75,7 +74,7 @@ class Claims:
             if self._task is task:  # after an exception
                 self.lead()
 
-        self._may_renew, self._watched_ms, self._stored, self._needed = self._view.may_remove, 0, None, (-1, False)
+        self._may_renew, self._watched_ms, self._stored, self._needed = self._view.may_write, 0, None, (-1, False)
         if self._store.url:
             task = self._task = Task(self._runtime, "the renewal of the claim", lambda: self._task is task, ended)
             task.start(self._running(task))
@@ -107,7 +106,7 @@ class Claims:
     def _is_needed(self) -> bool:
         image, offset = self._controller.image, self._controller.next_offset
         if self._needed[0] != offset:
-            self._needed = offset, needs_claim(image) and not older_than(image, claims.DATA_VERSION)
+            self._needed = offset, needs_claim(image)
         return self._needed[1]
 
     def _drawn(

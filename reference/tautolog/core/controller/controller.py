@@ -24,7 +24,6 @@ from tautolog.core.controller.creation import Refusal
 from tautolog.core.controller.invariants import check_records
 from tautolog.core.metadata import displaced, features, founding
 from tautolog.core.metadata.cordons import is_cordoned
-from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.names import collision_key
@@ -109,7 +108,7 @@ class Controller:
     # lifecycle
 
     def lead(self) -> None:
-        """Start with the committed metadata. In a new cluster, write the first records."""
+        """Start with the committed metadata. Write the first records and the first user, if they are missing."""
         self.image = self._metadata.image.copy()
         if not self.image.features:
             records: list[MetadataRecord] = [
@@ -120,10 +119,6 @@ class Controller:
             self.write([*records, founding.record(self.image, self.runtime.founding_id, self.runtime.chance)])
         if founding.of(self.image) == founding.OLDER:
             self.write([founding.record(self.image, self.runtime.founding_id, self.runtime.chance)])
-        self.add_first_user()
-
-    def add_first_user(self) -> None:
-        """Create `first.user.name`, if the cluster has no user."""
         self.write(user_changes.first_user(self.image, self.config, self.runtime.chance))
 
     def step_down(self) -> None:
@@ -140,11 +135,6 @@ class Controller:
             return creation.TOO_MANY_RECORDS
         check_records(self.image, records)
         values = values or [encode(record) for record in records]
-        for node_id in too_old(self.image, values):
-            if node_id != self.quorum.node_id:  # the registration of this node may be from before its upgrade
-                text = f"This change needs a newer Tautolog on broker {node_id}: upgrade or unregister it."
-                self.runtime.report("warning", f"the metadata was not changed: {text}")
-                return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
         try:
             self.quorum.append(values)
         except TooLarge:

@@ -15,9 +15,8 @@ from tautolog.core.configs.definitions import BadValue, Resource
 from tautolog.core.controller.placement import Candidate, place
 from tautolog.core.metadata import disks, names
 from tautolog.core.metadata.cordons import is_cordoned
-from tautolog.core.metadata.data_version import too_old
 from tautolog.core.metadata.image import Image, PartitionImage, partition_record
-from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, RemoteLogRecord, TopicRecord, encode
+from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, TopicRecord
 from tautolog.core.runtime.ports import Chance
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.store_calls import URL
@@ -140,23 +139,17 @@ def check_topic_configs(image: Image, config: BrokerConfig, topic: str, override
         text = f"conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
         return Refusal(ErrorCode.INVALID_CONFIG, text)
     if values.get(tiering.ENABLE) is True:
-        return _check_tiered(image, config, topic, overrides)
+        return _check_tiered(config, topic, overrides)
     before = image.topics[topic].configs if topic in image.topics else {}
     problem = tiering.problem_of_change(before, overrides)
     return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
 
 
-def _check_tiered(image: Image, config: BrokerConfig, topic: str, overrides: Mapping[str, str]) -> Refusal | None:
+def _check_tiered(config: BrokerConfig, topic: str, overrides: Mapping[str, str]) -> Refusal | None:
     if topic in names.INTERNAL:
         return Refusal(ErrorCode.INVALID_CONFIG, f"The internal topic {topic} cannot have remote log storage.")
     problem = tiering.problem_of_tiered(effective.log_config(config, overrides), has_store=bool(config.get_str(URL)))
-    if problem is not None:
-        return Refusal(ErrorCode.INVALID_CONFIG, problem)
-    # Such a broker could read the config. But it would upload nothing, and stop at the first remote segment in the metadata.
-    for node_id in too_old(image, [encode(RemoteLogRecord(bytes(16), 0, 0, []))]):
-        text = f"Tiered storage needs a newer Tautolog on broker {node_id}: upgrade or unregister it."
-        return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
-    return None
+    return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
 
 
 def _placement(image: Image, config: BrokerConfig, topic: CreatableTopic, chance: Chance) -> list[list[int]] | Refusal:

@@ -15,8 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tautolog.core.controller.controller import Controller
-from tautolog.core.metadata import data_version
-from tautolog.core.metadata.image import Image, PartitionImage, Topic
+from tautolog.core.metadata.image import PartitionImage, Topic
 from tautolog.core.metadata.records import MetadataRecord, PartitionDoubtsRecord
 from tautolog.core.replication.commits import has_min_isr
 from tautolog.core.replication.elections import Roles, Rules
@@ -25,8 +24,6 @@ from tautolog.core.runtime.timers import Timer
 
 RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
-SINCE_VERSION: Final = 5
-"""A controller of an older release would never remove the notes."""
 LOOK_MS: Final = 10
 
 
@@ -59,7 +56,7 @@ class LastFollowers:
         controller, partition = self._controller, topic.partitions[index]
         if node_id not in partition.isr or roles.isr != [roles.leader] or rules.min_isr > 1:
             return []
-        if roles.leader == controller.quorum.node_id or data_version.older_than(controller.image, SINCE_VERSION):
+        if roles.leader == controller.quorum.node_id:
             return []
         self._wait_for(roles.leader, controller.next_offset)
         doubts = partition.doubts._replace(crashed=sorted({*partition.doubts.crashed, node_id}))
@@ -99,10 +96,9 @@ class LastFollowers:
             self._timer = self._controller.runtime.after(LOOK_MS, self._look)
 
 
-def holds_commits(image: Image, partition: PartitionImage) -> bool:
+def holds_commits(partition: PartitionImage) -> bool:
     """Whether the leader must wait until the controller has removed a note."""
-    is_noted = bool(partition.doubts.crashed) and len(partition.isr) == 1
-    return is_noted and not data_version.older_than(image, SINCE_VERSION)
+    return bool(partition.doubts.crashed) and len(partition.isr) == 1
 
 
 def _commits_alone(partition: PartitionImage, rules: Rules) -> bool:

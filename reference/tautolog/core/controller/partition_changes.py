@@ -19,7 +19,6 @@ def change_record(
     replicas: list[int] | None = None,
     adding: list[int] | None = None,
     removing: list[int] | None = None,
-    last_leader: int | None = None,
 ) -> PartitionChangeRecord | None:
     """Return the record for this change, or None if nothing changes.
 
@@ -30,8 +29,6 @@ def change_record(
     new_epoch = replicas is not None and not set(partition.replicas) <= set(replicas)
     if roles.leader != NO_LEADER:
         last_known = []
-    elif last_leader is not None:
-        last_known = [last_leader]
     elif roles.isr:
         last_known = partition.last_known_elr
     else:  # the last leader; after a reassignment, it can be another replica that had all committed records

@@ -27,7 +27,6 @@ from tautolog.core.confirmed_metadata import PAUSED
 from tautolog.core.controller import from_clock
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.corruption import aside
-from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import (
@@ -234,10 +233,9 @@ class ClusterRecovery:
             image.apply(BrokerRegistrationChangeRecord(broker.node_id, broker.epoch, fenced=1))
         for _, partition in self._partitions():
             self._without_leader(partition)
-        # The lost metadata may have switched tiered storage on for any topic, unless a broker was too old for it.
-        possible = not data_version.older_than(image, data_version.TIERED)
+        # The lost metadata may have switched tiered storage on for any topic.
         for topic in image.topics.values():
-            for partition in topic.partitions if possible or topic.tiered else ():
+            for partition in topic.partitions:
                 partition.remote.unknown_below_epoch = partition.leader_epoch
         for name in [name for kind, name in image.configs if kind == Resource.BROKER]:
             image.apply(ConfigRecord(Resource.BROKER, name, PAUSED, None))  # the value of one broker would win

@@ -100,7 +100,8 @@ class Spreading:
     def _follow_moves(self) -> bool:
         """Cancel the moves that must not or cannot end, and forget those that have ended. Return whether any is left."""
         controller = self._controller
-        image, enabled = controller.image, displaced.is_enabled(controller.image, controller.config)
+        image = controller.image
+        enabled = controller.config.get_bool(displaced.ENABLE)
         running = {
             (topic_id, index): image.by_id[topic_id].partitions[index]
             for topic_id, index in displaced.moves(image)
@@ -136,7 +137,7 @@ class Spreading:
         """Forget the notes that need nothing more, and start the next moves. Return whether there are any."""
         controller = self._controller
         image = controller.image
-        enabled = displaced.is_enabled(image, controller.config)
+        enabled = controller.config.get_bool(displaced.ENABLE)
         notes = displaced.notes(image)
         current = [note for note in notes if enabled and note.topic_id in image.by_id]
         # After a time without this feature, a note may be older than a decision of an operator.

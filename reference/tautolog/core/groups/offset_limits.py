@@ -61,8 +61,6 @@ TIMEOUT_MS: Final = 1000
 WAIT_MS: Final = 15_000
 """How long consumers wait for the leader of a partition that may have lost their records. Then they get the stored offset."""
 LEADER_WAIT: Final = "offsets.leader.wait.ms"
-_LEADS: Final = frozenset({ErrorCode.NONE, ErrorCode.OFFSET_NOT_AVAILABLE})
-"""The responses of a leader. Before release 0.7, it takes the coordinator for a former replica, and checks its log first."""
 _NO_RESPONSE: Final = EpochEndOffset(ErrorCode.LEADER_NOT_AVAILABLE)
 
 
@@ -186,7 +184,7 @@ class OffsetLimits:
         """Use the response of the leader, if there is one. Return False if the group must try again."""
         query, end = check.limit, ends[check.limit]
         only_confirms = query.epoch == query.leader_epoch
-        if end.error_code in (_LEADS if only_confirms else {ErrorCode.NONE}):
+        if not end.error_code:
             self._waiting_since.get(query.topic, {}).pop(query.partition, None)
             applies = check.log_end is None or 0 <= ends[check.log_end].end_offset < check.committed.offset
             if applies and not only_confirms:

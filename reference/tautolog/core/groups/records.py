@@ -7,8 +7,8 @@ A value begins with its version, and a record without a value is a tombstone. Of
 in version 1 if the client has set an expiry. Kafka's version 1 has no topic id, so the offset would pass to a later topic with the same
 name. Here the id follows its last field, where other readers do not look. Versions after 4 are read as version 4, because they may only add tagged fields (KIP-915).
 
-`log_epoch` is in a tagged field that Kafka and releases before 0.7 skip. In version 1 it follows the topic id. Eight unused bytes follow it,
-because release 0.7 reads a timestamp there, and ignores a field of another size.
+`log_epoch` is in a tagged field that Kafka skips. In version 1 it follows the topic id. Eight unused bytes follow it:
+stored records have them, and release 0.13 ignores a field of another size.
 """
 
 from __future__ import annotations

@@ -3,8 +3,7 @@
 A partition is displaced if the controller has placed it while a broker was away. Only such partitions ever move without a request, so
 a partition that an operator or an older release has placed stays where it is.
 
-The notes are configs of a resource type that no request can name. So they survive a change of the controller, and each release can
-store them.
+The notes are configs of a resource type that no request can name. So they survive a change of the controller.
 """
 
 from __future__ import annotations
@@ -22,8 +21,7 @@ ENABLE: Final = "auto.replica.rebalance.enable"
 RATE: Final = "auto.replica.rebalance.rate"
 MAX_MOVES: Final = "auto.replica.rebalance.max.moves"
 FEATURE: Final = "tautolog.spreading"
-"""The feature in the registration of a broker that supports these moves: it throttles them, and as a controller it
-forgets a note when an operator decides."""
+"""Each broker registers with this feature, because a controller of 0.13 moves nothing while a broker lacks it."""
 RESOURCE: Final = 100
 _DISPLACED: Final = RESOURCE, "displaced"
 _MOVING: Final = RESOURCE, "moving"
@@ -44,13 +42,6 @@ class Displaced(NamedTuple):
         )
 
 
-def is_enabled(image: Image, config: BrokerConfig) -> bool:
-    """Whether partitions may move by themselves. They may not while a broker has an older release."""
-    return config.get_bool(ENABLE) and all(
-        any(feature.name == FEATURE for feature in broker.features) for broker in image.brokers.values()
-    )
-
-
 def notes(image: Image) -> list[Displaced]:
     """Return the displaced partitions. Their topic may have been deleted."""
     found = []
@@ -63,7 +54,7 @@ def notes(image: Image) -> list[Displaced]:
 def noted(image: Image, config: BrokerConfig, placed: Iterable[MetadataRecord]) -> list[MetadataRecord]:
     """Return the notes for new partitions whose replicas the controller has chosen."""
     away = tuple(sorted(set(image.brokers).difference(disks.working(image, image.brokers))))
-    if not away or not is_enabled(image, config):
+    if not away or not config.get_bool(ENABLE):
         return []
     indexes: dict[bytes, list[int]] = {}
     for record in placed:

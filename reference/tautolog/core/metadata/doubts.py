@@ -10,8 +10,6 @@ from typing import Final, NamedTuple
 
 from tautolog.protocol.records.fields import BOOL, INT32, INT32S, INT64, UUID, Layout, array
 
-SINCE_VERSION: Final = 4
-"""The data version from which brokers report their logs, and can read these doubts."""
 MOST_ELECTIONS: Final = 8
 
 

@@ -57,8 +57,6 @@ class ReplicaFollower(Protocol):
     positions: dict[Partition, FetchPartition]
     epoch: int
     """Grows with each fetch."""
-    reports_tiered_start: bool
-    """False for a release that sends no new position when the metadata has moved the start of an idle partition."""
 
     def notify(self, partition: Partition) -> None:
         """The partition has new records or a new high watermark."""
@@ -523,9 +521,6 @@ class Partition:
         awaited = [*self.isr, *((self.in_sync and self.in_sync.proposal) or ())]
         if self.holds_commits and self.has_min_isr():
             awaited += self.doubts.crashed  # for a moment, the last follower can still be elected
-        if self.remote.start_offset >= 0:
-            silent = [session.node_id for session in self.sessions.values() if not session.reports_tiered_start]
-            awaited = [node_id for node_id in awaited if node_id not in silent]
         starts = (max(self.start_offset_of(node_id), 0) for node_id in awaited if node_id != self.node_id)
         return min([self.log_start_offset, self.log.start_offset, *starts])
 

@@ -173,7 +173,7 @@ class Replicas:
             elections = tuple(election.leader_epoch for election in state.doubts.elections)
             partition.log.manifest_entry.note_elections(elections)
             before = partition.leader_epoch, len(partition.replicas)
-            partition.apply_metadata(state, self._runtime, holds_commits=holds_commits(self._metadata.image, state))
+            partition.apply_metadata(state, self._runtime, holds_commits=holds_commits(state))
             self.replication.placed(partition)
             if partition.leads and before != (partition.leader_epoch, len(partition.replicas)):
                 self.logs.manifest_writer.commits(partition)

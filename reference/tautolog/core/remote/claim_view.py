@@ -2,8 +2,6 @@
 
 The broker reads the object after each new record. It trusts its store from the moment at which it has found there a claim that was drawn
 after its own start. A failed read changes nothing, because an outage says nothing about the owner.
-
-No claim exists while a broker of the cluster is too old for its record. Meanwhile this broker uploads, and removes no object.
 """
 
 from __future__ import annotations
@@ -13,7 +11,6 @@ from functools import partial
 from typing import Final
 
 from tautolog.common.steps import Steps
-from tautolog.core.metadata.data_version import older_than
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import StoreClaimRecord
@@ -66,21 +63,17 @@ class ClaimView:
         origin: Origin,
         notify: Action,
         *,
-        node_id: int,
         cluster_id: str,
     ) -> None:
         self.origin = origin
         self.may_write = False
-        """Whether this broker may put objects, and delete local segments."""
-        self.may_remove = False
-        """Whether this broker may also remove objects. Each deletion still needs `confirming`."""
+        """Whether this broker may put and remove objects, and delete local segments. A removal needs `confirming`."""
         self.version = 0
-        """A counter that grows when `may_write` or `may_remove` changes."""
+        """A counter that grows when `may_write` changes."""
         self._runtime = runtime
         self._metadata = metadata
         self._store = store
         self._notify = notify
-        self._node_id = node_id
         self._cluster_id = cluster_id
         self._record: StoreClaimRecord | None = None
         self._start_offset: int | None = None
@@ -118,7 +111,7 @@ class ClaimView:
         pause_ms = 0
         if Protection.REMOTE_CLAIM_BEFORE_REMOVAL in self._runtime.without:
             return
-        while not ((yield from self._reading(task)) and self.may_remove):
+        while not ((yield from self._reading(task)) and self.may_write):
             pause_ms = longer(pause_ms)
             task.leave_slot()
             yield from task.sleep(pause_ms)
@@ -141,20 +134,19 @@ class ClaimView:
             yield from task.sleep(first.interval_ms // 2)
 
     def _decide(self) -> None:
-        record, before = self._record, (self.may_write, self.may_remove)
+        record = self._record
+        before = self.may_write
         if record is None:
-            # The registration of this broker may be from before its upgrade.
-            old = older_than(self._metadata.image, claims.DATA_VERSION)
-            self.may_write, self.may_remove = any(node_id != self._node_id for node_id in old), False
+            self.may_write = False
         else:
             renewed = self._start_offset is not None and self._start_offset <= self._confirmed_offset
             is_read_only = self._store.outages.is_read_only = (
                 record.state != ClaimState.HELD or self._misses >= _MOST_MISSES
             )
-            self.may_write = self.may_remove = renewed and not is_read_only
+            self.may_write = renewed and not is_read_only
         if Protection.REMOTE_CLAIM_BEFORE_REMOVAL in self._runtime.without:
-            self.may_write = self.may_remove = True
-        if before != (self.may_write, self.may_remove):
+            self.may_write = True
+        if before != self.may_write:
             self.version += 1
             self._notify()
 
@@ -206,7 +198,7 @@ class ClaimView:
         if is_new:
             self._confirmed_offset, self._news_ms = offset, self._runtime.now.monotonic_ms
         self._decide()
-        if is_new and self.may_remove:
+        if is_new and self.may_write:
             self.origin.settle()
             self._notify()
 

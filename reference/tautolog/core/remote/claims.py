@@ -22,7 +22,6 @@ from typing import Final, NamedTuple
 from tautolog.core.metadata.records import StoreClaimRecord
 from tautolog.core.remote import keys
 
-DATA_VERSION: Final = 4
 ADOPT: Final = "tautolog.adopt.store"
 """A client sets this config of all brokers to `true` to adopt the store. It is an order, and is not stored."""
 READ_ONLY: Final = "remote-storage-read-only"

@@ -75,7 +75,7 @@ class Removals:
     def _is_remover(self) -> bool:
         brokers = self._metadata.image.brokers.values()
         lowest = min((broker.node_id for broker in brokers if not broker.fenced), default=None)
-        return lowest == self._node_id and self._claim.may_remove
+        return lowest == self._node_id and self._claim.may_write
 
     def _is_due(self, removal: RemoteRemovalRecord) -> bool:
         return self._metadata.image.remote_removals.get(removal.topic_id) == removal and self._is_remover()

@@ -74,9 +74,7 @@ class Tiering:
         self.backpressure = Backpressure(runtime, config, store.outages, self._make_room)
         self.copies = Copies(runtime, config, store, self.backpressure)
         origin = Origin(runtime, place if store.url else None)
-        self.claim = ClaimView(
-            runtime, metadata, store, origin, self._claim_changed, node_id=node_id, cluster_id=cluster_id
-        )
+        self.claim = ClaimView(runtime, metadata, store, origin, self._claim_changed, cluster_id=cluster_id)
         self._claim_version = self.claim.version
         self.evidence = Evidence(runtime, metadata, store, self.claim, self.look, cluster_id, sweep=self._sweep)
         self.slots = Slots(runtime, COPIES_AT_ONCE * WHOLE_SHARE), Slots(runtime, UPKEEPS_AT_ONCE)

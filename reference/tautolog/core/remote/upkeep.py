@@ -34,7 +34,7 @@ from typing import Final, Protocol
 
 from tautolog.common.steps import Steps
 from tautolog.common.text import count
-from tautolog.core.metadata import data_version, image
+from tautolog.core.metadata import image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote import keys
@@ -53,8 +53,6 @@ from tautolog.core.runtime.slices import Work
 from tautolog.protocol.topic_partition import TopicPartition
 
 PATIENCE_MS: Final = 15_000
-_END_SINCE: Final = 4
-"""The data version from which a state names the end, so that a restore notices the loss of the last segments."""
 
 
 class Begin(Protocol):
@@ -121,9 +119,9 @@ class Upkeep:
             begin("description", self._describing)
         if self._needs_full_sweep() or self._swept_below < self._partition.remote.start_offset:
             begin("sweep", self._sweeping)
-        if self._claim.may_remove and self._deletions.waiting:
+        if self._claim.may_write and self._deletions.waiting:
             begin("deletion", self._deleting)
-        if self._claim.may_remove and (self._foreign.uploads or self._foreign.states):
+        if self._claim.may_write and (self._foreign.uploads or self._foreign.states):
             begin("comparison", partial(self._foreign.deciding, give_up_states=self._give_up_states))
 
     def sweep_soon(self) -> None:
@@ -148,7 +146,7 @@ class Upkeep:
             dict(topic.configs),
             remote.start_offset,
             remote.removed_below_epoch,
-            -1 if data_version.older_than(self._metadata.image, _END_SINCE) else self._marked_end(),
+            self._marked_end(),
         )
 
     def _marked_end(self) -> int:
@@ -256,8 +254,8 @@ class Upkeep:
         may_be_cured = self._swept_below < start_offset and self.findings is not None and self.findings.incomplete
         if may_be_cured or self._needs_full_sweep():
             findings = yield from sweep.everything()
-            self.foreign_segments = sweep.disowned if self._claim.may_remove else 0
-            decides = self._claim.may_remove and bool(sweep.unexplained)
+            self.foreign_segments = sweep.disowned if self._claim.may_write else 0
+            decides = self._claim.may_write and bool(sweep.unexplained)
             self._found(findings, changes=bool(sweep.garbage) or decides)
             self.forgotten, self._has_more_garbage = sweep.forgotten, False
             self._lack_marks = [one for one in reversed(sweep.unmarked) if one.end_offset <= marked_to]

@@ -1,7 +1,7 @@
 """Both sides of the request for a copy of some batches. Any replica may ask any other one, whoever leads.
 
-The request is a Fetch on the listener for nodes, with Kafka's replica id for tools (-2). It has no session and moves no position. An
-earlier release takes the sender for an unknown follower, and refuses. The answer has only batches that its sender has just checked.
+The request is a Fetch on the listener for nodes, with Kafka's replica id for tools (-2). It has no session and moves no position.
+The answer has only batches that its sender has just checked.
 
 The sender's log may have another history. But an epoch has one leader, so a batch with the same offset and epoch is the same batch.
 Where the receiver has only a guess of its epochs, it compares the record after that guess instead.
@@ -186,7 +186,7 @@ def _result(outcome: Outcome) -> PartitionData | str:
         return "has a damaged log, too"
     if data.error_code == ErrorCode.UNKNOWN_TOPIC_ID:
         return "has not opened its log"
-    return "runs an earlier release, which cannot send copies" if data.error_code else data
+    return f"refuses the request with error {data.error_code}" if data.error_code else data
 
 
 def _copies(data: PartitionData, offset: int) -> list[Copy]:

@@ -445,7 +445,7 @@ def _advice(case: _Case) -> str:
     also = ""
     if any(entry.producer_id != ANY_PRODUCER for entry in case.log.producers.uncertain):
         also = ", and abort the transactions whose markers may be among them,"
-    others = "Start or upgrade the other replicas, so that the broker can repair the log from them. "
+    others = "Start the other replicas, so that the broker can repair the log from them. "
     return (
         f"Check the disk. {others if len(case.partition.replicas) > 1 else ''}If no intact copy can be brought "
         f"back, discard these records{also} with: tautolog cluster config {DISCARD}+={','.join(names)}"

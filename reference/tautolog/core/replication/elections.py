@@ -35,8 +35,6 @@ class Rules(NamedTuple):
     prefer_first: bool = False
     """Whether the first replica takes over from a live leader, to balance the load."""
     without: frozenset[Protection] = frozenset()
-    by_logs: bool = False
-    """Whether all brokers report their logs. Brokers of an earlier release do not."""
     asked: bool = False
     """Whether an operator asks for an unclean election now."""
 
@@ -67,12 +65,13 @@ def elect(
     isr: Sequence[int] | None = None,
     replicas: Sequence[int] | None = None,
     lost: Collection[int] = (),
-    last_leader: int | None = None,
+    blindly: bool = False,
 ) -> Roles:
     """Return the roles when the in-sync replicas of a partition become `isr`, and its replicas become `replicas`.
 
     The controller calls this for each change. If a broker stops, restarts or falls silent, `isr` is the old set without it, and `lost`
     is the result of `not_eligible_after_start`.
+    With `blindly`, the metadata decides even if the partition `needs_logs`.
 
     Model: `replication-elr`, `fence_leader`, `fence_isr_member` and `elect_leader`.
     """
@@ -85,10 +84,11 @@ def elect(
         members = partition.isr[:1]
         leader = next((node for node in members if node in targets and rules.active(node)), NO_LEADER)
     roles = Roles(leader, members, eligible(partition, members, targets, rules, lost), partition.recovering)
-    if leader != NO_LEADER or needs_logs(partition, rules, targets):
+    if leader != NO_LEADER:
         return roles
-    last_leaders = partition.last_known_elr if last_leader is None else [last_leader]
-    return _by_metadata(partition, roles, targets, rules, lost, last_leaders)
+    if not blindly and needs_logs(partition, rules, targets):
+        return roles
+    return _by_metadata(partition, roles, targets, rules, lost)
 
 
 def _in_sync_leader(partition: PartitionImage, members: list[int], targets: list[int], rules: Rules) -> int:
@@ -147,18 +147,13 @@ def needs_logs(partition: PartitionImage, rules: Rules, replicas: Sequence[int] 
     if Protection.ELECT_BY_LOGS in rules.without:
         compares = compares and doubts.disputed
     # An only replica has nothing to be compared with, but after a loss it must show that it has its log again.
-    return rules.by_logs and (compares or any(map(doubts.has_lost, targets)))
+    return compares or any(map(doubts.has_lost, targets))
 
 
 def _by_metadata(
-    partition: PartitionImage,
-    leaderless: Roles,
-    targets: list[int],
-    rules: Rules,
-    lost: Collection[int],
-    last_leaders: list[int],
+    partition: PartitionImage, leaderless: Roles, targets: list[int], rules: Rules, lost: Collection[int]
 ) -> Roles:
-    """Kafka's order if no in-sync replica is alive. Here it serves a partition with one replica, and a cluster during an upgrade.
+    """Kafka's order if no in-sync replica is alive. Here it serves a sole replica, and an operator who will not wait.
 
     Model: `replication-elr`, `elect_leader_from_elr`. The model has only the first choice, because the others may lose records.
     """
@@ -167,6 +162,7 @@ def _by_metadata(
         if node in leaderless.elr:  # it has all committed records, and the other eligible replicas stay so
             return Roles(node, [node], eligible(partition, [node], targets, rules, lost), partition.recovering)
     # No replica is known to have them all, so waiting would not help. The last leader had them, unless a power cut has taken some.
+    last_leaders = partition.last_known_elr
     if not leaderless.isr and not leaderless.elr and len(last_leaders) == 1 and last_leaders[0] in alive:
         return Roles(last_leaders[0], last_leaders, [], recovering=True)
     if rules.unclean and alive:  # the topic prefers a leader to its records, which is off by default (KIP-106)

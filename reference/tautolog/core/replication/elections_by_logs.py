@@ -180,7 +180,8 @@ def choose_blindly(partition: PartitionImage, rules: Rules) -> Choice | None:
     Model: `replication-healing`, `give_up`.
     """
     assert rules.asked, "only an operator gives up a whole log"
-    roles, has_lost = elections.elect(partition, rules._replace(by_logs=False)), partition.doubts.has_lost
+    roles = elections.elect(partition, rules, blindly=True)
+    has_lost = partition.doubts.has_lost
     if roles.leader == NO_LEADER:
         return None
     elr = [node for node in roles.elr if not has_lost(node)]

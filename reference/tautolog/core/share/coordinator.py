@@ -14,7 +14,6 @@ from tautolog.core.coordinator.backlog import Attempt, Backlog
 from tautolog.core.coordinator.journal import Journal, Replay, partition_of
 from tautolog.core.coordinator.partitioned import Partitioned, unlink
 from tautolog.core.errors import IllegalChange
-from tautolog.core.metadata import data_version
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.replicas import Replicas
@@ -29,8 +28,6 @@ from tautolog.protocol.records.errors import RecordsError
 
 RELOAD_AFTER_EXCEPTION = Part.SHARE
 
-_NEW_EPOCHS_SINCE: Final = 4
-"""From this data version on, each change of a start offset has a new state epoch."""
 END: Final = 2**62
 """All offsets are below. So sums of them fit into a field."""
 MOST_DELIVERIES: Final = 2**15 - 1
@@ -113,16 +110,12 @@ class ShareCoordinator:
             error = ErrorCode.INVALID_REQUEST
         if not error and before is not None and state_epoch < before.state_epoch:
             error = ErrorCode.FENCED_STATE_EPOCH
-        if not error and before is not None and state_epoch == before.state_epoch and self._is_first(start_offset):
+        is_first = start_offset in {NO_OFFSET, 0}
+        if not error and before is not None and state_epoch == before.state_epoch and is_first:
             return ErrorCode.NONE
         leader_epoch = 0 if before is None else before.leader_epoch
         state = Stored(state_epoch, leader_epoch, start_offset, finished=min(start_offset, 0))
         return error or (self._write(key, state) if _possible(state) else ErrorCode.INVALID_REQUEST)
-
-    def _is_first(self, start_offset: int) -> bool:
-        if start_offset == 0:
-            return not data_version.older_than(self._metadata.image, _NEW_EPOCHS_SINCE)
-        return start_offset == NO_OFFSET
 
     def read(self, key: Key, leader_epoch: int) -> Stored | ErrorCode:
         """Return the state to a new leader. Later writes of its predecessors are refused."""

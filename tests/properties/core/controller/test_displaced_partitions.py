@@ -11,7 +11,7 @@ from collections import Counter
 
 import pytest
 
-from support.broker.lone_controller import OLD_FEATURES, LoneController
+from support.broker.lone_controller import LoneController
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs.definitions import Resource
@@ -20,6 +20,7 @@ from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.records import ConfigRecord
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
 from tautolog.protocol.messages import describe_log_dirs as dirs
+from tautolog.protocol.messages.report_logs import ReportedLog, ReportLogsRequest
 from tautolog.sim import requests
 from tautolog.sim.stepped.cluster import callee_of
 
@@ -61,13 +62,23 @@ class Cluster(LoneController):
     # the brokers
 
     def _register(self, node_id):
-        """Without a data version, no election waits for the report of a log."""
-        self.register(node_id, features=OLD_FEATURES)
+        self.register(node_id)
         self._beat(node_id)
 
     def _beat(self, node_id, *, fenced=False, offline=False):
+        self._report_logs(node_id)
         self.beat(node_id, fenced=fenced, offline=offline)
         self._working = (self._working - {node_id}) | (set() if fenced or offline else {node_id})
+
+    def _report_logs(self, node_id):
+        """All logs are empty."""
+        logs = [
+            ReportedLog(topic.topic_id, index, state.leader_epoch)
+            for topic in self.image.topics.values()
+            for index, state in enumerate(topic.partitions)
+            if state.leader < 0 and node_id in state.replicas
+        ]
+        self.brokers.by_logs.report(ReportLogsRequest(node_id, self.image.brokers[node_id].epoch, logs))
 
     def _describe(self, call):
         """The room is exactly enough, or one byte too little for one more partition. Only a leader has the full size."""

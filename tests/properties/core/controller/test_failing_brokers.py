@@ -1,8 +1,7 @@
 """One real controller gets the requests of played brokers and operators, while its own disk refuses writes.
 
 These brokers have no logs, so they can crash, return and lag every few milliseconds. Partitions then lose all their in-sync replicas in
-the middle of a reassignment, or just after a change of their configs. The brokers invent the logs that they report, or have a release
-that reports none.
+the middle of a reassignment, or just after a change of their configs. The brokers invent the logs that they report.
 """
 
 from copy import copy
@@ -15,9 +14,8 @@ from support.clusters.checked_nodes import CheckedNodes, tiny_metadata_limits
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.metadata import data_version
+from tautolog.core.lifecycle import own_features
 from tautolog.core.metadata.acls import Operation, PatternType, Permission, ResourceType
-from tautolog.core.metadata.features import SUPPORTED
 from tautolog.core.runtime.node import ANONYMOUS, CONTROLLERS, Peer
 from tautolog.invariants.loading.metadata import MetadataLoads
 from tautolog.invariants.loading.timers import TimersAreSet
@@ -26,7 +24,7 @@ from tautolog.protocol.messages import alter_partition as proposing
 from tautolog.protocol.messages import incremental_alter_configs as altering
 from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
-from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest, Listener
 from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest
@@ -81,12 +79,10 @@ class Cluster:
         self._nodes = CheckedNodes(draws.noise, [CONTROLLER_ID], settings, limits=tiny_metadata_limits(draws))
         self._ids = list(range(1, draws.choose("brokers", [3, 4]) + 1))
         self._racks = draws.choose("racks", [1, 2, 3])
-        reports = draws.choose("the brokers report logs", [True, False])
-        self._features = [Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)] * reports
         self._brokers, self._leaders = {}, {}
         self._sent = []
         """The requests of brokers. A network may deliver each of them again."""
-        self._add_acl_and_quota()  # before a broker of an old release registers, because that prevents ACLs
+        self._add_acl_and_quota()
         for node_id in self._ids:
             self._return(node_id)
         self._create()
@@ -171,9 +167,8 @@ class Cluster:
     def _registration(self, node_id, disk, previous_epoch):
         listeners = [Listener(CONTROLLERS, host_of(node_id), NODE_PORT, 0)]
         rack, directory_id = f"rack-{node_id % self._racks}", bytes([disk, node_id]) * 8
-        levels = [Feature(name, *both) for name, both in SUPPORTED.items()]
         return BrokerRegistrationRequest(
-            node_id, CLUSTER_ID, self._draws.noise.uuid(), listeners, levels + self._features, rack,
+            node_id, CLUSTER_ID, self._draws.noise.uuid(), listeners, own_features(), rack,
             log_dirs=[directory_id], previous_broker_epoch=previous_epoch,
         )  # fmt: skip
 
@@ -197,7 +192,7 @@ class Cluster:
             self._draws.detail(f"broker {node_id} {'asks to be fenced' if body.want_fence else 'lacks metadata'}")
         self._sent.append(body)
         self._ask(body, partial(self._beaten, node_id, broker), broker.peer)
-        if self._features and noise.below(4):
+        if noise.below(4):
             self._report(node_id)
 
     def _report(self, node_id):

@@ -13,7 +13,6 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.metadata.doubts import NO_DOUBTS, Doubts, Loss, LostReplica
 from tautolog.core.metadata.image import PartitionImage
-from tautolog.core.metadata.records import RegisterBrokerRecord
 from tautolog.core.partition.losses import synced_ends
 from tautolog.core.partition.losses.log_reports import AT_ONCE, MOST_EPOCHS, LogReports
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
@@ -30,7 +29,7 @@ class Broker:
         self.draws, self.runtime = draws, FakeRuntime(draws, {synced_ends.INTERVAL: INTERVAL_MS}, lazy=True)
         self.runtime.callee, self.runtime.answer_ms = self.answer, 2
         self.controller_epoch = self.broker_epoch = self.errors = 0
-        self.known, self.loses, self.is_old = {}, False, False
+        self.known, self.loses = {}, False
         self.register()
 
     def answer(self, call):
@@ -38,8 +37,6 @@ class Broker:
             self.loses = False
             return None
         self.errors -= 1
-        if self.is_old:
-            return Failure(FailureKind.UNSUPPORTED)
         if self.errors >= 0 or call.body.broker_epoch != self.broker_epoch:
             refusal = Answer(0, ReportLogsResponse(ErrorCode.KAFKA_STORAGE_ERROR))
             return self.draws.pick([Failure(FailureKind.TIMED_OUT), refusal])
@@ -177,22 +174,11 @@ def test_report_is_not_lost_by_a_change_while_it_is_under_way(draws):
     broker.elect(shared, 1)
     reported(shared)
     assert broker.known[shared.index].epochs[-1].epoch == shared.leader_epoch - 2, "the last epoch with records"
-    for broker.is_old in (True, False):
-        assert (reported(shared), reports.pending) == (None if broker.is_old else 0, False), (
-            "the report to a controller that may be too old, and the wait for it"
-        )
     shared.truncating = True
     assert reported(shared) is None, "the report of a log that is being cut"
     shared.truncating = False
     runtime.run(300)
     assert list(broker.known) == [shared.index], "the reports after a cut"
-    runtime.metadata.image.apply(RegisterBrokerRecord(2, bytes(16), 1, [], [], None))
-    assert (reported(shared), reports.pending) == (None, False), (
-        "the report and the wait for it beside an older release"
-    )
-    del runtime.metadata.image.brokers[2]
-    runtime.run(300)
-    assert list(broker.known) == [shared.index], "the reports after an upgrade"
     for disputes in (False, True):
         broker.known, broker.controller_epoch = {}, broker.controller_epoch + 1
         reports.send(shared)  # after an election, this report would depose the leader

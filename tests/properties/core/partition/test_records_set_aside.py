@@ -16,7 +16,7 @@ from tautolog.core.log.segments.scan import PIECE
 from tautolog.core.log.segments.segment import LOG, file_name
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.metadata.image import PartitionImage
-from tautolog.core.metadata.records import RegisterBrokerRecord, TopicRecord
+from tautolog.core.metadata.records import TopicRecord
 from tautolog.core.partition.losses.set_aside_store import LOOK_MS, SetAsideStore
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.folders import Folders, folder_of
@@ -135,13 +135,6 @@ def test_entry_goes_only_when_its_log_has_had_the_same_batches(case, unreadable)
     broker.records.entries.clear()
     broker.records.start([broker.folder])
     assert broker.state() == result, "after a restart"
-
-
-def test_entry_is_an_error_beside_an_older_release():
-    broker = Broker(Case("error", start=3))
-    broker.metadata.image.apply(RegisterBrokerRecord(2, bytes(16), 1, [], [], None))
-    broker.records.found_soon(broker.folder)
-    assert broker.state() == "error"
 
 
 def test_operator_reads_each_intact_batch_once_and_discards_all_files():

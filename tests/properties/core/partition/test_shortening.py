@@ -15,7 +15,6 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.log.corruption import aside
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
-from tautolog.core.metadata.records import RegisterBrokerRecord
 from tautolog.core.partition.losses.log_reports import LogReports
 from tautolog.core.partition.losses.set_aside_truncation import AGAIN_MS, truncate_and_set_aside
 from tautolog.core.partition.losses.truncation_guard import TruncationGuard
@@ -97,9 +96,6 @@ def test_follower_destroys_no_record_that_may_be_committed(draws):
     leader_committed = draws.choose("high watermark of the leader", [offset, offset, offset - 1, offset + 1])
     kind = draws.choose("election", ["clean", "doubtful", "doubtful", "after other leaders", "unclean"])
     partition.doubts = doubts = draw_doubts(draws, kind, offset)
-    if has_older_release := draws.happens(100_000):
-        draws.detail("a broker has an older release, so nobody compares the logs")
-        follower.metadata.image.apply(RegisterBrokerRecord(2, bytes(16), 1, [], [], None))
 
     committed = log.high_watermark > offset
     may_be_committed = committed or kind != "clean"
@@ -127,11 +123,10 @@ def test_follower_destroys_no_record_that_may_be_committed(draws):
         assert (entries, has_disputed) == ([], False), "an ordinary failover needs an operator or another election"
     if committed:
         assert all(entry.acknowledged for entry in aside.entries(disk)), "health would call the records harmless"
-    if committed and kind == "clean" and leader_committed <= offset and not has_older_release:
+    if committed and kind == "clean" and leader_committed <= offset:
         assert log.end_offset == END, "consumers lose records that another election would have given back"
     if has_disputed:
         assert log.end_offset == END, "the follower asks for an election without the records that would win it"
-        assert not has_older_release, "nobody can compare the logs"
         assert (doubts.heard, doubts.elections[-1].leader_epoch) != ([BROKER_EPOCH], LEADER_EPOCH), "it has just lost"
     elif not trouble:
         assert log.end_offset == offset, "the follower can never be in sync"

@@ -7,6 +7,7 @@
 
 import pytest
 
+from support.broker.metadata import FEATURES
 from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
@@ -27,7 +28,7 @@ FOLDER = keys.topic_folder("cluster", "events", ID)
 
 
 class Claim:
-    may_remove = True
+    may_write = True
 
     def confirming(self, _task):
         yield from ()
@@ -76,7 +77,7 @@ class Broker(FakeRuntime):
         """Return the keys that must go, and those that must stay."""
         image, draws, epochs = self.metadata.image, self.draws, [0, 3]
         self.commit(
-            [records.RegisterBrokerRecord(one, ID, 0, [], [], None, False, False, []) for one in (1, 2, 3)]
+            [records.RegisterBrokerRecord(one, ID, 0, [], FEATURES, None, False, False, []) for one in (1, 2, 3)]
         )  # not fenced
         self.commit([records.TopicRecord("events", ID), records.ConfigRecord(Resource.TOPIC, "events", ENABLE, "true")])
         self.commit([records.PartitionRecord(at, ID, [2], [2], 2, epoch, 0) for at, epoch in enumerate(epochs)])
@@ -106,11 +107,11 @@ def test_only_the_objects_from_before_the_change_go(change, draws):
     data.update(dict.fromkeys([*garbage, *kept], b""))
     broker.run(60_000)
     broker.expect("beside a broker with a lower id", [*garbage, *kept])
-    broker.claim.may_remove = False
+    broker.claim.may_write = False
     broker.commit([records.BrokerRegistrationChangeRecord(1, 0, fenced=1)])
     broker.run(60_000)
     broker.expect("without the claim", [*garbage, *kept])
-    broker.claim.may_remove, broker.refused = True, draws.choose("the object whose deletion is refused", garbage)
+    broker.claim.may_write, broker.refused = True, draws.choose("the object whose deletion is refused", garbage)
     broker.removals.look()
     broker.run(20_000)
     broker.expect("while one deletion is refused", [broker.refused, *kept])

@@ -47,7 +47,7 @@ class Broker(TieredBroker):
         return b"" if record is None else claims.content_of(record._replace(number=record.number + ahead, **fields))
 
     def expect(self, *kinds, may):
-        assert (self.view.may_write, self.view.may_remove) == (may, may)
+        assert self.view.may_write == may
         assert {*self.kinds()} - {"remote-storage-down"} == {
             *kinds
         }  # two short outages in a row can look like a long one

@@ -11,7 +11,7 @@ from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.segment import LOG, file_name
 from tautolog.core.log.truncation.tail import TailTruncation
-from tautolog.core.metadata import data_version, disks
+from tautolog.core.metadata import disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.follower.fetcher import Fetcher
 from tautolog.core.partition.losses import manifest_writer
@@ -521,27 +521,6 @@ def test_broker_that_registers_again_gets_in_sync_on_an_idle_partition():
     world.in_sync(1, 3)
 
 
-def test_logs_are_compared_when_the_last_broker_is_upgraded(monkeypatch):
-    old, make_node = {1, 2, 3}, World.make_node
-
-    def of_its_release(world, process):
-        with monkeypatch.context() as patched:
-            patched.setattr(data_version, "CURRENT", 3 if process.node_id in old else data_version.CURRENT)
-            return make_node(world, process)
-
-    monkeypatch.setattr(World, "make_node", of_its_release)
-    world = World()
-    for upgraded in (1, 2, 3):
-        world.write(1)
-        world.kill(1, 2, 3, power=True)
-        old.remove(upgraded)
-        world.restart(1, 2, 3)
-        world.in_sync(1, 2, 3)
-        assert bool(world.state.doubts.elections) == (not old)
-    assert [world.values(node) for node in (1, 2, 3)] == [numbers(3)] * 3
-    assert not [line for line in world.reports if "metadata was not changed" in line]
-
-
 def change_files(world, node_id, change):
     """Call `change(disk, path)` for the only segment of a broker that is down. Return a function that puts the file back."""
     disk = world.processes[node_id].disk
@@ -819,21 +798,11 @@ def refuse_reports(world, monkeypatch):
 
     def refuse(self, key, versions, body, then, **options):
         if key == api_keys.REPORT_LOGS:
-            world.processes[1].broker.after(1, lambda: then(Failure(FailureKind.UNSUPPORTED, "an earlier release")))
+            world.processes[1].broker.after(1, lambda: then(Failure(FailureKind.TIMED_OUT)))
         else:
             send(self, key, versions, body, then, **options)
 
     monkeypatch.setattr(ControllerChannel, "send", refuse)
-
-
-def test_only_replica_with_a_loss_leads_if_the_controller_takes_no_reports(monkeypatch):
-    world = World((1,))
-    world.write(4)
-    world.kill(1)
-    change_files(world, 1, flip_last_value)
-    refuse_reports(world, monkeypatch)
-    world.restart(1)
-    assert world.processes[1].broker.replicas.get("t", 0).leads
 
 
 def test_only_replica_whose_whole_log_opens_late_keeps_its_leadership(monkeypatch):

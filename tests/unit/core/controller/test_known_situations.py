@@ -4,6 +4,7 @@ import pytest
 
 from support.clusters.operated_cluster import TOPIC, OperatedCluster
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.lifecycle import own_features
 from tautolog.core.metadata import features
 from tautolog.core.metadata.records import ConfigRecord
 from tautolog.core.runtime.node import CONTROLLERS, Peer
@@ -32,6 +33,7 @@ def register(world, node_id, levels):
     controller, answers = world.controller(), []
     listeners = [Listener(CONTROLLERS, "elsewhere", 2, 0)]
     supported = [Feature(name, *both) for name, both in levels.items()]
+    supported += [feature for feature in own_features() if feature.name not in features.SUPPORTED]
     body = BrokerRegistrationRequest(
         node_id, "cluster", b"the next process", listeners, supported, log_dirs=[directory_id(node_id)]
     )

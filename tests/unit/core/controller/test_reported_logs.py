@@ -2,10 +2,12 @@
 
 import pytest
 
-from support.broker.lone_controller import OLD_FEATURES, LoneController
+from support.broker.lone_controller import LoneController
 from tautolog.core.controller import by_logs
 from tautolog.core.controller.by_logs import AT_ONCE, TIMEOUT
 from tautolog.core.controller.partitions import UNCLEAN
+from tautolog.core.metadata.doubts import NO_DOUBTS
+from tautolog.core.metadata.records import PartitionDoubtsRecord
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest
 
 WAIT_MS = 5000
@@ -77,10 +79,10 @@ def test_each_outage_has_its_own_wait_and_its_own_reports():
 
 def test_election_waits_for_a_last_leader_that_has_crashed_before_an_upgrade():
     cluster = Cluster([1, 2, 3])
-    cluster.register(4, features=OLD_FEATURES)
     cluster.fence(3, 2, 1)
-    for node_id in (1, 2, 4):
+    for node_id in (1, 2):
         cluster.register(node_id, clean=False)
+    cluster.controller.write([PartitionDoubtsRecord(cluster.topic.topic_id, 0, NO_DOUBTS)])  # 0.3 has stored none
     cluster.tell(3, 1)
     assert cluster.leader_after_the_wait() == -1
     cluster.tell(1, 5)
@@ -141,7 +143,7 @@ def test_more_partitions_than_fit_into_one_step_are_all_elected():
 def test_returning_broker_gets_its_many_partitions_in_slices(trouble):
     cluster = Cluster([1], partitions=3 * AT_ONCE)
     cluster.fence(1)
-    cluster.register(1, features=OLD_FEATURES)  # so no report repeats the elections
+    cluster.register(1)
     cluster.beat(1)
     assert sum(one.leader == 1 for one in cluster.topic.partitions) == AT_ONCE
     if trouble == "next controller":
@@ -170,7 +172,7 @@ def test_refused_write_late_in_a_long_look_is_repeated(monkeypatch):
     monkeypatch.setattr(by_logs, "LOOK_MS", 1)  # so the look lasts longer than the pause between two
     cluster = Cluster([1], partitions=6 * AT_ONCE)
     cluster.fence(1)
-    cluster.register(1, features=OLD_FEATURES)
+    cluster.register(1)
     cluster.beat(1)
     while cluster.topic.partitions[4 * AT_ONCE].leader != 1:
         cluster.run(1)

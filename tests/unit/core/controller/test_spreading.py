@@ -191,16 +191,6 @@ def test_nothing_moves_if_it_is_switched_off():
     assert not world.run(LONG_MS, lambda: AWAY in replicas(world))
 
 
-def test_nothing_moves_while_a_broker_has_an_older_release():
-    world = without_a_broker()
-    create(world, "t", 6, 1)
-    world.processes[AWAY].start()
-    own = world.processes[AWAY].broker.lifecycle._features
-    own[:] = [feature for feature in own if feature.name != displaced.FEATURE]
-    assert not world.run(LONG_MS, lambda: AWAY in replicas(world))
-    assert not displaced.notes(image(world))
-
-
 @pytest.mark.quick
 def test_partition_waits_until_the_returned_broker_has_room_for_it():
     world = without_a_broker()

@@ -7,7 +7,6 @@ import pytest
 
 from support.broker.stepper import WALL_MS
 from support.clusters.cluster_world import ClusterWorld
-from tautolog.core.metadata import data_version
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
@@ -60,18 +59,3 @@ def test_former_replica_keeps_its_folder_until_the_leader_has_synced():
     world.move(2, 3)
     assert world.run(5000, lambda: not world.has_folder(1))
     assert world.has_synced(2, b"recent")
-
-
-def test_folder_stays_until_a_leader_of_an_older_release_is_upgraded(monkeypatch):
-    world = Moving()
-    world.processes[2].stop()
-    with monkeypatch.context() as patched:
-        patched.setattr(data_version, "CURRENT", 4)
-        world.processes[2].start()
-    assert world.run(5000, lambda: world.processes[2].ready)
-    world.move(2)
-    world.run(5000)
-    assert (world.replicas(), world.has_folder(1), len(world.said("until broker 2 is upgraded"))) == ([2], True, 1)
-    world.processes[2].stop()
-    world.processes[2].start()
-    assert world.run(10_000, lambda: not world.has_folder(1))

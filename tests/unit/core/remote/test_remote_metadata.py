@@ -9,8 +9,6 @@ from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller import remote_logs
 from tautolog.core.controller.recovery import ClusterRecovery
-from tautolog.core.metadata import data_version
-from tautolog.core.metadata.records import RegisterBrokerRecord, SupportedFeature
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import decode_index, decode_published, decode_state
 from tautolog.core.remote.segments import SEGMENT, EpochStart, RemoteLog
@@ -57,19 +55,6 @@ def test_invalid_configs_are_refused(world, configs, message):
 
 def test_internal_topic_is_refused(world):
     assert "cannot have remote log storage" in world.try_create(TIERED, "__consumer_offsets")[1]
-
-
-def test_broker_of_an_earlier_release_prevents_tiered_topics():
-    world = TieredCluster()
-    old = RegisterBrokerRecord(2, bytes(16), 50, [], [SupportedFeature(data_version.FEATURE, 1, 2)], None)
-    world.processes[1].step(lambda _now: world.processes[1].broker.controller.write([old]))
-    refusal = (
-        ErrorCode.UNSUPPORTED_VERSION,
-        "Tiered storage needs a newer Tautolog on broker 2: upgrade or unregister it.",
-    )
-    assert world.try_create(TIERED) == refusal
-    assert world.try_create({})[0] == 0
-    assert world.alter(TIERED) == refusal
 
 
 @pytest.mark.parametrize(

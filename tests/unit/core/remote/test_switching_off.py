@@ -3,7 +3,6 @@
 import pytest
 
 from support.tiered.tiered_cluster import TOPIC, TieredCluster
-from tautolog.core.metadata import data_version
 from tautolog.protocol.errors import ErrorCode
 
 pytestmark = pytest.mark.slow
@@ -64,18 +63,14 @@ def test_follower_cannot_make_its_leader_give_up_records_from_after_the_switch()
     assert world.partition.log_start_offset == 4
 
 
-@pytest.mark.parametrize(("is_paused", "version"), [(False, 6), (True, 6), (True, 5)])
-def test_deletion_is_acknowledged_only_when_it_would_outlive_the_start_in_the_metadata(is_paused, version, monkeypatch):
-    """Switching off removes that start. A follower that learns both changes at once never applies the first.
-
-    A follower of data version 5 does not report that start while the partition is idle, so nobody can wait for it.
-    """
-    monkeypatch.setattr(data_version, "CURRENT", version)
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_deletion_is_acknowledged_only_when_it_would_outlive_the_start_in_the_metadata(is_paused):
+    """Switching off removes that start. A follower that learns both changes at once never applies the first."""
     world = TieredCluster(3, broker_session_timeout_ms=20_000).create_tiered({"local.retention.bytes": "-2"})
     world.write(10)
     world.uploaded(9)
     others = world.processes.keys() - {world.partition.node_id, world.controller().node_id}
     world.processes[min(others)].paused = is_paused
     error, _ = world.delete_records(5)
-    assert error == (ErrorCode.REQUEST_TIMED_OUT if is_paused and version == 6 else 0)
+    assert error == (ErrorCode.REQUEST_TIMED_OUT if is_paused else 0)
     assert min(starts(world)) == (0 if is_paused else 5)

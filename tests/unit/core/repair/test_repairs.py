@@ -183,19 +183,19 @@ def test_diverging_replica_is_no_copy():
 
 
 @pytest.mark.quick
-def test_earlier_release_gives_no_copy(monkeypatch):
+def test_replica_that_refuses_a_copy_is_asked_again(monkeypatch):
     world, _ = filled(brokers=2)
-    old = world.processes[world.second].broker
+    other = world.processes[world.second].broker
 
     def as_for_a_follower(body, token):
-        old.reply(token, old.replicas.replication.fetch(body, None))
+        other.reply(token, other.replicas.replication.fetch(body, None))
         yield 0
 
-    monkeypatch.setattr(old.repairs, "answering", as_for_a_follower)
+    monkeypatch.setattr(other.repairs, "answering", as_for_a_follower)
     world.flip(world.first, 2)
     world.fetch(2)
     world.run(100)
-    assert "runs an earlier release" in world.problems(world.first)[0]
+    assert "refuses the request with error" in world.problems(world.first)[0]
     monkeypatch.undo()
     assert world.run(2000, lambda: not world.problems(world.first))
 

@@ -24,7 +24,7 @@ def partition(replicas=(1, 2, 3), *, isr=(), elr=(), last=(), adding=(), lost=()
 
 
 def rules(alive=(1, 2, 3), **options):
-    return Rules(alive.__contains__, 2, by_logs=True, **options)
+    return Rules(alive.__contains__, 2, **options)
 
 
 def log(text, **fields):

@@ -88,12 +88,12 @@ def rules(*alive, min_isr=2, **options):
     ],
 )
 def test_clean_election(before, isr, alive, after):
-    assert elect(before, rules(*alive), isr=isr) == after
+    assert elect(before, rules(*alive), isr=isr, blindly=True) == after
 
 
 def test_unclean_election_chooses_any_live_replica():
-    assert elect(partition(3, (3,)), rules(2, unclean=True), isr=[]) == Roles(2, [2], [], recovering=True)
-    assert elect(partition(3, (3,)), rules(unclean=True), isr=[]).leader == NO_LEADER
+    assert elect(partition(3, (3,)), rules(2, unclean=True), isr=[], blindly=True) == Roles(2, [2], [], recovering=True)
+    assert elect(partition(3, (3,)), rules(unclean=True), isr=[], blindly=True).leader == NO_LEADER
 
 
 def test_topic_that_allows_unclean_elections_still_prefers_an_in_sync_replica():
@@ -101,7 +101,7 @@ def test_topic_that_allows_unclean_elections_still_prefers_an_in_sync_replica():
 
 
 def test_eligible_replica_does_not_lead_before_the_logs_are_compared():
-    assert elect(partition(3, (3,), (1,)), rules(1, 2, by_logs=True), isr=[]).leader == NO_LEADER
+    assert elect(partition(3, (3,), (1,)), rules(1, 2), isr=[]).leader == NO_LEADER
 
 
 def test_replica_that_may_have_lost_records_is_not_eligible():
@@ -125,17 +125,12 @@ def test_change_record_contains_only_changed_fields():
 def test_doubts_about_a_removed_replica_do_not_hold_up_the_one_that_stays():
     doubts = Doubts([LostReplica(2, bytes(16))], disputed=True)
     waiting = PartitionImage([1, 2], [], -1, 5, 7, last_known_elr=[1], adding=[2], doubts=doubts)
-    by_logs = Rules(lambda _: True, 2, by_logs=True)
+    by_logs = Rules(lambda _: True, 2)
     assert (elect(waiting, by_logs).leader, elect(waiting, by_logs, replicas=[1]).leader) == (-1, 1)
 
 
 def test_removed_replica_is_neither_in_sync_nor_eligible():
     assert elect(partition(), rules(1, 2, 3), replicas=[2, 4]) == Roles(2, [2], [], recovering=False)
-
-
-def test_last_leader_that_restarts_before_it_is_fenced_leads_again():
-    roles = elect(partition(3, (3,)), rules(2, 3), isr=[], lost=[3], last_leader=3)
-    assert roles == Roles(3, [3], [], recovering=True)
 
 
 @pytest.mark.parametrize(("clean_epoch", "lost"), [(70, ()), (69, (1,)), (-1, (1,))])
@@ -148,7 +143,7 @@ def with_loss(before, node_id):
 
 
 def test_only_replica_needs_no_comparison_unless_it_has_lost_its_log():
-    only, by_logs = PartitionImage([1], [], NO_LEADER, 5, 7), rules(1, by_logs=True)
+    only, by_logs = PartitionImage([1], [], NO_LEADER, 5, 7), rules(1)
     assert (needs_logs(only, by_logs), needs_logs(with_loss(only, 1), by_logs)) == (False, True)
 
 

@@ -79,8 +79,6 @@ The two files can themselves be lost:
 * Without the manifest, the recovery point is the synced end, and records that a former leader sets aside count as acknowledged. If it is
   corrupt, the broker counts as one whose power has failed. While the disk refuses to read it, no log opens.
 
-While a broker of release 0.3 or older runs, no log is reported, so a replica with a loss can be elected, as in Kafka.
-
 A restored snapshot restores both files, too. Only the other replicas can show that, or for a sole replica the metadata
 (`core/partition/losses/synced_ends.py`).
 """

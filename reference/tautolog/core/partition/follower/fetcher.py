@@ -319,7 +319,7 @@ class Fetcher:
         elif state.stage is FetchStage.CATCHING_UP and not more:
             state.stage = FetchStage.FOLLOWING
             self._sync_copy(key, state)
-        log.compaction.leader_purged_to = data.last_stable_offset  # an older release sends -1
+        log.compaction.leader_purged_to = data.last_stable_offset
         partition.follow(data.high_watermark, data.log_start_offset)
         if log.local.start_offset != state.sent_start_offset:
             self._session.changed[key] = None  # the leader may wait until the records are deleted here, too

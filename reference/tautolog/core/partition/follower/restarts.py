@@ -41,7 +41,7 @@ RELOAD_AFTER_EXCEPTION = Part.REPLICATION
 
 
 def decoding(snapshot: bytes) -> Steps[ProducerStates]:
-    """Return the states in a `producer_snapshot`. It is empty if the leader has no producers, or an older release."""
+    """Return the states in a `producer_snapshot`. It is empty if the leader has no producers."""
     producers = ProducerStates()
     if snapshot and not (yield from producers.loading(snapshot)):
         raise RecordsError("the producer snapshot of the leader is damaged")

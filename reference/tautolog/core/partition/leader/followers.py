@@ -11,7 +11,6 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.throttles import FOLLOWER_REPLICAS
-from tautolog.core.metadata import data_version
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.leader import start_holds
 from tautolog.core.partition.leader.positions import check_follower
@@ -174,8 +173,6 @@ class Followers:
             old.respond(superseded=True)
         now_ms, expected = self._runtime.now.monotonic_ms, {} if old is None else old.expected
         session = FollowerSession(self._runtime, self._reader, self._snapshots, node_id, now_ms, expected)
-        broker = self._metadata.image.brokers.get(node_id)
-        session.reports_tiered_start = broker is not None and data_version.of(broker) >= data_version.START_EPOCHS
         self._sessions[node_id] = session
         return session
 

@@ -57,7 +57,6 @@ class FollowerSession:
     """The time of the last `compare_offsets`."""
     expected: dict[Partition, None]
     """The partitions that the follower should replicate, but has not requested yet."""
-    reports_tiered_start: bool = True
     broker_epoch: int = -1
     epoch: int = 0
     """The session epoch that the next fetch must have."""

@@ -3,7 +3,7 @@
 That follower never sees their batches. As a later leader without their states, it would append a retry a second time.
 And if it had copied only the marker of a transaction, it would demand the sequence number 0, which is fatal for the
 producer. So the start of a log is a snapshot, as in Raft: `snapshot_id` has its offset and epoch, and the tagged field
-`producer_snapshot` has the states. Followers from before data version 6 skip both fields.
+`producer_snapshot` has the states.
 
 Many producers are encoded in slices. Until that is done, the follower gets an error after which it retries.
 """

@@ -2,8 +2,7 @@
 
 * The metadata remembers that the topic was deleted. An unknown topic proves nothing, because the metadata may come from a backup.
 * The leader confirms that it has the same records, durable and intact (`core/repair/confirming.py`). A completed reassignment
-  does not prove that: the new replicas may have fetched from a leader that had lost records, or may have lost records since. A
-  leader of release 0.4 or older confirms without a sync, so the folder stays until a newer one leads.
+  does not prove that: the new replicas may have fetched from a leader that had lost records, or may have lost records since.
 
 Records are the same if they have the same offsets and leader epochs. Of a replica that was in sync, only the records below its
 high watermark count.
@@ -30,7 +29,6 @@ from tautolog.core.log.corruption.aside import SetAsideRecords
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.log import Log
 from tautolog.core.log.watch import Watch
-from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.losses.manifest_writer import may_be_acknowledged
@@ -54,8 +52,6 @@ CHANNEL: Final = "leftovers"
 TIMEOUT_MS: Final = 2000
 AGAIN_MS: Final = 200
 AT_ONCE: Final = 500
-SYNCS_SINCE_VERSION: Final = 5
-"""The data version from which a leader syncs its log before it tells a former replica what it has."""
 
 
 @attrs.define
@@ -70,9 +66,6 @@ class _LogSummary:
     compacted: bool
     shared_to: int
     """The leader lacks the records from this offset on. The next request is about the epoch before it."""
-    unsynced_in: int = -1
-    """The broker epoch of a leader that has these records, but is of an older release and cannot say that they are
-    synced. It is not asked again in this epoch."""
 
 
 class ReturnedLog(NamedTuple):
@@ -228,7 +221,7 @@ class FormerReplicas:
             if topic is None or log is None:
                 continue
             state = topic.partitions[index]
-            if state.leader in image.brokers and image.brokers[state.leader].epoch != log.unsynced_in:
+            if state.leader in image.brokers:
                 query = OffsetForLeaderPartition(index, state.leader_epoch, log.epochs.epoch_at(log.shared_to - 1))
                 by_leader.setdefault(state.leader, {})[topic.name, index] = folder, log, query
         for leader, asked in by_leader.items():
@@ -276,7 +269,7 @@ class FormerReplicas:
         doubtful = doubtful or (state is not None and bool(state.doubts.passed_over(last_epoch, log.end_offset)))
         committed = doubtful or first_offset < log.high_watermark  # the high watermark lags
         if first_offset >= log.end_offset or (log.in_sync and not committed):
-            self._confirmed(folder, log, leader)
+            self._delete(folder)
             return
         del self.undecided[folder]
         committed = state is None or may_be_acknowledged(
@@ -292,14 +285,6 @@ class FormerReplicas:
             self._lacked[folder] = first_offset
         why = f"the replica was moved away, but leader {leader.node_id} lacks them"
         self._records.add(SetAsideRecords(folder, *_partition_of(folder), first_offset, log.end_offset, why, committed))
-
-    def _confirmed(self, folder: str, log: _LogSummary, leader: RegisteredBroker) -> None:
-        if data_version.of(leader) >= SYNCS_SINCE_VERSION:
-            self._delete(folder)
-        else:
-            log.unsynced_in = leader.epoch
-            text = f"{folder} is kept until broker {leader.node_id} is upgraded, because its release cannot confirm that its copy is synced"
-            self._runtime.report("info", text)
 
     def check_invariants(self) -> None:
         """No folder stays undecided for lack of a next round."""

@@ -19,17 +19,14 @@ import attrs
 
 from tautolog.common.text import count
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.controller.by_logs import needed_end
 from tautolog.core.errors import require
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
-from tautolog.core.metadata import data_version
-from tautolog.core.metadata.doubts import SINCE_VERSION
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.partition.partition import Partition
-from tautolog.core.runtime.node import Answer, FailureKind, Outcome
+from tautolog.core.runtime.node import Answer, Outcome
 from tautolog.core.runtime.problems import LOST, OwnProblem, named
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
@@ -43,8 +40,6 @@ REPORT_LOGS: Final = api_keys.REPORT_LOGS, (0, 0)
 AT_ONCE: Final = 200
 """The most logs in one request, because the controller may elect a leader for each log in one step."""
 MOST_EPOCHS: Final = 100
-IS_CUT_SINCE_VERSION: Final = 5
-"""A controller with an older data version ignores `is_cut`."""
 NAMED: Final = 5
 MOST_IN_COMMAND: Final = 50
 """A problem counts the losses of `NAMED` partitions one by one, and its command names `MOST_IN_COMMAND` partitions. The
@@ -62,11 +57,6 @@ def would_repeat_offsets(log: Log, state: PartitionImage) -> bool:
     """Whether a leader has lost records of its current epoch. Followers could not tell new records at these offsets from the old ones."""
     note = log.manifest_entry.note
     return note.written_epoch == state.leader_epoch and log.end_offset < note.written_end
-
-
-def elects_by_logs(metadata: Metadata) -> bool:
-    """Whether all brokers run a release that reports its logs."""
-    return not data_version.older_than(metadata.image, SINCE_VERSION)
 
 
 def _lost_end(log: Log, partition: Partition | PartitionImage, node_id: int) -> int:
@@ -102,21 +92,14 @@ class LogReports:
         """The logs that were opened with a loss that the controller may not know of, each with the leader epoch at that time."""
         self._reported_to = -1, -1
         """The epoch of the controller that has the reports, and the broker epoch in which it has got them."""
-        self._in_flight = self._unsupported = False
+        self._in_flight = False
         self._timer: Timer | None = None
         runtime.problems.watch(self._problems)
 
     @property
-    def possible(self) -> bool:
-        """Whether the cluster elects by the logs. It does not while a broker has an earlier release."""
-        return elects_by_logs(self._metadata)
-
-    @property
     def pending(self) -> bool:
         """Whether the controller still lacks the report of a partition without a leader."""
-        return (
-            self.possible and not self._unsupported and any(partition in self._leaderless for partition in self._unsent)
-        )
+        return any(partition in self._leaderless for partition in self._unsent)
 
     def opened(self, partition: Partition, log: Log, state: PartitionImage, *, again: bool = False) -> bool:
         """A log was recovered. Return whether it has lost records although the controller could elect it without a report.
@@ -127,7 +110,7 @@ class LogReports:
         """
         electable = again or self._node_id in state.isr or state.replicas == [self._node_id]
         self.forget_loss(partition)
-        if electable and self._has_loss(log, state):
+        if electable and has_loss(log, state, self._node_id):
             self._lost_in_epoch[partition] = state.leader_epoch
         return partition in self._lost_in_epoch
 
@@ -138,7 +121,7 @@ class LogReports:
     def permitted(self, partition: Partition, state: PartitionImage) -> PartitionImage:
         """Return `state`, but without a leader if this replica would assign the offsets of lost records again. It then reports its log."""
         is_barred = self._has_unhandled_loss(partition, state) and state.leader == self._node_id
-        # Offsets must not repeat even if the controller takes no reports.
+        # Offsets must not repeat even before the controller has the report.
         if is_barred or would_repeat_offsets(partition.log, state):
             return attrs.evolve(state, leader=NO_LEADER, isr=[])
         return state
@@ -156,13 +139,10 @@ class LogReports:
             and state.doubts.has_lost(self._node_id)
             and self._node_id not in state.isr
         )
-        if compared or replaced or not self._has_loss(log, state):
+        if compared or replaced or not has_loss(log, state, self._node_id):
             self.forget_loss(partition)
             return False
         return True
-
-    def _has_loss(self, log: Log, state: PartitionImage) -> bool:
-        return has_loss(log, state, self._node_id) and self.possible
 
     def placed(self, partition: Partition) -> None:
         """A partition has a new state."""
@@ -209,7 +189,7 @@ class LogReports:
     def _send(self) -> None:
         self._timer = None
         own = self._metadata.image.brokers.get(self._node_id)
-        if own is None or not self.possible:
+        if own is None:
             self._send_after(AGAIN_MS)
             return
         sent = dict(
@@ -223,10 +203,11 @@ class LogReports:
 
     def _described(self, partition: Partition, leader_epoch: int) -> ReportedLog:
         log = partition.log
-        # A report need not name its first epochs. A controller before 0.12 would take a leading -1 for an old epoch.
+        # A report need not name its first epochs. A controller of 0.9 to 0.11, which cannot be told from one of 0.13,
+        # would take a leading -1 for an old epoch.
         entries = dropwhile(lambda entry: entry[0] == NO_EPOCH, log.epochs.known_entries[-MOST_EPOCHS:])
         epochs = [ReportedEpoch(epoch, start) for epoch, start in entries if start < log.end_offset]
-        reported = ReportedLog(
+        return ReportedLog(
             partition.topic_id,
             partition.index,
             leader_epoch,
@@ -239,17 +220,9 @@ class LogReports:
             _has_set_aside(log, partition),
             log.checkpoints.written.leader_start,
         )
-        if reported.is_cut and data_version.older_than(self._metadata.image, IS_CUT_SINCE_VERSION):
-            reported.lost_end = needed_end(reported)
-        return reported
 
     def _responded(self, sent: dict[Partition, int], broker_epoch: int, outcome: Outcome) -> None:
         self._in_flight = False
-        # A node that is only a controller may have an earlier release. It elects without reports.
-        self._unsupported = not isinstance(outcome, Answer) and outcome.kind is FailureKind.UNSUPPORTED
-        if self._unsupported:
-            for partition in sent:
-                self.forget_loss(partition)
         response = cast("ReportLogsResponse", outcome.message) if isinstance(outcome, Answer) else None
         if response is None or response.error_code:
             self._send_after(AGAIN_MS)

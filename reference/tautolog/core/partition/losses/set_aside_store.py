@@ -25,7 +25,6 @@ from tautolog.core.log.corruption.aside import SetAsideRecords
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.scan import PIECE
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.losses.log_reports import elects_by_logs
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.folders import Folders
 from tautolog.core.runtime.node import Durable
@@ -234,8 +233,8 @@ class SetAsideStore:
                 del self.entries[entry.folder]
                 self._folders.delete(entry.folder)
 
-        # A sole replica cannot get the records back, and with an older release the metadata has no evidence about elections.
-        if len(partition.replicas) == 1 or not elects_by_logs(self._metadata):
+        # A sole replica cannot get the records back.
+        if len(partition.replicas) == 1:
             self._revise(entry.folder, differs=True)
         elif partition.node_id in partition.isr and entry.folder not in self._rated:
             yield from self._rating(entry, partition)

@@ -20,7 +20,7 @@ from tautolog.common.steps import ENTRY
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.losses.log_reports import AT_ONCE, REPORT_LOGS, elects_by_logs
+from tautolog.core.partition.losses.log_reports import AT_ONCE, REPORT_LOGS
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Answer, Durable, Outcome
 from tautolog.core.runtime.runtime import Runtime
@@ -100,7 +100,7 @@ class SyncedEnds:
                     )
                 )
             yield ENTRY
-        if logs and elects_by_logs(self._metadata):
+        if logs:
             self._runtime.when_durable(partial(self._send, number, logs, then), Durable.DATA)
         else:
             then()

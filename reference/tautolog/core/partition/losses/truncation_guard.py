@@ -112,8 +112,6 @@ class TruncationGuard:
             leader_committed=leader_committed,
             broker_epoch=None if own is None else own.epoch,
         )
-        if why is None and not self._reports.possible:
-            why = "lacks them, and a broker is too old for a comparison"
         return None if why is None else f"leader {partition.leader} {why}"
 
     def intercepts_restart(self, partition: Partition, fetch_again: Action) -> bool:

@@ -24,7 +24,7 @@ from tautolog.core.log.watch import Watch
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.losses.former_replicas import FormerReplicas
-from tautolog.core.partition.losses.log_reports import elects_by_logs, would_repeat_offsets
+from tautolog.core.partition.losses.log_reports import would_repeat_offsets
 from tautolog.core.partition.losses.manifest_writer import ManifestWriter
 from tautolog.core.partition.losses.set_aside_store import SetAsideStore
 from tautolog.core.partition.partition import Partition
@@ -108,9 +108,8 @@ class LogManager:
         try:
             self.folders.make_room(folder)
             has_peers = len(topic.partitions[index].replicas) > 1
-            restorable = has_peers or elects_by_logs(self._metadata)
             leader_epoch = topic.partitions[index].leader_epoch if has_peers else None
-            yield from log.opening(runtime.now, restorable=restorable, leader_epoch=leader_epoch)
+            yield from log.opening(runtime.now, restorable=True, leader_epoch=leader_epoch)
             state = self._metadata.image.by_id[topic.topic_id].partitions[index]
             if repeats := would_repeat_offsets(log, state):
                 # Only the first missing offset counts as lost, because the later ones may never have been committed.
@@ -122,14 +121,12 @@ class LogManager:
             elif isinstance(error, (SyncFailed, InvariantBroken)):
                 raise
         else:
-            if not repeats:
-                return log
-            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {log.manifest_entry.note.written_end}"
-            if elects_by_logs(self._metadata):  # the report of the loss ends this epoch
-                runtime.report(
-                    "error", f"{topic.name}-{index} needs another leader: {why}; see `tautolog cluster health`"
-                )
-                return log
+            if repeats:  # the report of the loss ends this epoch
+                written_end = log.manifest_entry.note.written_end
+                why = f"its log ends at offset {log.end_offset}, but this leader has written up to {written_end}"
+                text = f"{topic.name}-{index} needs another leader: {why}"
+                runtime.report("error", f"{text}; see `tautolog cluster health`")
+            return log
         log.abandon()
         self._retry_later(key, why)
         return None
