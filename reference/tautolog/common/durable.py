@@ -12,8 +12,13 @@ except ImportError:  # on Windows
     fcntl = None  # type: ignore[assignment]  # `full_sync` then finds no command in it
 
 
+def needs_drive_flush() -> bool:
+    """Whether `fsync` leaves the bytes in the cache of the drive, where a power cut loses them. That is so on macOS."""
+    return hasattr(fcntl, "F_FULLFSYNC")
+
+
 def full_sync(descriptor: int) -> None:
-    """Make a file durable. The `fsync` of macOS leaves the bytes in the cache of the drive, where a power cut loses them."""
+    """Make a file durable. On macOS, this also covers each file of the same device that has had its `fsync`."""
     if (command := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
         try:
             fcntl.fcntl(descriptor, command)

@@ -176,6 +176,9 @@ class FileSystem:
         else:
             self.waiting.append(fsync)
 
+    def write_back(self, descriptor: int, /) -> None:
+        self.fsync(descriptor)
+
     def finish(self, fsync: Fsync) -> None:
         """The disk has done the work of an `fsync`. It does that even if the process was killed, but not without power."""
         if fsync.boot == self._boot and fsync.node.pending:

@@ -10,7 +10,7 @@ from tautolog.core.runtime.ports import SyncFailed
 from tautolog.net.disk import clean_stop
 from tautolog.net.disk.clean_stop import CleanStop
 from tautolog.net.disk.directory import claim, joined, kept_data, stopped_cleanly, was_stopped_cleanly
-from tautolog.net.disk.storage import sync_paths
+from tautolog.net.disk.syncing import sync_paths
 from tautolog.net.disk.system import write_file
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.records.crc32c import crc32c

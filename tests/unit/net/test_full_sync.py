@@ -3,9 +3,13 @@
 import errno
 import fcntl
 import os
+from types import SimpleNamespace
 
 import pytest
 
+from tautolog.core.runtime.ports import SyncFailed
+from tautolog.net.disk.storage import FileStorage
+from tautolog.net.disk.syncing import sync_paths
 from tautolog.net.disk.system import REAL
 
 F_FULLFSYNC = 51
@@ -37,3 +41,36 @@ def test_failed_sync_is_not_repeated(monkeypatch):
     with pytest.raises(OSError, match="Input/output"):
         REAL.fsync(7)
     assert calls == [(7, F_FULLFSYNC)]
+
+
+def test_sync_of_many_files_empties_the_cache_of_their_drive_once_and_last(monkeypatch, tmp_path):
+    storage = FileStorage(tmp_path)
+    for number in range(20):
+        storage.append(f"log-{number}/segment", b"records")
+    calls = macos(monkeypatch)
+    storage.sync_all()
+    *plain, (_, last) = calls
+    assert last == F_FULLFSYNC
+    assert [type(call) for call in plain] == [int] * 41, "each file, each folder and the root"
+
+
+def test_each_device_has_its_own_cache(monkeypatch, tmp_path):
+    files = [tmp_path / name for name in ("a-1", "a-2", "b-1")]
+    for file in files:
+        file.touch()
+    devices = {file.stat().st_ino: ord(file.name[0]) for file in files}
+    fstat, flushed = os.fstat, []
+    macos(monkeypatch)
+    monkeypatch.setattr(fcntl, "fcntl", lambda descriptor, _: flushed.append(os.fstat(descriptor).st_dev))
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fstat", lambda descriptor: SimpleNamespace(st_dev=devices[fstat(descriptor).st_ino]))
+        sync_paths(map(str, files), REAL)
+    assert sorted(flushed) == [ord("a"), ord("b")]
+
+
+def test_sync_fails_if_the_cache_of_the_drive_cannot_be_emptied(monkeypatch, tmp_path):
+    storage = FileStorage(tmp_path)
+    storage.append("log/segment", b"records")
+    macos(monkeypatch, errno.EIO)
+    with pytest.raises(SyncFailed, match="Input/output"):
+        storage.sync_all()

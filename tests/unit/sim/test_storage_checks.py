@@ -4,7 +4,7 @@ import pytest
 
 from support.clusters.sim_lab import BROKER, Lab
 from tautolog.core.errors import InvariantBroken
-from tautolog.net.disk import directory, storage
+from tautolog.net.disk import directory, syncing
 from tautolog.net.disk.storage import FileStorage
 from tautolog.net.disk.unsynced import Unsynced
 from tautolog.sim import server_process
@@ -67,9 +67,9 @@ def test_synced_change_survives_in_a_file_that_a_killed_process_has_created(chan
         (FileStorage, "_name_gone", nothing, "the removal of a/0 is not durable"),
         (Unsynced, "__bool__", lambda _: False, "needs no sync"),
         (FileStorage, "size", lambda *_: 3, "the length is 3 in the storage, but 1 on the disk"),
-        (storage, "_sync_path", nothing, "a/mark is renamed before its bytes are durable"),
+        (syncing, "_call", nothing, "a/mark is renamed before its bytes are durable"),
         (FileStorage, "_close_one", nothing, "file descriptors are in use"),
-        (storage._File, "pins", property(lambda _: 0, nothing), "used after it was closed"),
+        (syncing.OpenFile, "pins", property(lambda _: 0, nothing), "used after it was closed"),
     ],
 )
 def test_bug_of_the_storage_is_found_without_a_power_cut(monkeypatch, owner, name, bug, text):
@@ -79,8 +79,8 @@ def test_bug_of_the_storage_is_found_without_a_power_cut(monkeypatch, owner, nam
 
 
 def test_failed_fsync_that_the_storage_hides_is_found(monkeypatch):
-    real = storage._sync_each
-    monkeypatch.setattr(storage, "_sync_each", lambda *arguments: real(*arguments) and {})
+    real = syncing._write_back_each
+    monkeypatch.setattr(syncing, "_write_back_each", lambda *arguments: real(*arguments) and {})
     disk = SimDisk()
     disk.check_storage()
     disk.append("a", b"1")

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from tautolog.net.disk.directory import is_hidden, stopped_cleanly, was_stopped_cleanly
-from tautolog.net.disk.storage import sync_paths
+from tautolog.net.disk.syncing import sync_paths
 from tautolog.net.disk.system import REAL, System
 
 

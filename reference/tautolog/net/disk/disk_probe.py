@@ -30,7 +30,8 @@ from tautolog.core.disk_state import DiskProblem, DiskProblemKind
 from tautolog.core.metadata import disks
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.disk.reserve import ReservingStorage
-from tautolog.net.disk.storage import FULL, Sync
+from tautolog.net.disk.storage import FULL
+from tautolog.net.disk.syncing import Sync
 from tautolog.net.disk.system import REAL, System
 from tautolog.net.server.server import Server
 

@@ -26,9 +26,8 @@ import contextlib
 import errno
 import os
 import re
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import wait
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -38,9 +37,10 @@ from tautolog.core.log.checkpoints import checkpoint
 from tautolog.core.quorum import state
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER
-from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull, SyncFailed
+from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull
 from tautolog.net.disk.cold_reads import ColdRead, KeptReads
 from tautolog.net.disk.directory import is_hidden
+from tautolog.net.disk.syncing import OpenFile, Sync, SyncThreads
 from tautolog.net.disk.system import NO_NOWAIT, REAL, System, missing_folders, read_file, write_all, write_file
 from tautolog.net.disk.unsynced import SYNC_THREADS, Unsynced, parent
 from tautolog.protocol.messages._base import Buffer
@@ -54,71 +54,6 @@ _LARGE_BYTES = 256 << 10
 
 T = TypeVar("T")
 _REPLACEMENT = re.compile(r"(.+)~(\d+)~([0-9a-f]{8})")
-
-
-class _File:
-    """An open file. `pins` is the number of running syncs and reads that need its descriptor. `gone` means: close it after them.
-
-    A `new` file was created by the append that runs now. `nowait` means that its file system may be able to read without waiting.
-    """
-
-    __slots__ = ("descriptor", "dirty", "gone", "new", "nowait", "opened_size", "path", "pins", "size", "used")
-
-    def __init__(self, path: str, descriptor: int, size: int) -> None:
-        self.path = path
-        self.descriptor = descriptor
-        self.size = self.opened_size = size
-        self.used = self.nowait = True
-        self.pins = 0
-        self.dirty = self.gone = self.new = False
-
-
-class _Threads:
-    """Syncs files with the calling thread and up to `count` others."""
-
-    def __init__(self, system: System, count: int) -> None:
-        self._system = system
-        self._count = count
-        self._pool = system.threads(count)
-
-    def sync(self, targets: Iterable[_File | str], done: list[int] | None = None) -> None:
-        """Sync open files, and files and folders by their full paths. `done` gets the number of each. Raises `SyncFailed`."""
-        done = [] if done is None else done
-        left = deque(enumerate(targets))
-        helpers = [
-            self._pool.submit(_sync_each, self._system, left, done) for _ in range(min(self._count, len(left) - 1))
-        ]
-        try:
-            failures = _sync_each(self._system, left, done)
-        finally:
-            # A helper that has not begun waits behind another sync. The others still use descriptors that the caller may close.
-            helpers = [helper for helper in helpers if not helper.cancel()]
-            if helpers:
-                wait(helpers)
-        for helper in helpers:
-            failures |= helper.result()
-        if failures:
-            raise failures[min(failures)]  # not that of the fastest thread, so that the same fault has the same message
-
-
-class Sync:
-    """Makes all writes before its start durable: in open files, and in other files and folders, which have their full paths."""
-
-    __slots__ = ("_threads", "done", "files", "paths", "replaced", "succeeded")
-
-    def __init__(self, threads: _Threads) -> None:
-        self._threads = threads
-        self.files: list[_File] = []
-        self.paths: list[str] = []
-        self.replaced: list[tuple[str, str]] = []
-        self.succeeded = False
-        self.done: list[int] = []
-        """A list that grows with each file and folder that has become durable."""
-
-    def run(self) -> None:
-        """Run the sync, in any thread. Raises `SyncFailed`."""
-        self._threads.sync([*self.files, *self.paths], self.done)
-        self.succeeded = True
 
 
 class FileStorage:
@@ -136,11 +71,11 @@ class FileStorage:
         self._pwrite, self._pread = system.pwrite, system.pread
         descriptors = max(descriptors, 8)
         helpers = min(descriptors // 8, SYNC_THREADS - 1)
-        self._threads = _Threads(system, helpers)
+        self._threads = SyncThreads(system, helpers)
         self._limit = descriptors - helpers - 3  # each of two syncs opens files, and so do `replace` and `list`
-        self._files: OrderedDict[str, _File] = OrderedDict()
+        self._files: OrderedDict[str, OpenFile] = OrderedDict()
         self._too_long: dict[
-            str, _File
+            str, OpenFile
         ] = {}  # after a failed `_undo`: their tracked size must outlive their descriptor
         self._pins = self._gone = 0
         self._replacements: dict[str, str] = {}  # path -> the suffix of its newest content, until that is durable
@@ -150,7 +85,7 @@ class FileStorage:
         self._unsynced = Unsynced()
         self._running: list[Sync] = []
         self._own_folders: set[str] = set()  # the names that an earlier process has left in them need no further sync
-        self._reads: dict[ColdRead, _File] = {}  # the reads that threads carry out
+        self._reads: dict[ColdRead, OpenFile] = {}  # the reads that threads carry out
         self._kept = KeptReads()
         self._attempt: list[str] | None = None  # inside `without_waiting`: the files whose kept results it has used
         self.ended_syncs = 0
@@ -234,7 +169,7 @@ class FileStorage:
             raise NotCached(Extent(path, position, length))
         return b"".join((first, rest)) if first else rest
 
-    def _read(self, file: _File, position: int, length: int) -> bytes:
+    def _read(self, file: OpenFile, position: int, length: int) -> bytes:
         """Read exactly these bytes, and wait for the disk if necessary.
 
         The read changes nothing, so a thread may call this method.
@@ -250,7 +185,7 @@ class FileStorage:
             raise _refusal(file.path, error) from error
         return data
 
-    def _read_cached(self, file: _File, position: int, length: int) -> Buffer | None:
+    def _read_cached(self, file: OpenFile, position: int, length: int) -> Buffer | None:
         """Read exactly these bytes, or return None if the read would wait for the disk."""
         if not file.nowait:
             recent = position >= max(file.opened_size, file.size - RECENT_BYTES)
@@ -315,7 +250,7 @@ class FileStorage:
         for read in self._reads:
             read.stale |= read.extent.path == path
 
-    def _unpin(self, file: _File) -> None:
+    def _unpin(self, file: OpenFile) -> None:
         file.pins -= 1
         if file.gone and not file.pins:
             self._gone -= 1
@@ -558,7 +493,7 @@ class FileStorage:
             self._unsynced.add_file(new)
         self._unsynced.add_move(old, new)
 
-    def _open(self, path: str, *, create: bool = False) -> _File:
+    def _open(self, path: str, *, create: bool = False) -> OpenFile:
         """Open a file. If too many are open, close another one first."""
         if len(self._files) + self._gone >= self._limit:
             self._close_one()
@@ -572,7 +507,7 @@ class FileStorage:
                 self._make_folder(path)
                 descriptor, new = system.open(target, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o644), True
                 self._unsynced.add_name(path)
-            file = self._files[path] = _File(path, descriptor, system.size(descriptor))
+            file = self._files[path] = OpenFile(path, descriptor, system.size(descriptor))
             file.new = new
             if path in self._too_long:
                 file.size, self._too_long[path] = self._too_long[path].size, file
@@ -604,7 +539,7 @@ class FileStorage:
         else:
             self._system.close(file.descriptor)
 
-    def _undo(self, file: _File) -> None:
+    def _undo(self, file: OpenFile) -> None:
         """Remove the bytes or the new file of a failed append. If that fails too, they are after the tracked size and never read."""
         try:
             if self._system.size(file.descriptor) > file.size:
@@ -648,11 +583,6 @@ class FileStorage:
                 self._own_folders.discard(parent(path))
 
 
-def sync_paths(paths: Iterable[str], system: System) -> None:
-    """Sync files and folders by their full paths, without a storage. Raises `SyncFailed`."""
-    _Threads(system, SYNC_THREADS - 1).sync(paths)
-
-
 def final_name(name: str) -> str:
     """The name or path that an unfinished replacement will get. Any other one is returned as it is."""
     match = _REPLACEMENT.fullmatch(name) if "~" in name else None
@@ -694,7 +624,7 @@ def _age(path: str, content: Buffer) -> tuple[int, ...] | None:
     return None
 
 
-def _finish_replacements(system: System, root: str, threads: _Threads) -> None:
+def _finish_replacements(system: System, root: str, threads: SyncThreads) -> None:
     """Finish the replacements of the last process: if the new content is complete, it replaces the old content."""
     found = replacements(_files_below(system, root), partial(read_file, system))
     threads.sync(path for path, target in found if target is not None)
@@ -717,49 +647,6 @@ def _files_below(system: System, folder: str) -> Iterator[str]:
             yield f"{folder}/{name}"
         elif not is_stray(name[:-1]):
             yield from _files_below(system, f"{folder}/{name[:-1]}")
-
-
-def _sync_each(system: System, left: deque[tuple[int, _File | str]], done: list[int]) -> dict[int, SyncFailed]:
-    """Sync numbered files until none is left, or return the first failure. Several threads may do this with the same queue."""
-    while True:
-        try:
-            number, target = left.popleft()
-        except IndexError:
-            return {}
-        try:
-            if isinstance(target, str):
-                _sync_path(system, target)
-            else:
-                _sync_descriptor(system, target.descriptor, target.path)
-        except SyncFailed as failure:
-            return {number: failure}
-        done.append(number)
-
-
-def _sync_path(system: System, path: str) -> None:
-    """Sync a file, or the names in a folder.
-
-    If it is gone by now, its removal is synced instead. Otherwise a power cut could bring it back without the changes that this sync confirms.
-    """
-    try:
-        descriptor = system.open(path, os.O_RDONLY)
-    except FileNotFoundError:
-        if folder := parent(path):
-            _sync_path(system, folder)
-        return
-    except OSError as error:
-        raise SyncFailed(f"{path}: {error.strerror}") from error
-    try:
-        _sync_descriptor(system, descriptor, path)
-    finally:
-        system.close(descriptor)
-
-
-def _sync_descriptor(system: System, descriptor: int, path: str) -> None:
-    try:
-        system.fsync(descriptor)
-    except OSError as error:
-        raise SyncFailed(f"{path}: {error.strerror}") from error
 
 
 def _refusal(path: str, error: OSError) -> StorageError:

@@ -15,7 +15,7 @@ import tempfile
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Final, Protocol
 
-from tautolog.common.durable import full_sync
+from tautolog.common.durable import full_sync, needs_drive_flush
 from tautolog.net.allocator import unfilled
 from tautolog.protocol.messages._base import Buffer
 
@@ -50,6 +50,12 @@ class System(Protocol):
 
     def fsync(self, descriptor: int, /) -> None:
         """Make the bytes of a file or the names in a folder durable."""
+
+    def write_back(self, descriptor: int, /) -> int | None:
+        """`fsync` for one of many files. None means that it is durable.
+
+        Otherwise it is only in the cache of the device with the returned number, until an `fsync` of any file there.
+        """
 
     def flock(self, descriptor: int, /) -> None:
         """Lock a file until this descriptor is closed. It fails if the file is locked."""
@@ -128,6 +134,13 @@ class RealSystem:
 
     def fsync(self, descriptor: int) -> None:
         full_sync(descriptor)
+
+    def write_back(self, descriptor: int) -> int | None:
+        if not needs_drive_flush():
+            self.fsync(descriptor)
+            return None
+        os.fsync(descriptor)
+        return os.fstat(descriptor).st_dev
 
     def flock(self, descriptor: int) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
