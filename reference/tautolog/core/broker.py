@@ -16,8 +16,7 @@ from typing import Any, Final
 from tautolog.core import api
 from tautolog.core.api import _lists
 from tautolog.core.api._bundles import bundle_length, may_share
-from tautolog.core.disk_state import needs_no_sync
-from tautolog.core.runtime import control
+from tautolog.core.runtime.barrier import needs_no_sync, node_needs_no_sync
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Disconnect, Durable, Left, Peer, Ready, Reply, Request
 from tautolog.core.runtime.ports import Chance, Instant, Storage
 from tautolog.core.runtime.runtime import REFUSAL_MS, LocalToken
@@ -29,6 +28,9 @@ from tautolog.protocol.messages.api_keys import API_VERSIONS
 FORGET_RECORDS_MS: Final = 60_000
 """A request that a bug has ended never releases its records, so these records stop counting this long after the end of
 their connection."""
+_NOTHING: Final = Durable.NOTHING
+_DATA: Final = Durable.DATA
+"""Each request needs one of these, and Python 3.11 is slow to look up the member of an enum."""
 
 
 class Broker(Services):
@@ -81,10 +83,8 @@ class Broker(Services):
                     return
             answer = handle(self, sender, message)
             if answer is not None:
-                after = control.answer_after(message) if sender.listener == CONTROLLERS else Durable.DATA
-                if self.disk.problem is not None and needs_no_sync(message):
-                    after = Durable.NOTHING
-                self.outbox.append(Reply(message.token, answer, after))
+                is_free = node_needs_no_sync(message) if sender.listener == CONTROLLERS else needs_no_sync(message)
+                self.outbox.append(Reply(message.token, answer, _NOTHING if is_free else _DATA))
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self.end_request(sender, message, error)
 

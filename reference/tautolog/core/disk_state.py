@@ -22,31 +22,11 @@ from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.remote.tiering import Tiering
-from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Timer
-from tautolog.protocol.messages import api_keys
-from tautolog.protocol.messages.list_offsets import ListOffsetsRequest
 
 RETAIN_AGAIN_MS: Final = 5000
-_WITHOUT_DISK: Final = frozenset(
-    {
-        api_keys.API_VERSIONS,
-        api_keys.METADATA,
-        api_keys.FIND_COORDINATOR,
-        api_keys.DESCRIBE_CLUSTER,
-        api_keys.DESCRIBE_CONFIGS,
-        api_keys.DESCRIBE_LOG_DIRS,
-    }
-)
-_ANY_REPLICA: Final = -2
-
-
-def needs_no_sync(request: Request) -> bool:
-    """Whether an answer promises nothing about records. Such answers lead clients to other brokers, and tools to the problem."""
-    body = request.body
-    return request.key in _WITHOUT_DISK or (type(body) is ListOffsetsRequest and body.replica_id == _ANY_REPLICA)
 
 
 class DiskProblemKind(StrEnum):

@@ -39,7 +39,7 @@ from tautolog.core.metadata import founding
 from tautolog.core.metadata.image import Image
 from tautolog.core.quorum import notes, splits
 from tautolog.core.runtime import control
-from tautolog.core.runtime.node import FOUNDING_MARK, METADATA_FOLDER, Address, Durable, Request
+from tautolog.core.runtime.node import FOUNDING_MARK, METADATA_FOLDER, Address, Request
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.protections import Protection
@@ -98,7 +98,7 @@ class NodeIdentity:
             return True
         if self.first is not None or self.is_foreign(founding_id):
             return False
-        return not self._quorum.conflict or control.answer_after(request) is Durable.NOTHING
+        return not self._quorum.conflict or control.is_control(request)
 
     def forbids(self, to: Address, channel: str) -> str:
         """Why this node must not send a request to this address on this channel, or an empty text."""

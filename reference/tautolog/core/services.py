@@ -21,7 +21,7 @@ from tautolog.core.controller.config_changes import ignored_min_insync
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
-from tautolog.core.disk_state import DiskState, needs_no_sync
+from tautolog.core.disk_state import DiskState
 from tautolog.core.errors import InvariantBroken, NodeRefused
 from tautolog.core.forgotten_configs import ForgottenConfigs
 from tautolog.core.groups.coordinator import GroupCoordinator
@@ -50,6 +50,7 @@ from tautolog.core.repair.confirming import Confirmations
 from tautolog.core.repair.removed_segments import RemovedSegments
 from tautolog.core.repair.repairs import Repairs
 from tautolog.core.repair.scrubber import Scrubber
+from tautolog.core.runtime.barrier import needs_no_sync
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import (
     CONTROLLERS,
@@ -122,6 +123,7 @@ class Services(Runtime):
         identity = {"node.id": str(node_id), "broker.id": str(node_id), "process.roles": "broker,controller"}
         self.config = config = BrokerConfig(identity | dict(settings or {}))
         super().__init__(storage, chance, without, reached, limits.with_queues(config.get_int("queued.max.bytes")))
+        self.syncs_always = syncs_always
         self.syncs_at_intervals = syncs_at_intervals
         self.node_id = node_id
         self.cluster_id = cluster_id
@@ -327,9 +329,8 @@ class Services(Runtime):
         self.config.change(for_all=for_all, for_this=for_this)
 
     def answer(self, request: Request, message: Message) -> None:
-        """Answer in a later step a request that a bad disk must not hold back, like one that is answered at once."""
-        at_once = self.disk.problem is not None and needs_no_sync(request)
-        self.reply(request.token, message, Durable.NOTHING if at_once else Durable.DATA)
+        """Respond in a later step to a request that may need no sync, as if its handler had returned the response."""
+        self.reply(request.token, message, Durable.NOTHING if needs_no_sync(request) else Durable.DATA)
 
     def forward(
         self, client: Peer, request: Request, body: Message, finish: Callable[[Message], Message] | None = None

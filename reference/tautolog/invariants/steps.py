@@ -36,6 +36,7 @@ from tautolog.invariants.replicas.durable import DurableRecords
 from tautolog.invariants.replicas.lost import LostRecords
 from tautolog.invariants.replicas.replication import Replication
 from tautolog.invariants.replicas.starts import LogStarts
+from tautolog.invariants.replicas.synced import SyncedReads
 from tautolog.invariants.replicas.terms import LeaderEpochs, PartitionInvariants, Proposals
 from tautolog.invariants.requests.fatal_errors import FatalErrors
 from tautolog.invariants.requests.permissions import Permissions
@@ -65,6 +66,7 @@ RULES: Final = (
     SettingAside,
     Fetches,
     ShareFetches,
+    SyncedReads,
     Lookups,
     ProducedRecords,
     CoordinatorAnswers,

@@ -121,7 +121,10 @@ class SmallBroker(PartOfBroker):
         for topic, indexes in forgotten.items():
             named = {"topic_id": topic} if version >= 13 else {"topic": topic}
             body.forgotten_topics_data.append(ForgottenTopic(partitions=indexes, **named))
-        return self.ask("fetch", body, version, token=token, connection=connection)
+        before = len(self.outbox)
+        self.ask("fetch", body, version, token=token, connection=connection)
+        is_answered = len(self.outbox) > before and type(self.outbox[-1]) is Reply
+        return self.outbox.pop().message if is_answered else None
 
 
 def batch(count=1, *, size=10, key=None, stamps=None, **header):

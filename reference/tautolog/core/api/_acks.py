@@ -9,8 +9,8 @@ from operator import contains
 from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.core.partition.leader import leadership
-from tautolog.core.partition.partition import Partition
-from tautolog.core.runtime.node import FirstReplies, Request
+from tautolog.core.partition.partition import Partition, needed_sync
+from tautolog.core.runtime.node import Durable, FirstReplies, Request
 from tautolog.core.runtime.timers import Timer
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
@@ -43,11 +43,13 @@ class DelayedAnswer:
     """
 
     __slots__ = (
+        "_after",
         "_all_replicas",
         "_answered",
         "_broker",
         "_bundle",
         "_missing",
+        "_partitions",
         "_progress",
         "_response",
         "_timer",
@@ -69,6 +71,10 @@ class DelayedAnswer:
         self._response = response
         self._all_replicas = body.acks == ALL
         self._missing = dict(enumerate(awaited))
+        self._partitions = {partition: None for partition, _, _ in awaited}
+        # The response needs no further sync if the commit of each of its batches has waited for that of this leader.
+        awaits_all = len(awaited) == sum([len(topic.partition_responses) for topic in response.responses])
+        self._after = Durable.NOTHING if awaits_all and self._all_replicas else Durable.DATA
         self._timer = broker.after(max(body.timeout_ms, 0), self._time_out)
         for number, (partition, condition, answer) in enumerate(awaited):
             if isinstance(condition, SequenceGap):
@@ -97,11 +103,13 @@ class DelayedAnswer:
             error = ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
         if error:
             refuse(answer, error)
+        if answer.error_code:
+            self._after = Durable.DATA
         if self._missing.pop(number, None) and not self._missing:  # after the timeout, none is missing
             self._timer.cancel()
             if self._progress is not None:
                 self._progress.cancel()
-            self._broker.reply(self._token, self._response)
+            self._broker.reply(self._token, self._response, self._needed_sync())
         elif self._bundle and self._missing and self._progress is None:
             # Usually this step commits the whole bundle, and then one answer is cheaper.
             self._progress = self._broker.after(0, self._answer_first)
@@ -115,7 +123,13 @@ class DelayedAnswer:
         count = bisect_right(list(accumulate(self._bundle)), first)
         if count > self._answered:
             self._answered = count
-            self._broker.outbox.append(FirstReplies(self._token, count, self._response))
+            self._broker.outbox.append(FirstReplies(self._token, count, self._response, self._needed_sync()))
+
+    def _needed_sync(self) -> Durable:
+        """Once a part of the response has waited for a sync, the rest does too, because it must not overtake it."""
+        if self._after is Durable.NOTHING:
+            self._after = needed_sync(self._partitions)
+        return self._after
 
     def _time_out(self) -> None:
         for _, _, answer in self._missing.values():

@@ -27,4 +27,5 @@ def handle(broker: Services, peer: Peer, request: Request) -> FetchResponse | No
             in_slices(broker, peer, "a copy for a repair", broker.repairs.answering(body, request.token))
             return None
         return broker.replicas.replication.fetch(body, request.token)
-    return broker.fetches.take(peer, request, body)
+    broker.fetches.take(peer, request, body)
+    return None

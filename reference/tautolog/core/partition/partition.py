@@ -14,7 +14,7 @@ This class sends nothing. It calls back those who wait for it: the requests in `
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final, Protocol
@@ -28,6 +28,7 @@ from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import image
 from tautolog.core.metadata.doubts import NO_DOUBTS, Doubts
+from tautolog.core.partition.produce.durable_end import DurableEnd
 from tautolog.core.partition.produce.flushes import Flushes, SyncOrder, wants_flushes
 from tautolog.core.partition.produce.joining import Following, join
 from tautolog.core.partition.produce.unconfirmed import UnconfirmedWrite, UnconfirmedWrites
@@ -36,6 +37,7 @@ from tautolog.core.partition.purgatory import Committed, Purgatory, WaitingConsu
 from tautolog.core.partition.results import Appended, ReadCache
 from tautolog.core.remote.segments import RemoteLog
 from tautolog.core.replication.commits import InSync, fence, has_min_isr
+from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
@@ -110,6 +112,8 @@ class Partition:
     start_holds: dict[int, Timer] = attrs.Factory(dict)
     """The followers for which the start stands still, each with its timeout (`leader/start_holds.py`)."""
     unconfirmed: UnconfirmedWrites = attrs.Factory(UnconfirmedWrites)
+    durable_end: DurableEnd | None = None
+    """Only with `--fsync always`."""
 
     # as a follower
     truncating: bool = False
@@ -123,6 +127,8 @@ class Partition:
     flushes: Flushes | None = None
     """None until the topic's configs or `_sync_order` ask for a sync, because appends are faster without it."""
     _sync_order: SyncOrder | None = None
+    _runtime: Runtime | None = None
+    """None until `start`."""
     _storage_failing: bool = False
 
     # only for `losses/`
@@ -198,6 +204,7 @@ class Partition:
             self.log.epochs.assign(self.leader_epoch, self.log.end_offset)
             self.in_sync = None
             self.read_cache = ReadCache()  # the log may have other records at the same offsets now
+            self._renew_durable_end()
         self._adopt_elected_start()
         if self.in_sync is not None:
             self.in_sync.update(self.replicas, self.isr)
@@ -235,6 +242,7 @@ class Partition:
         while self.start_holds:
             self.start_holds.popitem()[1].cancel()
         self.unconfirmed.clear()
+        self._forget_durable_end()
         for session in list(self.sessions.values()):
             session.forget(self)
         self.purgatory.abort_all()
@@ -331,6 +339,8 @@ class Partition:
         elif self.flushes is not None:
             for batch in batches:
                 self.flushes.appended(batch.base_offset, batch.base_offset + batch.record_count, self.log.local.config)
+        if self.durable_end is not None:
+            self.durable_end.appended(self.log.local.end_offset, is_awaited=self.in_sync is not None)
         if self.in_sync is not None or self.flushes is not None:
             for batch in batches:
                 self.purgatory.uncommitted_batches.append((batch.base_offset + batch.record_count, batch.size))
@@ -419,10 +429,12 @@ class Partition:
             self.advance_high_watermark()
 
     def advance_high_watermark(self) -> None:
-        """Commit what `InSync.committed` allows, and respond to those who wait for it. `flushes` and `holds_commits` only delay that."""
+        """Commit what `InSync.committed` allows, and respond to those who wait for it. Syncs and `holds_commits` only delay that."""
         log = self.log
         offset = log.local.end_offset if self.flushes is None else self.flushed_offset
         if self.in_sync is not None:
+            if self.durable_end is not None:  # the followers may have synced more than their leader
+                offset = min(offset, self.durable_end.offset)
             offset = self.in_sync.committed(offset, log.local.config.min_insync_replicas)
         elif self.leader != self.node_id:
             return
@@ -598,6 +610,22 @@ class Partition:
         self.truncating = False
         then()
 
+    # the leader's own syncs with `--fsync always` (`produce/durable_end.py`)
+
+    def _renew_durable_end(self) -> None:
+        self._forget_durable_end()
+        if self._runtime is not None and self._runtime.syncs_always:
+            self.durable_end = DurableEnd(self._runtime, self.log.end_offset, self._durable_end_advanced)
+
+    def _forget_durable_end(self) -> None:
+        if self.durable_end is not None:
+            self.durable_end.close()
+            self.durable_end = None
+
+    def _durable_end_advanced(self) -> None:
+        if self.in_sync is not None:
+            self._try_commit()
+
     # records that are held for a sync (`produce/flushes.py`)
 
     @property
@@ -628,7 +656,7 @@ class Partition:
 
     def _apply_flush_configs(self, runtime: Runtime) -> None:
         log = self.log
-        if wants_flushes(log.config):
+        if wants_flushes(log.config) and not runtime.syncs_always:
             self._need_flushes(runtime).appended(min(log.high_watermark, log.end_offset), log.end_offset, log.config)
 
     def _need_flushes(self, runtime: Runtime) -> Flushes:
@@ -644,6 +672,7 @@ class Partition:
 
     def start(self, runtime: Runtime, sync_order: SyncOrder | None) -> None:
         """Request the syncs that a newly opened log needs before its records may be committed."""
+        self._runtime = runtime
         self._sync_order = sync_order
         self._hold_recovered()
         self._apply_flush_configs(runtime)
@@ -670,6 +699,7 @@ class Partition:
         if self.leads:
             if log.epochs.latest < self.leader_epoch:
                 log.epochs.assign(self.leader_epoch, log.end_offset)
+            self._renew_durable_end()
             self._flushed()
 
     def producers_replaced(self) -> None:
@@ -682,6 +712,7 @@ class Partition:
         self.purgatory.check_invariants()
         if not self.leads:
             require(self.in_sync is None and not self.sessions, "only a leader tracks followers", self)
+            require(self.durable_end is None, "only a leader tracks its syncs, because a follower may truncate", self)
             require(not self.purgatory.awaiting_commit, "requests wait for a commit only on the leader", self)
         elif self.in_sync is None:
             require(len(self.isr) <= 1, "a leader with followers in the ISR tracks their positions", self, self.isr)
@@ -696,3 +727,15 @@ class Partition:
                 self,
                 epoch,
             )
+
+
+def needed_sync(partitions: Iterable[Partition]) -> Durable:
+    """Return what a response about the committed records of these partitions must wait for.
+
+    That is nothing if this broker leads each of them, and knows that those records are on its disk.
+    """
+    for partition in partitions:
+        durable_end = partition.durable_end
+        if durable_end is None or durable_end.offset < partition.log.local.high_watermark:
+            return Durable.DATA
+    return Durable.NOTHING

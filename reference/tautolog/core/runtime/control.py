@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tautolog.core.runtime.node import Durable, Request
+from tautolog.core.runtime.node import Request
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.fetch import FetchRequest
 
@@ -38,9 +38,9 @@ _KEYS: Final = frozenset(
 """ApiVersions is among them, because it opens each connection."""
 
 
-def answer_after(request: Request) -> Durable:
-    """Return what must be durable before the answer that a handler has returned for another node."""
+def is_control(request: Request) -> bool:
+    """Whether the request of another node is part of this traffic."""
     body = request.body
     if type(body) is FetchRequest:
-        return Durable.NOTHING if body.topics and body.topics[0].topic_id == METADATA_TOPIC_ID else Durable.DATA
-    return Durable.NOTHING if request.key in _KEYS else Durable.DATA
+        return bool(body.topics) and body.topics[0].topic_id == METADATA_TOPIC_ID
+    return request.key in _KEYS

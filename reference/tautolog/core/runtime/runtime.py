@@ -87,6 +87,8 @@ class Runtime:
     ) -> None:
         self.without = without
         self.limits = limits
+        self.syncs_always = False
+        """`--fsync always`, in this process. It says nothing about other nodes, or about an earlier process."""
         self.syncs_at_intervals = False
         """`--fsync interval`. Only then must the core order the syncs of different logs (`tautolog.core.partition.produce.flushes`)."""
         self.reached: set[Situation] = set() if reached is None else reached

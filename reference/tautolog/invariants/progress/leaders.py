@@ -61,6 +61,8 @@ def _replicated_records_are_committed(replica: Replica, end_offsets: Mapping[int
         return  # it waits for a sync, or for the controller
     followers = [node_id for node_id in partition.isr if node_id != partition.node_id]
     replicated_to = min((end_offsets.get(node_id, -1) for node_id in followers), default=replica.end)
+    if partition.durable_end is not None:  # the leader's own sync may end last
+        replicated_to = min(replicated_to, partition.durable_end.offset)
     if replica.high_watermark < replicated_to:
         yield f"all in-sync replicas have offset {replica.high_watermark}, but it is not committed", 0
 

@@ -84,11 +84,14 @@ class Broker(Placed):
         wanted = FetchPartition(0, consumer.leader_epoch, consumer.offset, consumer.last_epoch, -1, consumer.limit)
         topics = [FetchTopic(one.topic, partitions=[wanted]) for one in self.all]
         body = FetchRequest(topics=topics, isolation_level=int(consumer.committed), **{"min_bytes": 1, **fields})
-        return wanted, self.fetches.take(CLIENT, Request(FETCH, consumer.version, "app", body, None), body)
+        self.fetches.take(CLIENT, Request(FETCH, consumer.version, "app", body, None), body)
+        return wanted
 
     def compare(self, consumer):
         self.draws.step(f"fetch as {consumer}")
-        (wanted, answer), is_first = self._ask(consumer), True
+        wanted = self._ask(consumer)
+        answer = self.outbox.pop().message
+        is_first = True
         for partition, topic in zip(self.all, answer.responses, strict=True):
             right = read_partition(
                 partition,

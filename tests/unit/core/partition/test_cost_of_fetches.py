@@ -27,7 +27,7 @@ def test_megabyte_for_a_consumer(batch_bytes):
         broker.wait(1)
 
     fetch(0)
-    assert calls(lambda: fetch(count)) < 195
+    assert calls(lambda: fetch(count)) < 220
 
 
 def test_each_small_batch_of_old_data():

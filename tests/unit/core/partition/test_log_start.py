@@ -26,17 +26,28 @@ def fail_over(world, old, new):
     world.run(100)
 
 
-def append(world, sequence, *, producer_id=7, count=1, **fields):
+def await_own_sync(world):
+    """With `--fsync always`, a leader commits nothing before that."""
+    leader = world.replica(world.state.leader)
+    if leader.durable_end is not None:
+        world.processes[leader.node_id].take_effects()
+        assert world.run(100, lambda: leader.durable_end.offset == leader.log_end_offset)
+
+
+def append(world, sequence, *, producer_id=7, count=1, waits=True, **fields):
     """Append a batch of an idempotent producer on the leader. Return its error code and its offset."""
     fields = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": sequence} | fields
     batch = build([(None, b"0")] * count, timestamp=world.instant().wall_ms, **fields)
     appended = world.replica(world.state.leader).append(batch, world.instant())
+    if waits:
+        await_own_sync(world)
     return appended.error, appended.base_offset
 
 
 def commit(world, *, epoch):
     marker, leader = EndMarker(ControlType.COMMIT, 0), world.replica(world.state.leader)
     leader.end_transaction(7, epoch, marker, world.instant(), new_epoch=epoch > 0, without=frozenset())
+    await_own_sync(world)
 
 
 def without_follower(**options):
@@ -376,7 +387,8 @@ def test_transaction_whose_records_are_deleted_stays_open_until_its_marker():
 def test_many_producers_arrive_in_slices():
     world = without_follower()
     for producer_id in range(10_000):
-        append(world, 0, producer_id=producer_id)
+        append(world, 0, producer_id=producer_id, waits=False)
+    await_own_sync(world)
     assert not world.delete(-1)
     let_follower_lead(world)
     assert [append(world, 0, producer_id=number) for number in (0, 9999)] == [(0, 1), (0, 10_000)]

@@ -22,7 +22,7 @@ import attrs
 from tautolog.core.partition.fetch.fetches import READ_COMMITTED, Fetch, Fetches
 from tautolog.core.partition.fetch.reads import at_end, read_partition, stops_early
 from tautolog.core.partition.fetch.sessions import FINAL_EPOCH, NO_SESSION, FetchContext
-from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.partition import Partition, needed_sync
 from tautolog.core.quotas import CONSUMED
 from tautolog.core.runtime.node import Peer, Request, Token
 from tautolog.protocol.encoder import SEPARATE
@@ -63,18 +63,18 @@ class CaughtUpFetch:
 class CaughtUpFetches(Fetches):
     """`Fetches`, with the short path in front of the two steps of a request: its arrival, and the end of its wait."""
 
-    def take(self, peer: Peer, request: Request, body: FetchRequest) -> FetchResponse | None:
+    def take(self, peer: Peer, request: Request, body: FetchRequest) -> None:
         fetch = self._accept(peer, request, body)
         if fetch is None or (read := self._read_new(fetch)) is None:
-            return super().take(peer, request, body)
-        if body.max_wait_ms <= 0 or (read and any(data.records for data in read.values())):
-            return self._respond_at_end(fetch, read)
-        deadline_ms = fetch.arrived_ms + body.max_wait_ms
-        waiting = self.waiting.add(
-            fetch, peer.connection, request.token, lacking=1, committed=fetch.committed, deadline_ms=deadline_ms
-        )
-        waiting.watch(fetch.positions)
-        return None
+            super().take(peer, request, body)
+        elif body.max_wait_ms <= 0 or (read and any(data.records for data in read.values())):
+            self._respond_at_end(fetch, read, request.token)
+        else:
+            deadline_ms = fetch.arrived_ms + body.max_wait_ms
+            waiting = self.waiting.add(
+                fetch, peer.connection, request.token, lacking=1, committed=fetch.committed, deadline_ms=deadline_ms
+            )
+            waiting.watch(fetch.positions)
 
     def _finish(self, fetch: Fetch | CaughtUpFetch, connection: int, token: Token) -> None:
         if isinstance(fetch, Fetch):
@@ -82,7 +82,7 @@ class CaughtUpFetches(Fetches):
         elif (read := self._read_new(fetch)) is None:
             super()._finish(self._for_long_path(fetch), connection, token)
         else:
-            self._runtime.reply(token, self._respond_at_end(fetch, read))
+            self._respond_at_end(fetch, read, token)
 
     def _accept(self, peer: Peer, request: Request, body: FetchRequest) -> CaughtUpFetch | None:
         """Find the partitions of a request that has no session, and that any record satisfies."""
@@ -166,7 +166,7 @@ class CaughtUpFetches(Fetches):
             return None
         return self._shared_reads.add(partition, position, data, now_ms, committed=committed) if data.records else data
 
-    def _respond_at_end(self, fetch: CaughtUpFetch, read: dict[Partition, PartitionData]) -> FetchResponse:
+    def _respond_at_end(self, fetch: CaughtUpFetch, read: dict[Partition, PartitionData], token: Token) -> None:
         committed, traffic = fetch.committed, self._runtime.traffic
         size = 0
         for partition, data in read.items():
@@ -183,7 +183,8 @@ class CaughtUpFetches(Fetches):
         for name, topic_id, of_topic in fetch.topics:
             topics.append(FetchableTopicResponse(name, topic_id, parts[of_topic]))
         throttle_ms = self._quotas.count(CONSUMED, fetch.peer, fetch.request.client_id, size)
-        return FetchResponse(throttle_ms, _NONE, NO_SESSION, topics, [])
+        response = FetchResponse(throttle_ms, _NONE, NO_SESSION, topics, [])
+        self._runtime.reply(token, response, needed_sync(fetch.positions))
 
     def _for_long_path(self, waited: CaughtUpFetch) -> Fetch:
         """Return the fetch that would have waited on the long path. It has the partitions of its arrival."""

@@ -22,7 +22,7 @@ from tautolog.core.partition.leader.start_snapshots import StartSnapshots
 from tautolog.core.partition.leader.throttling import ThrottledReader
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT
-from tautolog.core.runtime.node import OWN_WORK, Token
+from tautolog.core.runtime.node import OWN_WORK, Durable, Token
 from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Timer, is_set
@@ -125,7 +125,8 @@ class FollowerSession:
         if self._waiting is not None:
             (token, timer), self._waiting = self._waiting, None
             timer.cancel()
-            self._runtime.reply(token, FetchResponse(0, 0, 1, [] if superseded else self.read_dirty()))
+            topics = [] if superseded else self.read_dirty()
+            self._runtime.reply(token, FetchResponse(0, 0, 1, topics), Durable.NOTHING)  # see `produce/durable_end.py`
 
     def read_dirty(self) -> list[FetchableTopicResponse]:
         """Read the dirty partitions within the follower's limits, which only the first batch of a partition may exceed."""

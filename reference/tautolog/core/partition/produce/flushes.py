@@ -39,7 +39,8 @@ The other references need no sync here. A committed offset is limited when it is
 are rebuilt from the batches of their own log. The cleaner reads only segments below the recovery point, so a record that replaces another one
 is durable. A log that ends before its remote segments continues after them (`tautolog.core.remote.restarting`).
 
-`--fsync always` needs none of this, because each response and each fetch waits for all earlier writes. `--fsync never` guarantees no order.
+`--fsync always` needs none of this, not even for the two configs. There a follower's fetch and a coordinator's response
+wait for all earlier writes, and a commit for the leader's sync (`durable_end.py`). `--fsync never` guarantees no order.
 """
 
 from __future__ import annotations
