@@ -12,16 +12,20 @@ import attrs
 
 from tautolog_checkers.history.events import Event, History, as_history
 from tautolog_checkers.history.formats import read_history
+from tautolog_checkers.history.independent_keys import has_independent_keys, with_keys_in_fields
 from tautolog_checkers.history.operations import pair
+from tautolog_checkers.history.order import LINES, in_order
 from tautolog_checkers.history.problems import HistoryError, short
+from tautolog_checkers.history.unread_fields import refuse_unread_fields
 from tautolog_checkers.history.values import real
 from tautolog_checkers.kafka.checker import check_kafka
 from tautolog_checkers.kafka.rules import Rules
 from tautolog_checkers.linearizability.checker import check_linearizability
 from tautolog_checkers.linearizability.doubts import refuse_doubtful
 from tautolog_checkers.linearizability.limits import Budget, LimitReached
-from tautolog_checkers.linearizability.models import ModelError, adapt, is_ours, load_model
+from tautolog_checkers.linearizability.models import MODELS, ModelError, adapt, is_ours, load_model
 from tautolog_checkers.linearizability.models.base import Model, ShapeError
+from tautolog_checkers.linearizability.models.collection import Counter, ReturningCounter, has_returned_counts
 from tautolog_checkers.linearizability.recognise import KNOWN, recognise_model
 from tautolog_checkers.verdict import Outcome, Verdict
 from tautolog_files import parse_json
@@ -40,20 +44,23 @@ def check_history(
     initial: str | None = None,
     budget: Budget | None = None,
     certificate: bool = False,
+    ignore_times: bool = False,
 ) -> Verdict:
     """Check a history.
 
     Args:
         events: a `History` from a reader, events, dictionaries with the fields of a JSON line, or the path of a file.
-        rules: for sends and polls, which anomalies are forbidden. Defaults to the rules named in the history, or else to Jepsen's.
+        rules: for sends and polls, which anomalies are forbidden. Defaults to the rules named in the history, or else
+            to `default`.
         model: the name of a model, `MODULE:CLASS`, or an object with a `step`. Auto-detected by default.
         ww_edges: for sends and polls, whether cycles include the order of writes within a partition.
         initial: the initial state, as JSON.
         budget: time and memory limits.
         certificate: for a history that holds, whether to find an order that explains all results.
+        ignore_times: whether to take the events in the given order, even if their times or indexes contradict it.
 
     Returns:
-        The verdict. It is `unknown` with the reason "no operations" if there is nothing to check.
+        The verdict. It is `unknown` if no operation has succeeded.
 
     Raises:
         HistoryError: the history is malformed.
@@ -63,6 +70,28 @@ def check_history(
     """
     began = time.perf_counter()
     history = read_history(events) if isinstance(events, str | Path) else as_history(events)
+    order = LINES
+    if not ignore_times:
+        history, order = in_order(history)
+    is_stock_model = model is None or (isinstance(model, str) and model in MODELS)  # a user's model may read pairs
+    independent_keys = is_stock_model and has_independent_keys(history)
+    if independent_keys:
+        history = with_keys_in_fields(history)
+    verdict = _check(history, rules, model, ww_edges=ww_edges, initial=initial, budget=budget, certificate=certificate)
+    prepared = time.perf_counter() - began - verdict.check_seconds - verdict.witness_seconds
+    return attrs.evolve(verdict, prepare_seconds=prepared, order=order, independent_keys=independent_keys)
+
+
+def _check(
+    history: History,
+    rules: Rules | str | None,
+    model: str | Model | type | None,
+    *,
+    ww_edges: bool,
+    initial: str | None,
+    budget: Budget | None,
+    certificate: bool,
+) -> Verdict:
     if model is None:
         model = recognise_model(history)
         if model is None:
@@ -72,6 +101,7 @@ def check_history(
     if model == "kafka":
         if initial is not None:
             raise CheckError("--initial sets a model's initial state, but this is a history of sends and polls")
+        refuse_unread_fields(history, keys=False)
         return check_kafka(history, rules, ww_edges=ww_edges, budget=budget)
     try:
         chosen = load_model(model) if isinstance(model, str) else adapt(model() if isinstance(model, type) else model)
@@ -86,6 +116,9 @@ def check_history(
         raise CheckError(f"--rules is for sends and polls; this is a history of {chosen.name}")
     if ww_edges:
         raise CheckError(f"--ww-deps is for sends and polls; this is a history of {chosen.name}")
+    refuse_unread_fields(history, keys=is_ours(chosen))
+    if type(chosen) is Counter and has_returned_counts(history):
+        chosen = ReturningCounter()
     try:
         verdict = check_linearizability(history, chosen, initial=first, budget=budget, certificate=certificate)
         if verdict.outcome is Outcome.VIOLATED and is_ours(chosen):
@@ -102,8 +135,7 @@ def check_history(
             else ""
         )
         raise CheckError(f"the model {chosen.name} failed: {what}{hint}") from error
-    prepared = time.perf_counter() - began - verdict.check_seconds - verdict.witness_seconds
-    return attrs.evolve(verdict, prepare_seconds=prepared)
+    return verdict
 
 
 def _place(error: Exception) -> str:

@@ -38,6 +38,7 @@ class Options:
     limit_mb: float | None = None
     lenient: bool = False
     certificate: bool = False
+    ignore_times: bool = False
 
 
 @attrs.frozen(kw_only=True)
@@ -98,6 +99,7 @@ def _check_loaded(path: str | Path, options: Options, *, keep: bool) -> tuple[Ch
                 initial=options.initial,
                 budget=budget if budget.bounded else None,
                 certificate=options.certificate or (keep and len(history) <= DRAWN),
+                ignore_times=options.ignore_times,
             )
     except (LimitReached, MemoryError) as reached:
         verdict = Verdict(outcome=Outcome.UNKNOWN, reason=str(reached) or "out of memory")
@@ -127,6 +129,8 @@ def _streamed(path: str | Path, options: Options, look: Callable[[], None] | Non
         or options.format not in {None, "packed"}
         or options.initial
         or options.certificate
+        or options.rules
+        or options.ww_deps
         or not expand(path).is_file()  # a pipe can be read only once
     ):
         return None
@@ -134,7 +138,7 @@ def _streamed(path: str | Path, options: Options, look: Callable[[], None] | Non
         if file.read(len(MAGIC)) != MAGIC:
             return None
         file.seek(0)
-        found = log_blocks(file)
+        found = log_blocks(file, ignore_times=options.ignore_times)
         if found is None:
             return None
         began = time.perf_counter()
@@ -146,15 +150,15 @@ def _streamed(path: str | Path, options: Options, look: Callable[[], None] | Non
             return None
         if broken is not None:
             return None  # the witness needs the operations
-        outcome = Outcome.HOLDS if count else Outcome.UNKNOWN
-        reason = "every operation took effect between its call and its return" if count else "no operations"
+        if not partitions:
+            return None  # no operation has returned
         held = dict.fromkeys(sorted(partitions), Outcome.HOLDS)
         took = time.perf_counter() - began
         return _as_checked(
             path,
             Verdict(
-                outcome=outcome,
-                reason=reason,
+                outcome=Outcome.HOLDS,
+                reason="every operation took effect between its call and its return",
                 model="log",
                 algorithm=NAME,
                 partitions=held if list(held) != [-1] else {},

@@ -36,6 +36,11 @@ def worst(outcomes: Iterable[Outcome]) -> Outcome:
     return max(outcomes, default=Outcome.HOLDS)
 
 
+def nothing_to_check(operations: int) -> str:
+    """The reason for `unknown` if none of these operations has a result, as with a wrong port."""
+    return "no operation has succeeded with anything to check" if operations else "no operations"
+
+
 @attrs.frozen
 class Anomaly:
     """One anomaly that was found.
@@ -160,6 +165,9 @@ class Verdict:
         prepare_seconds, check_seconds, witness_seconds: the time to pair the events, to check them and to find the witness.
         quoted: the finding that the run has written into its history. It is not checked again.
         left_out: topic -> why the history lacks its operations.
+        advice: for `violated`, what to do if the rules ask too much, because nothing has named them.
+        order: what gave the order of the events: "lines", or "time" or "index" if that field contradicts the lines.
+        independent_keys: whether each value was read as a pair of a key and a value, as in Jepsen.
 
     """
 
@@ -183,6 +191,9 @@ class Verdict:
     witness_seconds: float = 0.0
     quoted: Anomaly | None = None
     left_out: dict[str, str] = attrs.field(factory=dict)
+    advice: str = ""
+    order: str = "lines"
+    independent_keys: bool = False
 
     @property
     def holds(self) -> bool:
@@ -213,6 +224,7 @@ class Verdict:
             "witness_seconds": round(self.witness_seconds, 6),
             **({} if self.quoted is None else {"quoted": f"{self.quoted.name}: {self.quoted.text}"}),
             **({"left_out": dict(self.left_out)} if self.left_out else {}),
+            **({} if self.order == "lines" else {"order": self.order}),
         }
 
 

@@ -111,6 +111,12 @@ class History:
     def __len__(self) -> int:
         return len(self.events)
 
+    def with_events(self, events: list[Event]) -> History:
+        """A history from the same file, with other events."""
+        other = History(events, self.problems, self.format)
+        other.model = self.model
+        return other
+
 
 def is_client(process: Any) -> bool:
     """Return whether a process is a client, and not a part of the system."""
@@ -196,7 +202,9 @@ def distinct(events: list[Event], problems: Problems) -> list[Event]:
     kept = []
     for event in events:
         if event.index in seen:
-            problems.report(event.line, "an index that no earlier event has", str(event.index))
+            problems.report(
+                event.line, "an index that no earlier event has (leave it out in files that you join)", str(event.index)
+            )
             continue
         seen.add(event.index)
         kept.append(event)

@@ -135,24 +135,29 @@ def blocks(file: BinaryIO) -> Iterator[tuple[str, bytes]]:
         yield chr(kind), body
 
 
-def log_blocks(file: BinaryIO) -> Iterator[LogBlock] | None:
+def log_blocks(file: BinaryIO, *, ignore_times: bool = False) -> Iterator[LogBlock] | None:
     """The log operations of a file, read block by block; None if the file does not begin with log operations.
 
     Raises:
-        ValueError: while reading, if the file is malformed or holds other operations, too.
+        ValueError: while reading, if the file is malformed, holds other operations, too, or has a time that goes back.
 
     """
     start = file.tell()
     file.seek(start + len(MAGIC) + 4)
     begins = file.read(1) == b"L"
     file.seek(start)
-    return _only_log_blocks(file) if begins else None
+    return _only_log_blocks(file, ignore_times=ignore_times) if begins else None
 
 
-def _only_log_blocks(file: BinaryIO) -> Iterator[LogBlock]:
+def _only_log_blocks(file: BinaryIO, *, ignore_times: bool) -> Iterator[LogBlock]:
+    times: list[int] = []
     for kind, body in blocks(file):
         if kind == "L":
             yield _unpack_log_block(body)
+        elif kind == "T" and not ignore_times:
+            times = times[-1:] + _array("q", body).tolist()
+            if times != sorted(times):
+                raise ValueError("times in the order of the events")
         elif kind == "E" and any(_is_operation(event) for event in read_lines(body, Problems())):
             raise ValueError("log operations only")
 

@@ -43,8 +43,10 @@ class Allowances:
 
     def cover(self, name: str, key: Any, subject: Subject) -> bool:
         """Whether the events name the generation of an anomaly, one of its values, or all its offsets."""
+        if name not in self._by_class:
+            return False
         ranges = []
-        for allowance in self._by_class.get(name, ()):
+        for allowance in self._by_class[name]:
             if allowance.key in {None, key} and allowance.group in {None, subject.group}:
                 if subject.generation in allowance.generations or not allowance.values.isdisjoint(subject.values):
                     return True

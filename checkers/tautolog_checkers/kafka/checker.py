@@ -39,9 +39,9 @@ from tautolog_checkers.kafka.checks import (
     watermarks,
 )
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.kafka.rules import CLASSES, SYMPTOMS, Rules
+from tautolog_checkers.kafka.rules import CLASSES, OF_ANY_WORKER, SYMPTOMS, Rules
 from tautolog_checkers.linearizability.limits import Budget, LimitReached
-from tautolog_checkers.verdict import QUOTED, Anomalies, Anomaly, Outcome, Verdict
+from tautolog_checkers.verdict import QUOTED, Anomalies, Anomaly, Outcome, Verdict, nothing_to_check
 
 CHECKS: tuple[ModuleType, ...] = (
     inconsistent_offsets,
@@ -72,6 +72,8 @@ CHECKS: tuple[ModuleType, ...] = (
 )
 """All checks, in the order in which they run."""
 
+_NAME_THE_GUARANTEE = "if your worker allows this, name its guarantee: --rules worker=at-least-once|at-most-once|none"
+
 
 def check_kafka(
     history: History, rules: Rules | str | None = None, *, ww_edges: bool = False, budget: Budget | None = None
@@ -80,7 +82,7 @@ def check_kafka(
 
     Args:
         history: the events.
-        rules: which classes are forbidden; by default what the history names, else Jepsen's rules.
+        rules: which classes are forbidden; by default what the history names, else `default`.
         ww_edges: whether cycles include the order of writes within a partition.
         budget: limits of time and memory.
 
@@ -94,7 +96,10 @@ def check_kafka(
     with gc_paused():
         kafka = KafkaHistory(history, rules, ww_edges=ww_edges)
         allowing = [] if rules else kafka.system_events("allow")  # they belong to the history's own rules
-        found = Anomalies(Allowances(allowing, history.problems).cover if allowing else None)
+        allowances = Allowances(allowing, history.problems)
+        found = Anomalies(
+            lambda name, key, subject: kafka.excuses(name, subject.group) or allowances.cover(name, key, subject)
+        )
         checking = time.perf_counter()
         try:
             kafka.build_partitions()
@@ -130,6 +135,7 @@ def check_kafka(
         operations=kafka.operations,
         quoted=quoted,
         left_out=run_events.left_out(kafka),
+        advice=_NAME_THE_GUARANTEE if opening in OF_ANY_WORKER and not kafka.rules.names_worker else "",
         prepare_seconds=checking - began,
         check_seconds=time.perf_counter() - checking,
     )
@@ -139,12 +145,14 @@ def _decide(kafka: KafkaHistory, cause: Anomaly | None, limit: str) -> tuple[Out
     if cause is not None:
         return Outcome.VIOLATED, cause.text if run_events.is_of_drill(cause) else f"{cause.name}: {cause.text}"
     if not kafka.operations:
-        return Outcome.UNKNOWN, "no operations"
+        return Outcome.UNKNOWN, nothing_to_check(0)
     if limit:
         return Outcome.UNKNOWN, limit
     incomplete = kafka.system_events("incomplete")
     if incomplete:
         return Outcome.UNKNOWN, "; ".join(str(event.value) for event in incomplete)
+    if not kafka.has_result():
+        return Outcome.UNKNOWN, nothing_to_check(kafka.operations)
     return Outcome.HOLDS, "no forbidden anomaly"
 
 

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from functools import partial
+from itertools import product
 from operator import attrgetter
 from typing import Any
 
 from tautolog_checkers.history.events import OK, Event, History, is_client
 from tautolog_checkers.history.first_vocabulary import in_new_vocabulary
+from tautolog_checkers.history.problems import Problems
+from tautolog_checkers.history.values import freeze
 from tautolog_checkers.kafka.logs import Logs, PartitionLog
-from tautolog_checkers.kafka.rules import Rules, named_rules
+from tautolog_checkers.kafka.rules import AT_LEAST_ONCE, EXACTLY_ONCE, Rules, named_rules
 from tautolog_checkers.kafka.transactions import decode
 
 
@@ -17,7 +21,7 @@ class KafkaHistory:
 
     Args:
         history: the events.
-        rules: the rules or their name. By default those that a `rules` event of the history names, else Jepsen's.
+        rules: the rules or their name. By default those that a `rules` event of the history names, else `default`.
         ww_edges: whether cycles include the order of writes within a partition.
 
     Attributes:
@@ -30,7 +34,8 @@ class KafkaHistory:
     """
 
     __slots__ = (
-        "_system_events", "events", "logs", "operations", "rules", "steps", "subscribes", "transactions", "worker_events", "ww_edges",
+        "_excused", "_system_events", "events", "logs", "operations", "rules", "steps", "subscribes", "transactions",
+        "worker_events", "ww_edges",
     )  # fmt: skip
 
     def __init__(self, history: History, rules: Rules | str | None = None, *, ww_edges: bool = False) -> None:
@@ -46,10 +51,38 @@ class KafkaHistory:
         self.logs = Logs([])
         system = {process for process in set(map(attrgetter("process"), self.events)) if not is_client(process)}
         self._system_events = [event for event in self.events if event.process in system] if system else []
-        if not isinstance(rules, Rules):
-            named = rules or next((str(event.value) for event in self.system_events("rules")), "default")
-            rules = named_rules(named, subscribes=self.subscribes, ww_edges=ww_edges)
-        self.rules = rules
+        self._excused: set[tuple[str, Any]] = set()
+        self.rules = rules if isinstance(rules, Rules) else self._named_rules(rules, history.problems)
+
+    def _named_rules(self, name: str | None, problems: Problems) -> Rules:
+        """If the workers name different guarantees, the rules are those of the stronger one, with exceptions."""
+        name = name or next((str(event.value) for event in self.system_events("rules")), "default")
+        rules_for = partial(named_rules, name, subscribes=self.subscribes, ww_edges=self.ww_edges)
+        groups: dict[str, set[Any]] = {}
+        for event in self.system_events("guarantee"):
+            if event.value in (AT_LEAST_ONCE, EXACTLY_ONCE):
+                groups.setdefault(event.value, set()).add(freeze((event.extra or {}).get("group")))
+            else:
+                problems.refuse(event.line, f"the guarantee {AT_LEAST_ONCE} or {EXACTLY_ONCE}", event.value)
+        if len(groups) < 2:
+            return rules_for(worker=next(iter(groups), None))
+        rules = rules_for(worker=EXACTLY_ONCE)
+        classes = rules.forbidden - rules_for(worker=AT_LEAST_ONCE).forbidden
+        self._excused = set(product(classes, groups[AT_LEAST_ONCE]))
+        return rules
+
+    def excuses(self, name: str, group: Any) -> bool:
+        """Whether the guarantee of this group allows a class that the rules forbid for another group."""
+        return (name, group) in self._excused
+
+    def has_result(self) -> bool:
+        """Whether anything has succeeded. A client without a broker can still subscribe, and poll nothing."""
+        if any(event.type == OK for event in self.worker_events):
+            return True
+        if any(operation.type == OK and (operation.writes or operation.reads) for operation in self.transactions):
+            return True
+        has_sends = any(operation.writes for operation in self.transactions)
+        return not has_sends and bool(self.system_events("final-read"))  # it has found each partition empty
 
     def system_events(self, f: str) -> list[Event]:
         """The events with this function from brokers, from faults and from the run itself, not from clients."""

@@ -4,6 +4,9 @@ Rules have a name (`at-least-once`) or are a list of settings (`acks=all,isolati
 Without a name, Jepsen's rules apply. They depend on the history: a process that subscribes may skip or repeat records after a
 rebalance, and with write-write edges G1c is normal, because Kafka does not isolate writes. A class that is not forbidden is
 still counted.
+
+The only reason to record `process` and `effect` events is to have them checked. So rules that say nothing about the
+worker forbid what these events can show, unless the history names the worker's guarantee.
 """
 
 from __future__ import annotations
@@ -76,6 +79,18 @@ _FENCING = {"two-owners", "zombie-commit", "committed-offset-regression"}
 _AT_LEAST_ONCE = {"unprocessed", "processed-and-dead-lettered", "order-per-key", "duplicates-beyond-window"}
 _EXACTLY_ONCE = {"torn-transaction", "unprocessed", "consumed-twice"}
 _AT_MOST_ONCE = {"effect-applied-twice", "consumed-twice"}
+OF_ANY_WORKER = frozenset({*_AT_LEAST_ONCE, "effect-applied-twice"})
+"""The classes that are forbidden if nothing names the guarantee of the worker."""
+AT_LEAST_ONCE = "at-least-once"
+EXACTLY_ONCE = "exactly-once"
+_PROCESSING_ALL = {AT_LEAST_ONCE, EXACTLY_ONCE}
+_OF_WORKERS = {
+    None: OF_ANY_WORKER,
+    "none": frozenset[str](),
+    "at-most-once": frozenset(_AT_MOST_ONCE),
+    AT_LEAST_ONCE: frozenset(_AT_LEAST_ONCE),
+    EXACTLY_ONCE: frozenset(_AT_LEAST_ONCE | _AT_MOST_ONCE),
+}
 _LINEARIZABLE = _FENCING | _REBALANCED | {"log-nonlinearizable"}
 
 SETTINGS: dict[str, tuple[str, ...]] = {
@@ -118,6 +133,7 @@ class Rules:
         in_flight: how many records a worker may have in flight; None if that is not set.
         transactional: whether every operation is a transaction, also a `send` or a `poll`.
         processes_all: whether a worker must process every acknowledged record, also if the history has no `process` events.
+        names_worker: whether the guarantee of the worker is known.
 
     """
 
@@ -126,6 +142,7 @@ class Rules:
     in_flight: int | None = None
     transactional: bool = False
     processes_all: bool = False
+    names_worker: bool = True
 
     def describe(self, anomalies: dict[str, int]) -> str:
         """The name, with the classes that were found and are allowed."""
@@ -133,21 +150,25 @@ class Rules:
         return self.name + (f" (allows {', '.join(allowed)})" if allowed else "")
 
 
-def default_rules(*, subscribes: bool, ww_edges: bool) -> Rules:
-    """Jepsen's rules.
+def default_rules(*, subscribes: bool, ww_edges: bool, worker: str | None = None) -> Rules:
+    """Jepsen's rules, and those of the worker.
 
     Args:
         subscribes: whether some process of the history subscribes.
         ww_edges: whether cycles include write-write edges.
+        worker: the guarantee that the history names for its workers.
 
     """
     allowed = _NORMAL | (_REBALANCED if subscribes else set()) | (_READ_CYCLES if ww_edges else set())
     name = "default, subscribe" if subscribes else "default, assign"
-    return Rules(name, frozenset(WHOLE_RUN + JEPSEN + ALWAYS) - allowed)
+    if worker is not None:
+        name += f", worker={worker}"
+    forbidden = (frozenset(WHOLE_RUN + JEPSEN + ALWAYS) - allowed) | _OF_WORKERS[worker]
+    return Rules(name, forbidden, processes_all=worker in _PROCESSING_ALL, names_worker=worker is not None)
 
 
-def named_rules(name: str, *, subscribes: bool = False, ww_edges: bool = False) -> Rules:
-    """Rules by their name or settings.
+def named_rules(name: str, *, subscribes: bool = False, ww_edges: bool = False, worker: str | None = None) -> Rules:
+    """Rules by their name or settings. `worker` is the default of that setting.
 
     Raises:
         RulesError: there are no such rules.
@@ -156,12 +177,14 @@ def named_rules(name: str, *, subscribes: bool = False, ww_edges: bool = False) 
     parts = [part.strip() for part in name.split(",")]
     parts = ",".join(NAMED.get(part, part) for part in parts).split(",")
     settings, forbid, allow = _read_settings([part for part in parts if part != "default"])
-    default = default_rules(subscribes=subscribes, ww_edges=ww_edges)
+    default = default_rules(subscribes=subscribes, ww_edges=ww_edges, worker=worker)
     if "default" in parts:
         if settings:
             raise RulesError(f"default can be followed by forbid= and allow= only, not by {next(iter(settings))}=")
         name = name if forbid or allow else default.name
-        return Rules(name, (default.forbidden | forbid) - allow)
+        return attrs.evolve(default, name=name, forbidden=(default.forbidden | forbid) - allow)
+    if worker is not None:
+        settings.setdefault("worker", worker)
     settings.setdefault("consumer", "subscribe" if subscribes else "assign")
     settings.setdefault("acks", "all")
     settings.setdefault(
@@ -173,7 +196,8 @@ def named_rules(name: str, *, subscribes: bool = False, ww_edges: bool = False) 
         (_forbidden(settings, ww_edges=ww_edges) | forbid) - allow,
         int(in_flight) if in_flight else None,
         transactional=settings["producer"] == "transactional",
-        processes_all=settings.get("worker") in {"at-least-once", "exactly-once"},
+        processes_all=settings.get("worker") in _PROCESSING_ALL,
+        names_worker="worker" in settings,
     )
 
 
@@ -214,6 +238,8 @@ def _forbidden(settings: dict[str, str], *, ww_edges: bool) -> frozenset[str]:
     if settings["acks"] != "all":
         allowed |= {"lost-write", "unseen", "vanished", "unexplained-hole", "log-nonlinearizable"}
         allowed |= {"inconsistent-offsets", "high-watermark-regression"}
+        if worker is None:
+            allowed.add("unprocessed")  # the record may be lost
     if settings["consumer"] == "subscribe":
         allowed |= _REBALANCED
     if ww_edges:
@@ -227,8 +253,5 @@ def _forbidden(settings: dict[str, str], *, ww_edges: bool) -> frozenset[str]:
         forbidden |= {"read-beyond-lso"} | ({"torn-transaction"} if producer == "transactional" else set())
     if producer == "transactional" and settings["consumer"] == "subscribe":
         forbidden.add("consumed-twice")
-    if worker in {"at-least-once", "exactly-once"}:
-        forbidden |= _AT_LEAST_ONCE
-    if worker in {"at-most-once", "exactly-once"}:
-        forbidden |= _AT_MOST_ONCE
+    forbidden |= _OF_WORKERS[worker]
     return frozenset(forbidden - allowed)

@@ -18,6 +18,7 @@ from typing import Any
 
 from tautolog_checkers.history.events import Event
 from tautolog_checkers.history.operations import Operation
+from tautolog_checkers.history.results import is_acknowledgement
 from tautolog_checkers.history.values import freeze
 
 NEVER = 1 << 62
@@ -66,7 +67,7 @@ class WorkerEvent:
         self.broker = fields.get("broker")
         self.delivery_limit = number_of(fields.get("delivery-limit"))
         self.records = _records(event, key_of) if self.f in SHARE else ()
-        self.entries = _entries(event, key_of)
+        self.entries = _effect(operation) if self.f == "effect" else _entries(event, key_of)
 
 
 def producer_of(fields: dict[str, Any]) -> tuple[Any, int | None]:
@@ -103,6 +104,14 @@ def _records(event: Event, key_of: Callable[[Any], Any]) -> tuple[tuple[Any, ...
     return tuple((key_of(key), *map(freeze, row)) for key, rows in event.value.items() for row in rows)
 
 
+def _effect(operation: Operation) -> list[tuple[Any, int | None]]:
+    """The id of an effect. It is in the completion, unless that only says "OK"."""
+    completed = operation.completed
+    if completed is None or is_acknowledgement(completed.value):
+        return [(freeze(operation.invoked.value), None)]
+    return [(freeze(completed.value), None)]
+
+
 def _entries(event: Event, key_of: Callable[[Any], Any]) -> list[tuple[Any, int | None]]:
     """The (key, offset) pairs of a value.
 
@@ -111,8 +120,6 @@ def _entries(event: Event, key_of: Callable[[Any], Any]) -> list[tuple[Any, int 
 
     """
     f, value = event.f, event.value
-    if f == "effect":
-        return [(freeze(value), None)]
     if f in SHARE:
         return [(key_of(key), None) for key in value]
     if f == "assigned":

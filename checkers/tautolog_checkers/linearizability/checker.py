@@ -20,7 +20,7 @@ from tautolog_checkers.linearizability.objects import subjects
 from tautolog_checkers.linearizability.operations import Op
 from tautolog_checkers.linearizability.orders import BUILDERS
 from tautolog_checkers.linearizability.witness import confirmed, minimal_witness, supporting
-from tautolog_checkers.verdict import Anomaly, Outcome, Verdict, worst
+from tautolog_checkers.verdict import Anomaly, Outcome, Verdict, nothing_to_check, worst
 
 ANOMALY = "nonlinearizable"
 DISAGREE = (
@@ -71,7 +71,8 @@ def check_linearizability(
         took = time.perf_counter() - began
         began = time.perf_counter()
         shown, supporting_ops, confirmation = _witness(model, objects, results, first, budget)
-        outcome = worst(entry.outcome for entry in results.values()) if count else Outcome.UNKNOWN
+        has_result = any(op.known for ops in objects.values() for op in ops)
+        outcome = worst(entry.outcome for entry in results.values()) if has_result else Outcome.UNKNOWN
         witness_took = time.perf_counter() - began if outcome is Outcome.VIOLATED else 0.0
         order = _certificate(model, objects, results, first, budget) if certificate and outcome is Outcome.HOLDS else ()
     witnessed = next((entry for entry in results.values() if entry.decision is not None), None)
@@ -82,7 +83,7 @@ def check_linearizability(
     ]
     return Verdict(
         outcome=outcome,
-        reason=_reason(outcome, results, count),
+        reason=_reason(outcome, results) if has_result else nothing_to_check(count),
         cause=examples[0] if examples else None,
         model=model.name,
         algorithm=", ".join(dict.fromkeys(entry.algorithm for entry in results.values())) or SEARCH,
@@ -198,9 +199,7 @@ def _named(entry: ObjectResult, witness: tuple[int, ...]) -> tuple[int, ...]:
     return witness if culprit is None or culprit.index in witness else (culprit.index,)
 
 
-def _reason(outcome: Outcome, results: dict[Any, ObjectResult], count: int) -> str:
-    if not count:
-        return "no operations"
+def _reason(outcome: Outcome, results: dict[Any, ObjectResult]) -> str:
     if outcome is Outcome.HOLDS:
         return "every operation took effect between its call and its return"
     decided = [entry for entry in results.values() if entry.outcome is outcome]

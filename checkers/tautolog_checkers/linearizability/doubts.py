@@ -4,40 +4,30 @@ from __future__ import annotations
 
 from typing import Any
 
-from tautolog_checkers.history.events import INVOKE, Event, History, is_client
+from tautolog_checkers.history.events import Event, History, is_client
 from tautolog_checkers.history.problems import HistoryError, Problems, short
 from tautolog_checkers.linearizability.checker import check_linearizability
 from tautolog_checkers.linearizability.limits import Budget
 from tautolog_checkers.linearizability.models.base import Model
-from tautolog_checkers.linearizability.operations import ANSWERING
-from tautolog_checkers.verdict import Outcome
+from tautolog_checkers.linearizability.models.collection import ReturningCounter
 
 
 def refuse_doubtful(history: History, model: Model, initial: Any, budget: Budget | None) -> None:
     """Raise `HistoryError` if the violated history has a second reading. A lenient reader has no event to skip here."""
     file = history.problems.file
-    if read := _read_of_independent_key(history):
-        expected = 'the key in a field "key" and only the value in "value"'
-        raise HistoryError(file, read.line, expected, f"{short(read.value)}, as with Jepsen's independent keys")
+    if type(model) is ReturningCounter and _holds(history.events, ReturningCounter(returns_old=True), initial, budget):
+        cause = "the history holds only if a change of the counter returns the old value; record the new one"
+        raise HistoryError(file, 0, "", cause)
     fractional = next((event for event in history if _has_whole_float(event.value) and is_client(event.process)), None)
     if fractional is not None:
         events = [Event(e.index, e.process, e.type, e.f, _whole(e.value), e.time, e.extra) for e in history]
-        other = check_linearizability(History(events, Problems(lenient=True)), model, initial=initial, budget=budget)
-        if other.outcome is Outcome.HOLDS:
+        if _holds(events, model, initial, budget):
             expected = "each number written in one way (the history holds only if 1.0 is the same value as 1)"
             raise HistoryError(file, fractional.line, expected, short(fractional.value))
 
 
-def _read_of_independent_key(history: History) -> Event | None:
-    """The first read that is invoked with [key, null], if all operations are invoked with pairs."""
-    found = None
-    for event in history:
-        if event.type == INVOKE and is_client(event.process):
-            if not isinstance(event.value, list | tuple) or len(event.value) != 2:
-                return None
-            if found is None and event.f in ANSWERING and event.value[1] is None:
-                found = event
-    return found
+def _holds(events: list[Event], model: Model, initial: Any, budget: Budget | None) -> bool:
+    return check_linearizability(History(events, Problems(lenient=True)), model, initial=initial, budget=budget).holds
 
 
 def _has_whole_float(value: Any) -> bool:

@@ -36,7 +36,7 @@ def subjects(history: History, model: Model) -> tuple[dict[Any, list[Op]], int]:
         returned = completed is not None and completed.type == OK
         told = completed.value if completed is not None and returned else None
         if completed is not None and completed.type == FAIL:
-            if not _observed(completed, model):
+            if not _observed(history, completed, model):
                 count += 1
                 continue
             returned, told = True, False
@@ -54,6 +54,9 @@ def subjects(history: History, model: Model) -> tuple[dict[Any, list[Op]], int]:
             returned = False
             argument, result = decode(invoked.f, invoked.value, None, returned=False)
             key = partition(invoked)
+        if returned and completed is not None and completed.extra and _has_another_key(invoked, completed.extra):
+            history.problems.refuse(completed.line, 'the same "key" as in the invocation', completed.extra["key"])
+            continue
         count += 1
         ret = operation.ret if returned and operation.ret is not None else FOREVER
         op = Op(invoked.index, invoked.f, argument, result, operation.call, ret)
@@ -69,8 +72,23 @@ def subjects(history: History, model: Model) -> tuple[dict[Any, list[Op]], int]:
     return objects, count
 
 
-def _observed(completed: Event, model: Model) -> bool:
-    return completed.extra is not None and completed.extra.get("failed") == OBSERVED and model.failed(completed.f)
+def _observed(history: History, completed: Event, model: Model) -> bool:
+    if completed.extra is None or completed.extra.get("failed") != OBSERVED:
+        return False
+    if model.failed(completed.f):
+        return True
+    expected = f'no "failed": "{OBSERVED}", because the model {model.name} cannot check why {completed.f} fails'
+    history.problems.report(completed.line, expected)
+    return False
+
+
+def _has_another_key(invoked: Event, fields: dict[str, Any]) -> bool:
+    """The invocation chooses the object. It may also have the key in its value, as in the model `kv`."""
+    if fields.get("key") is None:
+        return False
+    if invoked.extra and "key" in invoked.extra:
+        return bool(invoked.extra["key"] != fields["key"])
+    return not isinstance(invoked.value, dict) or invoked.value.get("key") != fields["key"]
 
 
 def _wrong_event(invoked: Event, completed: Event | None, model: Model) -> Event:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
+from tautolog_checkers.history.results import ANSWERING
 from tautolog_checkers.history.values import LONG_NUMBER, thaw
 
 FOREVER: Final = 1 << 62
@@ -34,10 +35,6 @@ ILLEGAL: Final = _Word("ILLEGAL")
 
 UNSEEN: Final = _Word("UNSEEN")
 """A state, or a part of one, that no later operation can distinguish from others."""
-
-
-ANSWERING: Final = frozenset({"read", "get", "dequeue", "pop"})
-"""Functions that always have a result, even if it is null."""
 
 
 class Op:
@@ -77,7 +74,8 @@ class Op:
         asked = self.f if self.argument is None else f"{self.f} {text_of(self.argument)}"
         if not self.known:
             return f"{asked} (unknown)"
-        silent = self.f not in ANSWERING and (self.result is True or self.result == self.argument)
+        is_repeated = self.result == self.argument and self.f not in {"add", "increment", "decrement"}
+        silent = self.f not in ANSWERING and (self.result is True or is_repeated)
         return asked if silent else f"{asked} → {text_of(self.result)}"
 
     def __repr__(self) -> str:

@@ -11,6 +11,7 @@ from typing import Any
 from tautolog_checkers.guarantees import DAMAGE, GUARANTEES, guarantee_of
 from tautolog_checkers.history.events import INFO, OK, History
 from tautolog_checkers.history.operations import Operation
+from tautolog_checkers.history.order import LINES
 from tautolog_checkers.history.values import thaw
 from tautolog_checkers.kafka.checks import final_read
 from tautolog_checkers.kafka.checks.run_events import is_of_drill
@@ -155,6 +156,7 @@ def _summary(verdict: Verdict) -> str:
         ("model", verdict.model),
         ("algorithm", verdict.algorithm),
         ("rules", verdict.rules),
+        ("ordered by", "" if verdict.order == LINES else verdict.order),
         ("not checked", abridged("; ".join(f"{topic}, because {why}" for topic, why in verdict.left_out.items()))),
         ("witness", ", ".join(map(str, verdict.witness[:20])) + "…" * (len(verdict.witness) > 20)),
         ("supporting", ", ".join(map(str, verdict.supporting[:20])) + "…" * (len(verdict.supporting) > 20)),

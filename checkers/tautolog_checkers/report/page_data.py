@@ -13,7 +13,9 @@ from typing import Any
 import attrs
 
 from tautolog_checkers.history.events import INVOKE, OK, Event, History, is_client
+from tautolog_checkers.history.independent_keys import with_keys_in_fields
 from tautolog_checkers.history.operations import Operation, pair
+from tautolog_checkers.history.order import LINES, in_order
 from tautolog_checkers.history.problems import HistoryError, Problems
 from tautolog_checkers.history.values import thaw
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
@@ -56,7 +58,7 @@ SHOWN = 5
 SENT, POLLED, PROCESSED = KINDS = range(3)
 """What an operation did with a range of offsets."""
 
-UNDRAWN = ("run", "rules", "allow", "final-read", "left-out", "finding")
+UNDRAWN = ("run", "rules", "guarantee", "allow", "final-read", "left-out", "finding")
 """Events that describe the history. Nothing happened in them."""
 
 Dispute = tuple[int, Any, Any, Any]
@@ -77,9 +79,10 @@ class Report:
     """
 
     def __init__(self, history: History, verdict: Verdict) -> None:
-        self.history, self.verdict = history, verdict
-        lenient = History(history.events, Problems(history.problems.file, lenient=True), history.format)
-        self.operations = sorted(pair(lenient), key=lambda operation: operation.call)
+        history = _as_checked(history, verdict)
+        self.history = history
+        self.verdict = verdict
+        self.operations = sorted(pair(history), key=lambda operation: operation.call)
         self.kafka = _kafka_history(history, verdict)
         self.lanes = client_lanes(history, self.operations, kafka=verdict.model == "kafka")
         self.marks = [
@@ -90,6 +93,14 @@ class Report:
         self.times = _times(history.events)
         focus = Focus(None, (), ()) if verdict.cause is None else focus_of(verdict.cause, self.kafka)
         self.headline = focus if self.kafka is not None else attrs.evolve(focus, operations=verdict.witness)
+
+
+def _as_checked(history: History, verdict: Verdict) -> History:
+    """The history as the check has read it, with a lenient reader."""
+    history = History(history.events, Problems(history.problems.file, lenient=True), history.format)
+    if verdict.order != LINES:
+        history, _ = in_order(history)
+    return with_keys_in_fields(history) if verdict.independent_keys else history
 
 
 def _times(events: list[Event]) -> list[int] | None:

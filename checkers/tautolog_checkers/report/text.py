@@ -8,7 +8,9 @@ from typing import Any
 
 from tautolog_checkers.history.events import Event
 from tautolog_checkers.history.operations import Operation
-from tautolog_checkers.linearizability.operations import ANSWERING
+from tautolog_checkers.history.order import LINES
+from tautolog_checkers.history.results import ANSWERING
+from tautolog_checkers.verdict import Verdict
 
 FEW = 3
 """Up to how many records of a partition are listed one by one."""
@@ -37,6 +39,14 @@ def operation_text(operation: Operation, limit: int = 160, key: Any = None, offs
     if told is None and operation.ok and invoked.f in ANSWERING:
         return shortened(f"{words} → null", limit)
     return shortened(words if told is None or told == asked else f"{words} → {text_of(told)}", limit)
+
+
+def remarks(verdict: Verdict) -> list[str]:
+    """What the check has taken for granted, and how to say otherwise."""
+    lines = [verdict.advice] if verdict.advice else []
+    if verdict.order != LINES:
+        lines.append(f"ordered by {verdict.order}, which contradicts the lines; --ignore-times keeps their order")
+    return lines
 
 
 def event_text(event: Event, limit: int = 80) -> str:

@@ -167,13 +167,19 @@ def without_offsets_of_sends(events):
     return changed
 
 
+def one_process_after_the_other(events):
+    """The events get new indexes and no times, because the checker would restore their order from these."""
+    ordered = sorted(events, key=lambda event: (str(event["process"]), event["index"]))
+    return [event | {"index": index, "time": None} for index, event in enumerate(ordered)]
+
+
 IGNORED_PARTS = {
     "operations of unknown outcome": without_operations(lambda event: event["type"] == "info"),
     "failed operations": without_operations(lambda event: event["type"] == "fail"),
     "polls": without_operations(lambda event: event["f"] == "poll"),
     "commits": without_operations(lambda event: event["f"] == "commit"),
     "offsets of sends": without_offsets_of_sends,
-    "the order of time": lambda events: sorted(events, key=lambda event: (str(event["process"]), event["index"])),
+    "the order of time": one_process_after_the_other,
 }
 
 

@@ -109,12 +109,13 @@ def test_folder_checks_all_its_histories(call):
 
 def test_rules_are_printed_for_each_file(call):
     rows = (line(n, n // 2, ("invoke", "ok")[n % 2], "effect", "e") for n in range(4))
-    (call.folder / "effects.jsonl").write_text("\n".join(rows) + "\n")
+    guarantee = line(4, "cluster", "info", "guarantee", "at-least-once")
+    (call.folder / "effects.jsonl").write_text("\n".join([*rows, guarantee]) + "\n")
     text = call("good.jsonl", "effects.jsonl")[1]
     assert "good.jsonl: holds (register, 2 operations)" in text
     assert "holds (kafka, 2 operations; found, but allowed: effect-applied-twice)" in text
     text = call("good.jsonl", "effects.jsonl", "--verbose")[1]
-    assert "holds (kafka, 2 operations; default, assign (allows effect-applied-twice))" in text
+    assert "holds (kafka, 2 operations; default, assign, worker=at-least-once (allows effect-applied-twice))" in text
 
 
 @pytest.mark.quick
@@ -375,10 +376,11 @@ def test_key_1_and_key_text_1_are_checked_separately(call):
     rows = [
         line(0, 0, "invoke", "write", 1, key=1),
         line(1, 0, "ok", "write", 1, key=1),
-        line(2, 0, "invoke", "write", 1, key="1"),
-        line(3, 0, "ok", "write", 1, key="1"),
+        line(2, 0, "invoke", "read", None, key=1),
+        line(3, 0, "ok", "read", 7, key=1),
+        line(4, 0, "invoke", "write", 1, key="1"),
+        line(5, 0, "ok", "write", 1, key="1"),
     ]
-    rows[2:2] = [line(8, 0, "invoke", "read", None, key=1), line(9, 0, "ok", "read", 7, key=1)]
     (call.folder / "h.jsonl").write_text("\n".join(rows) + "\n")
     code, text = call("h.jsonl", "--json")
     assert (code, json.loads(text)["files"][0]["partitions"]) == (1, {"1": "violated"})

@@ -61,7 +61,7 @@ def test_every_event_and_field_of_workers_is_in_the_reference():
     page = named("histories.md")
     fields = {"group", "generation", "member", "order-key", "producer-id", "transactional-id", "epoch", "sequence"}
     marks = {"last-stable-offset", "high-watermark", "rebalance-log", "crash"}
-    run = {"rules", "final-read", "quiet", "incomplete", "failed"}
+    run = {"rules", "guarantee", "final-read", "quiet", "incomplete", "failed"}
     assert {*WORKER, *fields, *marks, *run} <= page
 
 
@@ -73,4 +73,4 @@ def test_default_rules_equal_those_of_jepsen():
     assert allowed(subscribes=False, ww_edges=False) == writes
     assert allowed(subscribes=True, ww_edges=False) == writes | {"poll-skip", "nonmonotonic-poll"}
     assert allowed(subscribes=False, ww_edges=True) == writes | {"G1c", "G1c-process", "G1c-realtime"}
-    assert default_rules(subscribes=True, ww_edges=True).forbidden <= {*WHOLE_RUN, *JEPSEN, *ALWAYS}
+    assert default_rules(subscribes=True, ww_edges=True, worker="none").forbidden <= {*WHOLE_RUN, *JEPSEN, *ALWAYS}

@@ -38,12 +38,6 @@ REFUSED = {
     "argument elsewhere": (register(1, 1).replace('"value"', '"arg"'), ':1: .* only "arg"'),
     "1 and 1.0": (register(1, "1.0"), ":4: expected each number written in one way"),
     "nested 1.0 and 1": (register('[{"a":1.0}]', '[{"a":1}]'), ":1: expected each number written in one way"),
-    "independent keys": (
-        operation(0, "write", [1, 1], [1, 1])
-        + operation(0, "write", [2, 5], [2, 5])
-        + operation(1, "read", "[1,null]", [1, 1]),
-        ":5: .* independent keys",
-    ),
 }
 
 

@@ -206,7 +206,7 @@ def test_unprocessed_and_twice_finished_records():
     lost = handled(("process", 0))
     assert lost.counts() == {"unprocessed": 1}
     assert lost.outcome("at-least-once") is Outcome.VIOLATED
-    assert lost.outcome("default") is Outcome.HOLDS
+    assert lost.outcome("worker=none") is Outcome.HOLDS
     assert handled(("process", 0), ("process", 1), ("dead-letter", 1)).counts() == {"processed-and-dead-lettered": 1}
 
 

@@ -195,7 +195,7 @@ def test_malformed_poll_is_refused(wrong):
         history.check()
     for nothing in (["poll"], ["poll", None], ["poll", {}], ["poll", {"x": []}], ["poll", {"x": None}]):
         history = History().add(0, "invoke", "poll", [["poll"]]).add(0, "ok", "poll", [nothing])
-        assert history.check().outcome is Outcome.HOLDS
+        assert history.check().reason.startswith("no operation has succeeded")
 
 
 def test_nonmonotonic_poll():

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from tautolog_checkers.history.events import Event
+from tautolog_checkers.history.results import require_no_result
 from tautolog_checkers.history.values import freeze
 from tautolog_checkers.linearizability.models.base import ByKey, Model, Reduction, ShapeError, State
 from tautolog_checkers.linearizability.operations import FOREVER, ILLEGAL, UNKNOWN, UNSEEN, Op
@@ -81,12 +82,13 @@ class KeyValue(Model):
 
     def decode(self, f: str, asked: Any, told: Any, *, returned: bool) -> tuple[Any, Any]:
         """The value. It can also be in an object, next to its key."""
-        asked = asked.get("value") if isinstance(asked, dict) else asked
-        told = told.get("value") if isinstance(told, dict) else told
+        asked = _without_key(asked)
+        told = _without_key(told)
         if f == "get":
             return None, _text(told) if returned else UNKNOWN
         if f == "append" and not isinstance(asked, str):
             raise ShapeError("a text to append", asked)
+        require_no_result(f, asked, told)
         return _text(asked), None if returned else UNKNOWN
 
     def state(self, value: Any) -> State:
@@ -94,6 +96,13 @@ class KeyValue(Model):
         if isinstance(value, dict):
             return ByKey({freeze(key): _text(item) for key, item in value.items()}, self.initial)
         return _text(value)
+
+
+def _without_key(value: Any) -> Any:
+    """An object with neither a `key` nor a `value` is itself the value."""
+    if isinstance(value, dict) and ("key" in value or "value" in value):
+        return value.get("value")
+    return value
 
 
 def _text(value: Any) -> Any:

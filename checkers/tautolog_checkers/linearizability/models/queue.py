@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from tautolog_checkers.history.results import require_no_result
 from tautolog_checkers.history.values import freeze
 from tautolog_checkers.linearizability.models.base import Model, ShapeError, State
 from tautolog_checkers.linearizability.operations import ILLEGAL, UNKNOWN, Op
@@ -45,6 +46,7 @@ class Queue(Model):
         if f in self.puts:
             if asked is None:
                 raise ShapeError("a value other than null, which stands for an empty result", asked)
+            require_no_result(f, asked, told)
             return freeze(asked), None if returned else UNKNOWN
         return None, (EMPTY if told is None else freeze(told)) if returned else UNKNOWN
 

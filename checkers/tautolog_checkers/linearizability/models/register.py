@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from tautolog_checkers.history.results import is_acknowledgement, repeats, require_no_result, unchecked_result
 from tautolog_checkers.history.values import freeze
 from tautolog_checkers.linearizability.models.base import Model, Reduction, ShapeError, State
 from tautolog_checkers.linearizability.operations import FOREVER, ILLEGAL, UNKNOWN, UNSEEN, Op
@@ -66,6 +67,7 @@ class Register(Model):
         if f == "read":
             return None, freeze(told) if returned else UNKNOWN
         if f == "write":
+            require_no_result(f, asked, told)
             return freeze(asked), None if returned else UNKNOWN
         return self._cas(asked, told, returned=returned)
 
@@ -74,8 +76,12 @@ class Register(Model):
             raise ShapeError("[expected, new] of a cas", asked)
         if not returned:
             result: Any = UNKNOWN
-        else:
-            result = told is not False
+        elif told is False:
+            result = False
+        elif is_acknowledgement(told) or repeats(told, asked):
+            result = True
+        else:  # 0 and 1 may say whether it has matched, or may be the old value
+            raise unchecked_result("cas", told, "true, false or its argument")
         return (freeze(asked[0]), freeze(asked[1])), result
 
 

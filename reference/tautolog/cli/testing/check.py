@@ -33,7 +33,9 @@ VERBOSE = click.option("--verbose", is_flag=True, help="Also print the details o
 )
 @click.option("--format", "format_", metavar="NAME", help="The format of the files. Auto-detected by default.")
 @click.option(
-    "--rules", metavar="NAME", help="Which anomalies are forbidden, for example at-least-once. Default: Jepsen's rules."
+    "--rules",
+    metavar="NAME",
+    help="Which anomalies are forbidden, for example at-least-once. Default: the rules that the history names.",
 )
 @click.option("--ww-deps", is_flag=True, help="Include write-write dependencies in cycle detection.")
 @click.option("--initial", metavar="JSON", help="The model's initial state.")
@@ -44,6 +46,7 @@ VERBOSE = click.option("--verbose", is_flag=True, help="Also print the details o
 )
 @click.option("--limit-mb", type=option_types.Amount("MB", min=0, min_open=True), help="Memory limit per file.")
 @click.option("--lenient", is_flag=True, help="Skip malformed events and count them.")
+@click.option("--ignore-times", is_flag=True, help="Keep the order of the lines, even if their times contradict it.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @click.option(
     "--html",
@@ -67,6 +70,7 @@ def check(
     limit_seconds: float | None,
     limit_mb: float | None,
     lenient: bool,
+    ignore_times: bool,
     as_json: bool,
     page: Path | None,
     certificate: bool,
@@ -94,6 +98,7 @@ def check(
         limit_mb=limit_mb,
         lenient=lenient,
         certificate=certificate,
+        ignore_times=ignore_times,
     )
     files = list(_files(paths))
     if page is not None and len(files) != 1:
@@ -246,7 +251,7 @@ def _check_alone(file: Path, options: Options) -> Checked:
 def print_verdict(result: Checked, *, certificate: bool = False, allowed: bool = True, verbose: bool = False) -> None:
     """Print one verdict with its reasons. With `allowed`, also list the anomalies that the rules allow."""
     from tautolog_checkers.guarantees import broken_guarantee
-    from tautolog_checkers.report.text import abridged
+    from tautolog_checkers.report.text import abridged, remarks
 
     verdict = result.verdict
     printing.line(f"{result.file}: {verdict.outcome}{_what_was_checked(verdict)}")
@@ -259,6 +264,8 @@ def print_verdict(result: Checked, *, certificate: bool = False, allowed: bool =
     if guarantee is not None:
         printing.line(f"  broken guarantee: {guarantee}")
     _print_sources(verdict)
+    for remark in remarks(verdict):
+        printing.line(f"  {remark}")
     for name, count in verdict.anomalies.items():
         if not allowed and name not in verdict.forbidden:
             continue
@@ -342,6 +349,8 @@ def _print_table(results: list[Checked], *, certificate: bool, verbose: bool) ->
     from rich.box import SIMPLE_HEAD
     from rich.table import Column, Table
 
+    from tautolog_checkers.report.text import remarks
+
     console = printing.console()
     if console.is_terminal:
         table = Table(Column("history", overflow="fold"), box=SIMPLE_HEAD, pad_edge=False)
@@ -369,6 +378,8 @@ def _print_table(results: list[Checked], *, certificate: bool, verbose: bool) ->
         f"{len(results)} histories: " + ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
     )
     for result in results:
+        for remark in remarks(result.verdict):
+            printing.line(f"  {result.file}: {remark}")
         if certificate:
             _print_certificate(f"{result.file}: ", result.verdict)
         _print_skipped(result)

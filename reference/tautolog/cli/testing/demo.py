@@ -54,7 +54,7 @@ def demo(*, out: Path, brokers: int | None, defect: str | None) -> int:
     from tautolog_checkers.report.page import write_page
 
     history = read_jsonl(measured.history)
-    verdict = check_history(history)
+    verdict = check_history(history, ignore_times=True)  # the lines are in order, even if the clock was set back
     page = measured.history.with_suffix(".html")
     write_page(page, history, verdict, "tautolog demo")
     _print_table(console, measured, verdict)
