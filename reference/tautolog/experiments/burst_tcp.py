@@ -57,6 +57,7 @@ class BurstTrial:
         self._producer = KafkaProducer(bootstrap_servers=bootstrap, **PATIENT)
         self._created_s = time.monotonic()
         self._begin_s: float | None = None
+        self._begin_wall_ns = 0
         self._look_s = 0.0
         self._sent = self._done = 0
         self._lags: list[int] = []
@@ -80,6 +81,7 @@ class BurstTrial:
                 )
             if workers == LEAST:
                 self._begin_s = self._look_s = now_s
+                self._begin_wall_ns = time.time_ns()
             return
         self._most_workers = max(self._most_workers, workers)
         elapsed_s = now_s - self._begin_s
@@ -110,7 +112,7 @@ class BurstTrial:
         joined: Counter[str] = Counter()
         for line in self.history.read_text(encoding="utf-8").splitlines():
             event = json.loads(line)
-            if event["f"] == "assigned" and event["type"] == "ok" and event["time"] / 1e9 > (self._begin_s or 0):
+            if event["f"] == "assigned" and event["type"] == "ok" and event["time"] > self._begin_wall_ns:
                 joined[event["process"].partition("/")[0]] += 1
         return {
             **self.settings,

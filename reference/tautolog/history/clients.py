@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import json
 import time
-import warnings
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -146,7 +146,7 @@ class History:
             self._add_poll(process, part)
 
     def misses(self, what: str) -> None:
-        """Note something that is not recorded. The end of the recording warns of it."""
+        """Note something that is not recorded. The history is then incomplete."""
         self._missed[what] = None
 
     def fault(self, name: str, brokers: list[int]) -> None:
@@ -161,7 +161,8 @@ class History:
         if self.recording:
             self.recording = False
             for what in self._missed | dict.fromkeys(self._unrecorded()):
-                warnings.warn(f"the history does not record {what}: a loss there is not found", stacklevel=2)
+                reason = f"the history does not record {what}, so a loss there is not found"
+                self.add("cluster", "info", "incomplete", partial(str, reason))
             if self._last:
                 self._add_poll(LAST_READ, self._read_all(self._last))
                 self.add("cluster", "info", "final-read", lambda: {"process": LAST_READ})

@@ -6,21 +6,44 @@ operation that is still open at the end as unknown.
 
 from __future__ import annotations
 
+import errno
+import re
 import threading
 import time
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Final, Self
 
 from tautolog.history.events import event, line
 
+_EVENT: Final = re.compile(rb'\{.*"process" *:')
+_FIRST_LINE_BYTES: Final = 4096
+
+
+def _has_other_content(path: Path) -> bool:
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        first_line = file.readline(_FIRST_LINE_BYTES)
+    return bool(first_line) and not _EVENT.match(first_line)
+
 
 class HistoryFile:
-    """Begins a new history, or adds to one with `append`. `time` is on the monotonic clock that all processes of a machine share."""
+    """Begins a new history, or adds to one with `append`.
+
+    `time` is on the wall clock, because the checkers order events by it. A monotonic clock begins again after a reboot,
+    and differs between the hosts whose files are joined.
+
+    Raises:
+        OSError: the file cannot be written, or `append` would damage a file that is no history.
+
+    """
 
     def __init__(self, path: Path, *, append: bool = False) -> None:
         self.path = path
         if not append:
             path.unlink(missing_ok=True)
+        elif _has_other_content(path):
+            raise FileExistsError(errno.EEXIST, "the file exists, and is not a history", str(path))
         self._file = path.open("ab", buffering=0)
         self._lock = threading.Lock()
         self._failure: OSError | None = None
@@ -43,7 +66,7 @@ class HistoryFile:
         with self._lock:
             if self._file.closed:
                 return
-            rest = line(event(time.monotonic_ns(), process, kind, f, value) | fields)
+            rest = line(event(time.time_ns(), process, kind, f, value) | fields)
             while rest and self._failure is None:
                 try:
                     rest = rest[self._file.write(rest) :]  # the write that fills a disk is short, and has no error

@@ -59,6 +59,9 @@ class Chaos:
                     self._recorder.event("cluster", "info", "incomplete", str(error))
                     return
                 before = acknowledged()
+        if not self.counts.total():
+            reason = "the run has ended before its first fault; give it more --seconds"
+            self._recorder.event("cluster", "info", "incomplete", reason)
 
     def _cause(self, fault: str, left_seconds: float, stopping: threading.Event) -> None:
         begin, end, longest_seconds = FAULTS[NAMES.require(fault, "faults")]

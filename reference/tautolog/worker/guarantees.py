@@ -51,6 +51,15 @@ class Guarantee:
         return self.in_store or self.in_kafka
 
     @property
+    def in_history(self) -> str:
+        """What the checkers may demand of the `process` events.
+
+        In a transaction of Kafka, such an event ends before the commit. A fenced worker may still write one for a
+        message that the new owner has committed.
+        """
+        return "exactly-once" if self.in_store else "at-least-once"
+
+    @property
     def takes_leases_over(self) -> bool:
         """Whether a new owner need not wait for the lease of the old one, because the store then refuses the old one's effects."""
         return self.in_store

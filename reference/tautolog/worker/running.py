@@ -211,6 +211,7 @@ def open_history(options: Options, resources: contextlib.AsyncExitStack) -> Oper
         return None
     try:
         file = resources.enter_context(HistoryFile(Path(values.path(str(options.history))), append=True))
+        file.event("cluster", "info", "guarantee", options.guarantee.in_history, group=options.group)
     except OSError as error:
         raise UsageError(f"the history {options.history} cannot be written: {error.strerror}") from error
     return Operations(file, name_of(), group=options.group)

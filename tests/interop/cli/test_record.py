@@ -1,6 +1,7 @@
 """`tautolog record` with real brokers: each verdict, and the faults of `--chaos`."""
 
 import json
+import threading
 from contextlib import closing
 
 import pytest
@@ -19,6 +20,8 @@ SMALL = ("--seconds", 1, "--rate", 100, "--partitions", 2, "--consumers", 1)
 
 
 def record(folder, *options):
+    for name in ("history.jsonl", "history.log"):
+        (folder / name).unlink(missing_ok=True)
     code, text = command("record", "--out", folder / "history.jsonl", "--json", *options)
     return code, json.loads(text)
 
@@ -103,6 +106,23 @@ def test_wrong_usage(options, words):
     code, text = command("record", *options)
     assert code == 64
     assert words in text
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("name", ["history.jsonl", "history.log"])
+def test_earlier_run_is_not_replaced(tmp_path, name):
+    (tmp_path / name).write_text("evidence")
+    code, text = command("record", "--chaos", "kill", "--out", tmp_path / "history.jsonl")
+    assert (code, f"{name} exists" in text, (tmp_path / name).read_text()) == (64, True, "evidence")
+
+
+@pytest.mark.quick
+def test_chaos_without_a_fault_is_incomplete(tmp_path):
+    stopping = threading.Event()
+    stopping.set()
+    with HistoryFile(tmp_path / "history.jsonl") as recorder:
+        Chaos(None, 3, ["kill"], recorder).run(int, 1, stopping)
+    assert [event["f"] for event in events(tmp_path)] == ["incomplete"]
 
 
 @pytest.mark.parametrize("error", [KeyError(7), StorageError("damaged")])

@@ -166,8 +166,7 @@ def test_subclasses_that_are_older_than_the_history_and_say_localhost(kafka):
 def test_test_is_told_of_a_client_that_is_not_recorded(kafka, create=Producer):
     history = kafka.history()
     producer = create({"bootstrap.servers": kafka.bootstrap})
-    with pytest.warns(UserWarning, match="the history does not record a confluent_kafka.Producer"):
-        list(history)
+    assert "the history does not record a confluent_kafka.Producer" in str(list(history))
 
 
 def test_test_is_told_of_batches(kafka):
@@ -184,9 +183,8 @@ def test_test_is_told_of_batches(kafka):
     producer.produce_batch(topic, [{"value": b"apples"}])
     producer.flush()
     asyncio.run(send_batch())
-    with pytest.warns(UserWarning) as caught:
-        list(history)
-    assert all(name in str([one.message for one in caught]) for name in ("produce_batch", "send_batch"))
+    gaps = str([event["value"] for event in history if event["f"] == "incomplete"])
+    assert "produce_batch" in gaps and "send_batch" in gaps
     assert len(kafka.records("orders")) == 2
 """
 

@@ -218,6 +218,17 @@ def test_header_without_delayed_gives_one_warning(broker, run, caplog):
     assert f"offset 1 has the header tautolog.deliver_at, but runs now: write @worker.on('{env.topic}'" in warning
 
 
+def test_history_is_not_added_to_another_file(broker, run, tmp_path):
+    routes = tmp_path / "routes.toml"
+    routes.write_text('group = "router"\n')
+    env = Environment(broker.bootstrap)
+    worker = env.worker(history=str(routes))
+    worker.on(env.topic)(print)
+    with pytest.raises(UsageError, match="the file exists, and is not a history"):
+        run(worker.run())
+    assert routes.read_text() == 'group = "router"\n'
+
+
 def test_history_has_each_message_in_both_of_its_partitions(broker, run, tmp_path):
     env, seen, path = Environment(broker.bootstrap), [], tmp_path / "history.jsonl"
     worker = env.worker(history=str(path))
@@ -233,7 +244,8 @@ def test_history_has_each_message_in_both_of_its_partitions(broker, run, tmp_pat
     events = [event for event in map(json.loads, path.read_text().splitlines()) if event.get("f") == "process"]
     due = f"{env.topic}.due.{env.group}-0"
     assert {tuple(event["value"]) for event in events} == {(f"{env.topic}-0", 0), (f"{env.topic}-0", 1), (due, 0)}
-    assert CliRunner().invoke(tautolog, ["check", str(path)]).exit_code == 0
+    checked = CliRunner().invoke(tautolog, ["check", str(path), "--verbose"], standalone_mode=False)
+    assert (checked.return_value, "worker=at-least-once" in checked.output) == (0, True)
 
 
 def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_path, caplog, monkeypatch):

@@ -3,6 +3,7 @@
 import json
 import subprocess
 import threading
+import time
 from contextlib import ExitStack, suppress
 
 from support.served import TIMEOUT_S, Program, wait_for
@@ -70,6 +71,7 @@ class Recording(ExitStack):
     def slow_sends(self, seconds):
         """Return the begin and the duration of each send that took longer. All partitions get sends all the time."""
         begun, slow = {}, []
+        boot = time.time() - time.monotonic()  # the history is on the wall clock
         with self.history.open(encoding="utf-8") as events:
             for event in (json.loads(text) for text in events if '"f":"send"' in text):
                 if event["type"] == "invoke":
@@ -77,6 +79,6 @@ class Recording(ExitStack):
                     continue
                 begin = begun.pop(event["process"])
                 if (duration := event["time"] / 1e9 - begin) > seconds:
-                    slow.append((begin, duration))
+                    slow.append((begin - boot, duration))
         assert not begun
         return slow

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from tautolog.history.file import HistoryFile
 from tautolog.history.operations import Operations
 from tautolog_checkers.history.jsonl import read_jsonl
@@ -40,3 +42,11 @@ def test_the_checkers_read_any_text(tmp_path):
     with HistoryFile(tmp_path / "history.jsonl") as file:
         file.event("cluster", "info", "incomplete", text)
     assert [event.value for event in read_jsonl(file.path).events] == [text]
+
+
+def test_events_are_not_added_to_a_file_of_another_kind(tmp_path):
+    routes = tmp_path / "routes.toml"
+    routes.write_text('group = "router"\n')
+    with pytest.raises(OSError, match="is not a history"):
+        HistoryFile(routes, append=True)
+    assert routes.read_text() == 'group = "router"\n'

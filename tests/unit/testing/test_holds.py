@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tautolog.history.clients import History
 from tautolog.testing import assert_holds
 
 
@@ -48,3 +49,11 @@ def test_rules_say_what_is_forbidden():
 def test_an_empty_history_proves_nothing():
     with pytest.raises(AssertionError, match="inconclusive: no operations"):
         assert_holds([])
+
+
+def test_history_that_lacks_a_client_holds_only_on_request():
+    history = History(None, [], list, unrecorded=lambda: ["the clients of the program shop"])
+    recorded = [*events([0, "apples"], [1, "pears"]), *history]
+    with pytest.raises(AssertionError, match=r"(?s)does not record the clients of the program shop.*partial=True"):
+        assert_holds(recorded)
+    assert_holds(recorded, partial=True)

@@ -61,7 +61,7 @@ class Workload(NamedTuple):
     "--out",
     type=option_types.Path(dir_okay=False, path_type=Path),
     default="history.jsonl",
-    help="Output file for the history.",
+    help="A new file for the history.",
 )
 @click.option(
     "--chaos", metavar="FAULT,…", help="Start three Tautolog brokers, and inject these faults: kill, pause, cut-off."
@@ -103,9 +103,12 @@ def record(
     faults = [] if chaos is None else _faults(chaos)
     if out.suffix != ".jsonl":
         raise Usage(f"--out {out}: the name of a history must end in .jsonl")
-    if not faults:
+    _refuse_to_replace(out)
+    if faults:
+        _refuse_to_replace(out.with_suffix(".log"))
+    else:
         cluster.ignore(*OWN_CONFIGS)
-        with connect(cluster) as link:  # a wrong address must not replace an earlier history
+        with connect(cluster) as link:  # a wrong address must leave no file
             link.metadata([])
     try:
         recorder = HistoryFile(out)
@@ -113,7 +116,7 @@ def record(
         raise Usage(f"--out {out}: {error.strerror}") from None
     with recorder:
         counts = _run_with_chaos(faults, workload, recorder) if faults else _run(cluster, workload, recorder)
-    checked = check_one(out, Options(), None)
+    checked = check_one(out, Options(ignore_times=True), None)  # the lines are in order, even if the clock was set back
     if as_json:
         printing.show_json({"topic": workload.topic, "counts": counts, **checked.as_json()})
     else:
@@ -126,6 +129,12 @@ def record(
     elif not faults:
         _delete(cluster, workload.topic)
     return checked.verdict.exit_code
+
+
+def _refuse_to_replace(file: Path) -> None:
+    """An earlier history may be the only evidence of a loss. A run that could not begin leaves an empty one."""
+    if file.is_file() and file.stat().st_size:
+        raise Usage(f"{file} exists: delete it or choose another name with --out")
 
 
 def _faults(text: str) -> list[str]:
