@@ -8,13 +8,13 @@ import subprocess
 import time
 from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 from statistics import median
 
 import pytest
-from tools.releases import COMMITS, FOLDERS
+from tools.releases import COMMITS
 
 from support.command import command
+from support.released import released_command
 from support.sizes import needs_minutes, size
 from support.storage import disks
 from support.year.operator import Administrator
@@ -145,13 +145,7 @@ EVENTS = {
 @pytest.fixture
 def last_release(tmp_path):
     """The command that runs the last release."""
-    archive = subprocess.run(
-        ["git", "archive", LAST_RELEASE, *FOLDERS], cwd=Path(__file__).parents[2], capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"this clone does not have {LAST_RELEASE}")
-    subprocess.run(["tar", "x"], cwd=tmp_path, input=archive.stdout, check=True)
-    return ("env", "PYTHONPATH=" + ":".join(f"{tmp_path}/{folder}" for folder in FOLDERS), *TAUTOLOG)
+    return released_command(LAST_RELEASE, tmp_path)
 
 
 def found(site, operator, program):

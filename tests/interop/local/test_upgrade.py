@@ -1,13 +1,11 @@
-"""A rolling upgrade from an earlier version to this one, while `tautolog record` uses the cluster, and a start after `kill -9`."""
+"""Upgrades of three real nodes: rolling from the last release, and with a stop of all nodes from each release."""
 
 import json
 import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from itertools import product
-from pathlib import Path
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
@@ -15,38 +13,23 @@ from confluent_kafka.admin import AdminClient
 from tools.releases import COMMITS
 
 from support.command import command
+from support.released import released_command
 from support.served import TIMEOUT_S, Program, wait_for
+from support.sizes import sweep
 from support.wire.raw_client import RawClient
 from tautolog.local.ports import reserve
+from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
-from tautolog.protocol.messages.alter_user_scram_credentials import (
-    AlterUserScramCredentialsRequest,
-    ScramCredentialUpsertion,
-)
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
-FIRST = "47867c5"
-"""A commit with data version 1."""
-TAUTOLOG = (sys.executable, "-m", "tautolog")
-
-
-def program_of(commit, folder):
-    archive = subprocess.run(
-        ["git", "archive", commit, "reference"], cwd=Path(__file__).parents[3], capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"this clone does not have {commit}")
-    subprocess.run(["tar", "x"], cwd=folder, input=archive.stdout, check=True)
-    return "env", f"PYTHONPATH={folder}/reference", *TAUTOLOG
-
 
 @pytest.fixture
 def brokers(request, tmp_path):
     """Three running brokers of the commit in the parameter."""
-    program = program_of(request.param, tmp_path)
+    program = released_command(request.param, tmp_path)
     with ExitStack() as stack:
         ports, started = reserve(6, stack), []
         for node in (1, 2, 3):
@@ -194,35 +177,55 @@ class OldTopics:
         return all(self._start + 2 not in offsets for offsets in read.values())
 
 
-def add_user(broker):
-    """Ask for a change that the previous version cannot read."""
-    user = ScramCredentialUpsertion("alice", 1, 4096, b"salt", bytes(32))
-    with RawClient(broker.address) as client:
-        return client.ask(51, 0, AlterUserScramCredentialsRequest([], [user])).results[0]
+def send_in_transaction(producer, value):
+    """Begin a transaction, and write the value to each partition of `orders`."""
+    producer.begin_transaction()
+    for index in range(3):
+        producer.produce("orders", value, partition=index)
+    assert not producer.flush(TIMEOUT_S)
 
 
-@pytest.mark.parametrize("brokers", [FIRST], indirect=True)
-def test_rolling_upgrade_loses_nothing(brokers, tmp_path):
-    history, bootstrap = tmp_path / "history.jsonl", ",".join(broker.bootstrap for broker in brokers)
-    options = ["--bootstrap", bootstrap, "--out", history, "--seconds", "3600", "--rate", "100", "--json"]
-    with Program([*TAUTOLOG, "record", *options], stdout=subprocess.PIPE) as record:
-        wait_for(history.exists)
-        wait_for_work(brokers[0], history)
-        for upgraded in brokers:
-            if upgraded is brokers[-1]:  # it restarted last, so a new broker is the controller
-                assert "needs a newer Tautolog on broker 3" in add_user(brokers[0]).error_message
-            upgraded.program = TAUTOLOG
-            upgraded.settings["allow.anonymous.listeners"] = "PLAINTEXT,CONTROLLER"
-            # All brokers restart in each mix, so that both versions lead and follow.
-            for broker in brokers if upgraded is not brokers[-1] else [upgraded]:
-                assert broker.stop() == 0
-                wait_for_work(broker.start(), history)
-                topic = f"topic-{upgraded.port}-{broker.port}"
-                assert command("topic", "create", topic, "--bootstrap", broker.bootstrap)[0] == 0
-        assert add_user(brokers[0]).error_code == 0
-        record.terminate()
-        result = json.loads(record.communicate(timeout=TIMEOUT_S)[0])
-    assert (record.returncode, result["counts"]["unknown"]) == (0, 0), result
+@sweep()
+@pytest.mark.parametrize("brokers", COMMITS[1:], indirect=True)  # 0.1 was a single broker
+def test_stopped_cluster_of_each_release_starts_with_all_its_data(brokers):
+    bootstrap = "--bootstrap", ",".join(broker.bootstrap for broker in brokers)
+    settings = {"bootstrap.servers": bootstrap[1], "transactional.id": "shop", "log_level": 0}
+    assert command("topic", "create", "orders", "--partitions", 3, "--config", "retention.ms=-1", *bootstrap)[0] == 0
+    producer = Producer(settings)
+    producer.init_transactions(TIMEOUT_S)
+    send_in_transaction(producer, "old")
+    producer.commit_transaction(TIMEOUT_S)
+    send_in_transaction(producer, "aborted")
+    producer.abort_transaction(TIMEOUT_S)
+    send_in_transaction(producer, "left open")
+    assert command("group", "reset", "billing", "--topic", "orders", "--to", 1, *bootstrap)[0] == 0
+
+    for broker in brokers:
+        broker.process.ask_to_end()
+    for broker in brokers:
+        broker.stop()
+    for broker in brokers:
+        broker.program = TAUTOLOG
+        broker.launch()
+    for broker in brokers:
+        broker.await_ready()
+
+    producer = Producer(settings)
+    producer.init_transactions(TIMEOUT_S)  # aborts the open transaction, if the coordinator still knows it
+    send_in_transaction(producer, "new")
+    producer.commit_transaction(TIMEOUT_S)
+    assert command("cluster", "health", "--wait", TIMEOUT_S, *bootstrap)[0] == 0
+
+    def committed_values():
+        options = "--from", "earliest", "--isolation", "read_committed"
+        return sorted(command("consume", "orders", *options, *bootstrap)[1].splitlines())
+
+    wait_for(lambda: committed_values().count("new") == 3)
+    assert committed_values() == ["new"] * 3 + ["old"] * 3
+    (topic,) = json.loads(command("topic", "describe", "orders", "--json", *bootstrap)[1])
+    assert topic["configs"]["retention.ms"]["value"] == "-1"
+    (group,) = json.loads(command("group", "describe", "billing", "--json", *bootstrap)[1])
+    assert [row["committed"] for row in group["partitions"]] == [1] * 3
     for broker in brokers:
         assert broker.stop() == 0
         code, text = command("fsck", broker.data)
@@ -270,7 +273,7 @@ def test_old_records_of_the_last_release_outlive_a_kill_and_forgotten_settings(t
     """First its `--set` is forgotten. Then one of this version is, which has overridden a line of the file."""
     config = tmp_path / "server.properties"
     config.write_text("log.initial.task.delay.ms=0\nlog.flush.offset.checkpoint.interval.ms=100\n")
-    program = program_of(COMMITS[-1], tmp_path)
+    program = released_command(COMMITS[-1], tmp_path)
     broker = Served(tmp_path / "1", {"log.retention.ms": -1}, arguments=["--config", str(config)], program=program)
 
     def keeps_them():
