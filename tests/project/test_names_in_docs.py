@@ -1,17 +1,13 @@
 """The files, modules, commands, options and sections that the docs name exist."""
 
-import pkgutil
 import re
 import subprocess
-import tomllib
-from importlib.util import find_spec
 from pathlib import Path
 
-import click
 import pytest
 from markdown_it import MarkdownIt
 
-from tautolog.cli.main import tautolog
+from support.names_in_docs import wrong_commands, wrong_extras, wrong_python_calls, wrong_python_names
 
 ROOT = Path(__file__).parents[2]
 FILES = subprocess.check_output(["git", "ls-files"], cwd=ROOT, text=True).splitlines()
@@ -22,23 +18,6 @@ LISTED = sorted(
     for page in ROOT.glob("docs/*/*.md")
     if page.parent.name not in ("decisions", "upgrading")  # the menu has these as whole folders
 )
-EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["optional-dependencies"]
-TARGETS = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE)
-HEADERS = {
-    "tautolog.id",
-    "tautolog.id.record",
-    "tautolog.attempt",
-    "tautolog.timestamp",
-    "tautolog.deliver_at",
-    "tautolog.expires_at",
-    "tautolog.redriven",
-    "tautolog.redriven.group",
-    "tautolog.id.topic",
-    "tautolog.original",
-}
-"""Headers of records. They look like modules."""
-CONFIGS = {"tautolog.problems", "tautolog.remote.bytes", "tautolog.owns.NAME"}
-"""So do these broker configs."""
 
 
 def wrong_paths(text):
@@ -48,46 +27,16 @@ def wrong_paths(text):
     return [path for path in paths if path not in written and f"/{path}" not in PATHS]
 
 
-def wrong_python_names(text):
-    wrong = [name for name in re.findall(r"python -m ([\w.]+)", text) if not find_spec(name)]
-    for name in set(re.findall(r"`(tautolog(?:_[a-z]+)?(?:\.\w+)+)[`(]", text)) - HEADERS - CONFIGS - {"tautolog.toml"}:
-        try:
-            pkgutil.resolve_name(name)
-        except (ImportError, AttributeError):
-            wrong.append(name)
-    return wrong
-
-
-def wrong_commands(text):
-    wrong = [target for target in re.findall(r"(?:^|`)make ([a-z-]+)", text, re.MULTILINE) if target not in TARGETS]
-    for line in re.findall(r"(?:^|`|\$ |\| )tautolog ([a-z][^`|#\n]*)", text, re.MULTILINE):
-        command, words = tautolog, line.split()
-        while isinstance(command, click.Group) and words and re.fullmatch("[a-z][a-z-]*", words[0]):
-            command = command.get_command(click.Context(command), words.pop(0))
-        options = {
-            "--help",
-            *(name for one in getattr(command, "params", ()) for name in one.opts + one.secondary_opts),
-        }
-        if command is None or not set(re.findall(r"(?<![\w-])--[a-z][a-z-]*", line)) <= options:
-            wrong.append(line)
-    return wrong
-
-
-def wrong_extras(text):
-    return [
-        name
-        for names in re.findall(r"pip install '\.\[(.*?)]", text)
-        for name in names.split(",")
-        if name not in EXTRAS
-    ]
-
-
 @pytest.mark.parametrize(
     ("find", "example"),
     [
         (wrong_paths, "`tests/project/test_nothing.py`"),
         (wrong_python_names, "`tautolog.worker.Nothing`"),
         (wrong_python_names, "python -m benchmarks.nothing"),
+        (wrong_python_calls, "```python\nfrom tautolog.worker import Nothing\n```"),
+        (wrong_python_calls, "```python\nfrom tautolog.worker import Worker\nWorker('a', nothing=1)\n```"),
+        (wrong_python_calls, "```python\nfrom tautolog.worker import Worker\nw = Worker('a')\nw.nothing()\n```"),
+        (wrong_commands, "tautolog topic create orders \\\n  --nothing"),
         (wrong_commands, "`tautolog topic nothing`"),
         (wrong_commands, "tautolog topic create orders --nothing"),
         (wrong_commands, "`make nothing`"),
@@ -99,7 +48,7 @@ def test_wrong_name_is_found(find, example):
 
 
 @pytest.mark.quick("wrong_paths", "wrong_extras")
-@pytest.mark.parametrize("find", [wrong_paths, wrong_python_names, wrong_commands, wrong_extras])
+@pytest.mark.parametrize("find", [wrong_paths, wrong_python_names, wrong_python_calls, wrong_commands, wrong_extras])
 def test_names_exist(find):
     assert [f"{page}: {name}" for page, text in PAGES.items() for name in find(text)] == []
 

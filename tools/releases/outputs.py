@@ -1,6 +1,6 @@
 """The facts about the output of real runs: the keys of `--json`, the columns in a pipe, HTTP routes and metrics.
 
-A run that the checkout cannot do gives no facts. Each function works in the empty folder that it gets.
+A command that is refused gives no facts. Each function works in the empty folder that it gets.
 """
 
 from __future__ import annotations
@@ -28,8 +28,6 @@ LOCAL = (
     "prove replication --bounded 0",
     "bugs",
     "bugs KIP_106_CLEAN_ELECTION",
-    "museum",
-    "museum KIP_106_CLEAN_ELECTION",
 )
 PREPARED = (
     "topic create names --config cleanup.policy=compact",
@@ -116,9 +114,8 @@ def served(folder: Path) -> Iterator[str]:
             yield from _documents("served", SERVED, bootstrap)
             for line in ("topic list", "topic describe orders", "group list", "group describe billing"):
                 yield from _columns(line, bootstrap)
-            if monitor:
-                yield from _metrics("served broker", monitor, "/metrics", "/metrics/clients", "/health", "/ready")
-                yield from _console(console)
+            yield from _metrics("served broker", monitor, "/metrics", "/metrics/clients", "/health", "/ready")
+            yield from _console(console)
         yield from _documents("served", ["fsck data"])
 
 
@@ -126,8 +123,6 @@ def long(folder: Path) -> Iterator[str]:
     """A worker, and the commands that need seconds."""
     with chdir(folder):
         yield from _documents("long", LONG)
-        if not run("work --help"):
-            return
         Path("shipping.py").write_text(WORKER, encoding="utf-8")
         port = _free_port()
         with broker() as (bootstrap, _, _):
@@ -142,12 +137,10 @@ def long(folder: Path) -> Iterator[str]:
 
 @contextmanager
 def broker(*, filled: bool = True) -> Iterator[tuple[str, int, int]]:
-    """Run a broker on the folder `data`. Yield its `--bootstrap`, and its ports for metrics and the console or 0."""
-    port = _free_port()
+    """Run a broker on the folder `data`. Yield its `--bootstrap`, and its ports for metrics and the console."""
+    port, monitor, console = _free_port(), _free_port(), _free_port()
     line = f"serve --data data --listen 127.0.0.1:{port}"
-    monitor, console = (_free_port(), _free_port()) if "--console" in run("serve --help") else (0, 0)
-    if monitor:
-        line += f" --metrics 127.0.0.1:{monitor} --console 127.0.0.1:{console} --set {' --set '.join(CONFIGS)}"
+    line += f" --metrics 127.0.0.1:{monitor} --console 127.0.0.1:{console} --set {' --set '.join(CONFIGS)}"
     with _process(line) as process:
         assert process.stdout is not None
         next(text for text in process.stdout if "ready on" in text)

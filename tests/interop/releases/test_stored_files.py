@@ -17,10 +17,13 @@ from tautolog_spec.models import MODULES
 ORDERS = {(f"key {number}", f"order {number}") for number in range(20)}
 
 
-def each(name):
-    found = sorted(STORED.glob(f"*/{name}"))
-    assert found
-    return pytest.mark.parametrize("file", found, ids=lambda file: file.parent.name)
+def each(name, releases=COMMITS):
+    """Give a test this file of each release."""
+    return pytest.mark.parametrize("file", [STORED / release / name for release in releases], ids=releases)
+
+
+def test_each_stored_release_is_listed():
+    assert {folder.name for folder in STORED.iterdir() if folder.is_dir()} == set(COMMITS)
 
 
 def unpack(file, folder):
@@ -78,7 +81,7 @@ def test_trace_with_an_impossible_state_is_refused(file, tmp_path):
     assert command("conform", trace)[0] == 1
 
 
-@each("plan.json")
+@each("plan.json", COMMITS[1:])  # 0.1 had no plans
 def test_plan_shows_its_failure(file, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     replayed = document("replay", file)
@@ -86,7 +89,7 @@ def test_plan_shows_its_failure(file, tmp_path, monkeypatch):
     assert "vanished" in replayed["anomalies"]
 
 
-@each("orders.backup")
+@each("orders.backup", COMMITS[1:])  # 0.1 had no backups
 def test_backup_is_restored(file, broker):
     bootstrap = ("--bootstrap", broker.bootstrap)
     topic = f"restored-{file.parent.name}"

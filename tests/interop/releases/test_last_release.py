@@ -1,9 +1,15 @@
-"""The workers in the guides of each release still do their work, and a worker of the last release shares a group with today's."""
+"""A program that follows the docs of the last release still works, unless the changelog has an upgrade step for it.
+
+The workers of the guides run, and commands run for the keys of their JSON, their columns and their metrics. The other
+programs would take many minutes, so only their names, options and arguments are checked. `test_pages.py` runs each
+of them that today's guides still have.
+"""
 
 import asyncio
 import contextlib
 import json
 import os
+import re
 import sqlite3
 import subprocess
 import sys
@@ -12,44 +18,97 @@ from pathlib import Path
 import pytest
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
-from tools.releases import COMMITS, STORED
+from tools.releases import COMMITS, OUTPUTS, outputs
 
+from support.names_in_docs import python_blocks, wrong_commands, wrong_extras, wrong_python_calls, wrong_python_names
+from support.released import ROOT, released_code, released_pages
 from support.served import TIMEOUT_S
-from support.sizes import size
 from support.wire.admin import Admin
 from support.workers import QUICK, Environment, running, until
 from tautolog.testing.schema_registry.served import ServedRegistry
 from tautolog.worker import Worker
 
-PROGRAMS = {
-    f"{file.parent.name} {name}": code
-    for file in (STORED / release / "programs.json" for release in COMMITS[1:])
-    for name, code in json.loads(file.read_text(encoding="utf-8")).items()
-}
-# Most programs stay the same. Each is kept once, under the last release that has it.
-PROGRAMS = {name: code for code, name in {code: name for name, code in PROGRAMS.items()}.items()}
-SENDERS = {name: PROGRAMS.pop(name) for name, code in list(PROGRAMS.items()) if "def send_invoice(" in code}
-"""The programs without a handler."""
+EXCEPTIONS: dict[str, str] = {}
+"""What this release breaks on purpose -> words of its upgrade step in the newest section of CHANGELOG.md.
+
+A key is a part of the line that a failing test here prints, such as `--fsync never`, `.files[].rules`, or
+`write-a-worker shop` for a worker. Empty this table at each release.
+"""
+
+LAST = COMMITS[-1]
 ORDER = {"id": 7, "item": "tea", "count": 5, "amount": 20}
-EXPECTED = {  # by page and group: the topics of its handlers, and a text in its effects
-    "write-a-worker order-processor": ("orders clicks", "b'ada' {'id': 7"),
-    "write-a-worker accounts": ("payments", "balance 20"),
-    "write-a-worker billing": ("orders", 'invoice {"total": 20}'),
+EFFECTS = {  # by page and group: the topics of the worker's handlers, and a text in its effects
     "write-a-worker shop": ("orders", 'invoice {"total":20}'),
     "choose-a-guarantee accounts": ("payments", "balance 20"),
-    "choose-a-guarantee billing": ("orders", 'invoice {"total":20}'),
     "delay-messages shop": ("reminders", '{"id":7'),
     "handle-dead-letters order-processor": ("orders", "charged b'{"),
     "scale-workers order-processor": ("orders", "{'id': 7"),
-    "send-from-a-worker billing": ("orders", 'invoice {"total":20}'),
     "send-from-a-worker shop": ("welcomes", 'welcome, {"id":7'),
     "come-from-celery-or-faststream shop": ("welcomes", 'welcome, {"id":7'),
-    "trace-a-worker shop": ("orders", '"order.id": 7'),
-    "use-postgresql bank": ("payments transfers refunds fees", "[(4, 80)]"),
     "use-postgresql ledger": ("payments transfers fees", "[(3, 60)]"),
     "use-the-inbox-with-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
-    "5d0d0964 use-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
 }
+SENDER = "come-from-celery-or-faststream billing"
+"""This worker has no handler."""
+BY_CHANCE = "recorded.jsonl: .anomalies.*"
+"""Whether one second of recording shows an anomaly depends on timing. The key `anomalies` itself is compared."""
+
+
+def is_exception(line):
+    return any(part in line for part in EXCEPTIONS)
+
+
+def test_changelog_has_a_step_for_each_exception():
+    newest_section = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1]
+    text = " ".join(newest_section.split())
+    assert [words for words in EXCEPTIONS.values() if not words or words not in text] == []
+
+
+@pytest.mark.parametrize("find", [wrong_commands, wrong_extras, wrong_python_names, wrong_python_calls])
+def test_names_options_and_arguments_exist(find):
+    pages = released_pages(LAST)
+    assert "docs/reference/python.md" in pages
+    broken = [f"{path}: {name}" for path, text in pages.items() for name in find(text)]
+    assert [line for line in broken if not is_exception(line)] == []
+
+
+@pytest.mark.parametrize(
+    ("describe", "kinds"),
+    [(outputs.local, ("json",)), (outputs.served, ("served", "column")), (outputs.long, ("long",))],
+    ids=["without a broker", "of a broker", "of a worker and of long commands"],
+)
+def test_json_keys_columns_routes_and_metrics_stay(describe, kinds, tmp_path):
+    released = {fact for fact in OUTPUTS.read_text(encoding="utf-8").splitlines() if fact.startswith(kinds)}
+    assert released
+    gone = sorted(released - set(describe(tmp_path)))
+    assert [fact for fact in gone if not is_exception(fact) and BY_CHANCE not in fact] == []
+
+
+def workers_of_guides():
+    """The code of each worker, by its page and group. A block that creates no worker continues the previous one."""
+    workers = {}
+    for path, text in released_pages(LAST).items():
+        name = None
+        for mark, code in python_blocks(text):
+            if not path.startswith("docs/how-to/") or mark.startswith("not run"):
+                continue
+            if group := re.search(r'(?m)^worker = Worker\("([\w-]+)"', code):
+                name = f"{Path(path).stem} {group[1]}"
+                workers[name] = code
+            elif name and "@worker.on" in code:
+                workers[name] += f"\n\n{code}"
+    # A Django project has several files, which do not run as one program.
+    return {name: code for name, code in workers.items() if "from shop." not in code}
+
+
+def code_of(name):
+    if is_exception(name):
+        pytest.skip("the changelog has an upgrade step for this worker")
+    return workers_of_guides()[name]
+
+
+def test_each_worker_of_a_guide_is_run():
+    assert set(workers_of_guides()) == {*EFFECTS, SENDER}
 
 
 @contextlib.contextmanager
@@ -65,20 +124,11 @@ def working(folder, code, bootstrap, **environment):
         process.wait(TIMEOUT_S)
 
 
-def sample_of_programs():
-    """All programs of the last release, and enough older ones to have each release and each page."""
-    chosen = [name for name in PROGRAMS if name.startswith(COMMITS[-1])]
-    for part in (1, 0):  # the page, and then the release
-        for name in PROGRAMS:
-            if name.split()[part] not in {other.split()[part] for other in chosen}:
-                chosen.append(name)
-    return chosen
-
-
-@pytest.mark.parametrize("name", size(sample_of_programs(), PROGRAMS))
-def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, request):
-    _, page, group = name.split()
-    topics, effect = EXPECTED.get(name) or EXPECTED[f"{page} {group}"]
+@pytest.mark.parametrize("name", EFFECTS)
+def test_worker_of_a_guide_has_its_effect(name, serve, tmp_path, request):
+    code = code_of(name)
+    page, group = name.split()
+    topics, effect = EFFECTS[name]
     bootstrap = serve(settings={"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "1"}).bootstrap
     places = [TopicPartition(topic, 0) for topic in topics.split()]
     (tmp_path / "bank-is-up").touch()
@@ -102,7 +152,7 @@ def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, reque
             for topic in topics.split():
                 await admin.create_topic(topic, 1)
                 await sender.send(topic, 20 if schema else ORDER, key="ada")
-            with working(tmp_path, PROGRAMS[name], bootstrap, DATABASE_URL=schema.url if schema else "") as process:
+            with working(tmp_path, code, bootstrap, DATABASE_URL=schema.url if schema else "") as process:
                 await until(lambda: process.poll() is not None or is_finished())
         assert process.returncode == 0, (tmp_path / "output").read_text()
         return await Environment(bootstrap).read("invoices", int(effect.startswith("invoice")))
@@ -115,18 +165,18 @@ def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, reque
     assert effect in "\n".join([output, *effects])
 
 
-@pytest.mark.parametrize("name", SENDERS)
-def test_sender_of_a_released_guide_writes_avro(name, serve, tmp_path):
+def test_sender_of_a_guide_writes_avro(serve, tmp_path):
+    code = code_of(SENDER)
     bootstrap = serve().bootstrap
     with contextlib.closing(ServedRegistry()) as registry:
-        code = SENDERS[name].replace("http://127.0.0.1:8081", registry.url)
+        code = code.replace("http://127.0.0.1:8081", registry.url)
         code = code.replace('Worker("billing",', f'Worker("billing", bootstrap="{bootstrap}",')
         subprocess.run([sys.executable, "-c", f"{code}\nsend_invoice('Ada', 450)"], check=True, cwd=tmp_path)
     (invoice,) = asyncio.run(Environment(bootstrap).read("invoices", 1))
     assert (invoice.key, invoice.value[5:]) == (b"Ada", b"\x84\x07")
 
 
-def test_settings_of_aiokafka_that_a_released_guide_allows(broker):
+def test_settings_of_aiokafka_that_the_docs_allow(broker):
     env, got = Environment(broker.bootstrap), []
     settings = {"value_deserializer": json.loads, "key_deserializer": bytes.decode, "metadata_max_age_ms": 2**63 - 1}
     worker = env.worker(kafka=QUICK | settings | {"connections_max_idle_ms": 2**63 - 1})
@@ -154,14 +204,8 @@ async def copy(message):
 """
 
 
-@pytest.mark.parametrize("release", size([COMMITS[1], COMMITS[-1]], COMMITS[1:]))
-def test_transactional_workers_of_a_release_and_of_today_share_a_group(release, broker, tmp_path):
-    archive = subprocess.run(
-        ["git", "archive", release, "reference"], cwd=Path(__file__).parents[3], capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"this checkout lacks the commit {release}")
-    subprocess.run(["tar", "x"], cwd=tmp_path, input=archive.stdout, check=True)
+def test_transactional_workers_of_the_last_release_and_of_today_share_a_group(broker, tmp_path):
+    variables = released_code(LAST, tmp_path)
     env, sent = Environment(broker.bootstrap, partitions=2), []
     old, new = (COPIER.format(group=env.group, topic=env.topic, kafka=QUICK, who=who) for who in (b"old", b"new"))
     today = tmp_path / "today"
@@ -183,7 +227,7 @@ def test_transactional_workers_of_a_release_and_of_today_share_a_group(release, 
         await env.create()
         async with Admin(env.bootstrap) as admin:
             await admin.create_topic(f"{env.topic}.out", 1)
-        with working(tmp_path, old, env.bootstrap, PYTHONPATH=str(tmp_path / "reference")) as released:
+        with working(tmp_path, old, env.bootstrap, **variables) as released:
             await until(lambda: copied_by(b"old"))
             with working(today, new, env.bootstrap):
                 await until(lambda: copied_by(b"old", b"new"))
