@@ -20,6 +20,7 @@ from typing import Any, Protocol
 from conformance import debugger
 from conformance.talk import KEYS, Closed, Connection
 from support.clusters.cluster_world import ClusterWorld
+from tautolog.core.configs.broker import KAFKAS_REPLICAS
 from tautolog.core.runtime.control import METADATA_TOPIC_ID
 from tautolog.core.runtime.node import Call, Peer, Request
 from tautolog.experiments.systems.kafka import ApacheKafka, start_all
@@ -188,7 +189,7 @@ class HeldOurs(ClusterWorld):
         self._delayed: dict[int, list[Callable[[], None]]] = {}
         """For each broker that is behind: its fetches of metadata."""
         for number, process in self.processes.items():
-            self.settings = settings | ({} if number == 1 else {"process.roles": "broker"})
+            self.settings = KAFKAS_REPLICAS | settings | ({} if number == 1 else {"process.roles": "broker"})
             process.start()
         assert self.run(20_000, lambda: all(process.ready for process in self.processes.values())), self.reports
 

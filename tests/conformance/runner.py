@@ -43,6 +43,9 @@ All others have their defaults."""
 CLUSTER_SETTINGS = {"offsets.topic.replication.factor": "3", "default.replication.factor": "3"}
 """More settings for clusters. Apache Kafka elects preferred leaders every five minutes."""
 
+ONLY_OURS = {"min.insync.replicas.auto": "false"}
+"""More settings for Tautolog, which give it Kafka's default. The responses do not list them."""
+
 
 def need_kafka() -> None:
     """Download Apache Kafka if necessary. Without it a test fails: if it were skipped, `make nightly-kafka` would check nothing."""

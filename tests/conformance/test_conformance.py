@@ -14,7 +14,7 @@ from tautolog.experiments.systems.kafka import ApacheKafka
 
 @pytest.fixture(scope="session")
 def ours(serve_session):
-    return serve_session(settings=runner.SETTINGS).bootstrap
+    return serve_session(settings=runner.SETTINGS | runner.ONLY_OURS).bootstrap
 
 
 @pytest.fixture(scope="session")

@@ -17,7 +17,7 @@ from tautolog.local.served import QUICK_GROUPS
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    settings = QUICK_GROUPS | runner.SETTINGS | runner.CLUSTER_SETTINGS
+    settings = QUICK_GROUPS | runner.SETTINGS | runner.CLUSTER_SETTINGS | runner.ONLY_OURS
     with Served(tmp_path_factory.mktemp("brokers"), settings, brokers=3) as brokers:
         yield Ours(brokers)
 

@@ -19,6 +19,8 @@ _REPLACED = (
     *("security.inter.broker.protocol", "inter.broker.listener.name", "sasl.mechanism.controller.protocol"),
     "delegation.token.secret.key",  # some classes set it for all their tests, and few of these use a token
 )
+_KAFKAS_DEFAULTS = {"fsync": "interval", "min.insync.replicas.auto": "false"}
+"""Kafka's tests expect that a plain write waits for no sync, and that one replica in sync is enough."""
 _STANDARD_AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 _SERVERS = "RULE:^O=A server,CN=.*$/server/,RULE:^O=A .*,CN=super-user$/server/"
 _CLASSES = {
@@ -55,6 +57,7 @@ class NodeConfigs:
         given = request["configs"]
         known = definitions.broker()  # Kafka ignores other names, and Tautolog would not start
         self.values = {name: text for name, text in given.items() if definitions.base_name(name) in known}
+        self.values = _KAFKAS_DEFAULTS | self.values
         for name in _REPLACED:
             self.values.pop(name, None)
         for name, text in list(self.values.items()):
@@ -65,6 +68,8 @@ class NodeConfigs:
         self.values["node.id"] = given.get("node.id") or given["broker.id"]
         self.proxies = {}
         self._is_broker = "broker" in given["process.roles"]
+        if "controller" in given["process.roles"]:  # on a broker, it would override the value of the controller
+            self.values.setdefault("default.replication.factor", "1")
         self._controller_names = given["controller.listener.names"].upper().split(",")
         self._set_directories(given, folder)
         listeners = [Listener(**listener) for listener in request["listeners"]]

@@ -17,6 +17,7 @@ from math import inf
 from typing import Final, cast
 
 from tautolog.core.channel import ControllerChannel
+from tautolog.core.configs import min_insync
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata import cordons, data_version, disks, displaced, features
 from tautolog.core.metadata.publisher import Changes, Metadata
@@ -55,6 +56,7 @@ def own_features() -> list[Feature]:
         *(Feature(name, *levels) for name, levels in features.SUPPORTED.items()),
         Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT),
         Feature(displaced.FEATURE, 1, 1),
+        Feature(min_insync.FEATURE, 1, 1),
     ]
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from tautolog.core import few_copies
 from tautolog.core.channel import BrokerChannel, ControllerChannel, Local
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
@@ -211,6 +212,7 @@ class Services(Runtime):
         self.share_coordinator = ShareCoordinator(self, self.metadata, config, self.replicas)
         self.share_fetches = ShareFetches(self, self.metadata, config, self._share_leader(others), self.quotas)
         self.listed = Listed(self, self.metadata)
+        self.problems.watch(lambda: few_copies.problems(self.image, config, node_id))
         self._has_checked_min_insync = False
         self._subscribe()
 

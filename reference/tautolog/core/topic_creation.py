@@ -14,7 +14,8 @@ from typing import Final, TypeAlias, cast
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.controller.config_changes import MIN_INSYNC
+from tautolog.core.configs.min_insync import MIN_INSYNC
+from tautolog.core.controller.creation import DEFAULT_FACTOR
 from tautolog.core.metadata import names
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.publisher import Metadata
@@ -36,7 +37,6 @@ from tautolog.protocol.messages.create_topics import (
 
 CREATE_TOPICS: Final = api_keys.CREATE_TOPICS, (7, 7)
 TIMEOUT_MS: Final = 5000
-DEFAULT_FACTOR: Final = "default.replication.factor"
 INTERNAL_FACTORS: Final = {
     names.OFFSETS_TOPIC: "offsets.topic.replication.factor",
     names.TRANSACTIONS_TOPIC: "transaction.state.log.replication.factor",

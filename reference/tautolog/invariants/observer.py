@@ -11,6 +11,7 @@ from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 
 from tautolog.core.broker import Broker
 from tautolog.core.errors import InvariantBroken
+from tautolog.core.log.config import LogConfig
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.folders import folder_of
@@ -87,6 +88,11 @@ class Replica(LogCopy):
         """The start offset for clients. `start` is that of the local records, and the metadata has that of a tiered partition."""
         remote = self.partition.remote
         return remote.start_offset if remote.segments else max(remote.start_offset, self.start)
+
+    def needed(self, config: LogConfig) -> int:
+        """The number of in-sync replicas that a commit needs with these configs."""
+        default = self.partition.default_min_isr if config.min_insync_is_auto else 1
+        return min(max(config.min_insync_replicas, default), len(self.partition.replicas))
 
     def history(self, start: int, end: int) -> list[Entry]:
         """`between`, with the committed batches that are only in the object store."""

@@ -71,13 +71,19 @@ def of_topics(link: Link, topics: Sequence[str], names: Sequence[str] | None = N
     return found
 
 
-def min_insync_replicas(link: Link, topics: Sequence[str]) -> dict[str, int]:
-    """Return this config of the topics, or nothing if it cannot be read. It only adds detail to a message."""
+def min_insync_replicas(link: Link, topics: Sequence[str], *, only_chosen: bool = False) -> dict[str, int]:
+    """Return this config of the topics, or nothing if it cannot be read. It only adds detail to a message.
+
+    `only_chosen` leaves out the default, which follows the number of replicas.
+    """
     try:
         found = of_topics(link, topics, [MIN_INSYNC])
     except Failed:
         return {}
-    return {topic: int(own[MIN_INSYNC].value or 1) for topic, own in found.items() if MIN_INSYNC in own}
+    entries = {topic: own[MIN_INSYNC] for topic, own in found.items() if MIN_INSYNC in own}
+    return {
+        topic: int(entry.value or 1) for topic, entry in entries.items() if not only_chosen or entry.source != "default"
+    }
 
 
 def change_broker(link: Link, node_id: int | None, changes: Changes, *, validate_only: bool = False) -> None:

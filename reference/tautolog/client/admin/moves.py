@@ -509,7 +509,7 @@ def _warn(link: Link, now: Snapshot, goal: Goal, moves: Collection[Move]) -> Non
     if fewer := sum(racks(move.after) < min(racks(move.before), len(move.after)) for move in moves):
         link.cluster.warn(f"the replicas of {count(fewer, 'partition')} will be in fewer racks than now")
     factors = {move.topic: len(move.after) for move in moves if len(move.after) < len(move.before)}
-    for topic, least in configs.min_insync_replicas(link, list(factors)).items():
+    for topic, least in configs.min_insync_replicas(link, list(factors), only_chosen=True).items():
         if factors[topic] < least:
             link.cluster.warn(
                 f"topic {topic} will have fewer replicas than its min.insync.replicas={least}: lower that too"

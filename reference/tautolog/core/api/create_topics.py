@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from tautolog.core.api._restores import Restore, is_restore
 from tautolog.core.api._sliced import now_or_in_slices
-from tautolog.core.configs import definitions, effective
+from tautolog.core.configs import definitions, effective, min_insync
 from tautolog.core.configs.definitions import Source
 from tautolog.core.controller.controller import Draft, not_controller
 from tautolog.core.controller.creation import DUPLICATE_NAME, THROTTLED, Refusal
@@ -57,7 +57,7 @@ def _creating(broker: Services, peer: Peer, request: Request, body: CreateTopics
         if isinstance(outcome, Refusal):
             results.append(_refused(topic.name, outcome))
         else:
-            configs = _configs(inherited, topic) if request.version >= 5 else []
+            configs = _configs(broker, inherited, topic, outcome) if request.version >= 5 else []
             results.append(_created(topic.name, outcome, configs))
     results += (_refused(name, DUPLICATE_NAME) for name, count in counts.items() if count > 1)
     results += (_refused(name, THROTTLED) for name in waits)
@@ -100,9 +100,18 @@ def _inherited(broker: Services) -> dict[str, CreatableTopicConfigs]:
     }
 
 
-def _configs(inherited: dict[str, CreatableTopicConfigs], topic: CreatableTopic) -> list[CreatableTopicConfigs]:
+def _configs(
+    broker: Services,
+    inherited: dict[str, CreatableTopicConfigs],
+    topic: CreatableTopic,
+    records: Sequence[MetadataRecord],
+) -> list[CreatableTopicConfigs]:
     """Return all configs of the topic in the order of their names."""
     found = inherited | {given.name: _config(given.name, given.value, Source.DYNAMIC_TOPIC) for given in topic.configs}
+    replicas = next(record.replicas for record in records if isinstance(record, PartitionRecord))
+    default = min_insync.by_replicas(replicas, adding=())
+    if min_insync.raised(broker.config, [given.name for given in topic.configs], default):
+        found[min_insync.MIN_INSYNC] = _config(min_insync.MIN_INSYNC, str(default), Source.DEFAULT)
     return [found[name] for name in sorted(found)]
 
 

@@ -3,6 +3,7 @@
 The answer has all configs of Kafka 4.4, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
 have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides. The rates of replication
 throttles, `remote.storage.url` and the configs `auto.replica.rebalance.*` are listed only while they are set.
+`min.insync.replicas.auto` is listed only while it is true. A topic then shows the highest number of its partitions.
 A request that names `tautolog.problems` gets the problems of the broker, as JSON. One that names only `tautolog.remote.bytes` gets the
 remote sizes of the tiered partitions.
 """
@@ -15,13 +16,13 @@ from collections.abc import Collection
 from tautolog.common.steps import RECORD, Steps, finish
 from tautolog.core.api._lists import check_resources
 from tautolog.core.api._sliced import now_or_in_slices
-from tautolog.core.configs import definitions, effective
+from tautolog.core.configs import definitions, effective, min_insync
 from tautolog.core.configs.definitions import Definition, Resource, Source
 from tautolog.core.configs.effective import Synonym
 from tautolog.core.configs.throttles import DIRECTORY_RATE, RATES
 from tautolog.core.confirmed_metadata import PAUSED
 from tautolog.core.controller import config_changes
-from tautolog.core.controller.creation import Refusal
+from tautolog.core.controller.creation import DEFAULT_FACTOR, Refusal, default_factor
 from tautolog.core.metadata import displaced, names
 from tautolog.core.remote import sizes
 from tautolog.core.repair import repairs, scrubber
@@ -144,11 +145,22 @@ def _topic(broker: Services, name: str) -> list[_Result] | Refusal:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     config = broker.config
     values = effective.topic_values(config, topic.configs)
-    return [
-        _entry(d, values.get(d.name), effective.topic_synonyms(config, topic.configs, d), "topicconfigs")
+    entries = {
+        d.name: _entry(d, values.get(d.name), effective.topic_synonyms(config, topic.configs, d), "topicconfigs")
         for d in definitions.topic().values()
         if not d.internal or d.name in topic.configs
-    ]
+    }
+    default = max((min_insync.by_replicas(state.replicas, state.adding) for state in topic.partitions), default=1)
+    if min_insync.raised(config, topic.configs, default):
+        _show_default(entries[min_insync.MIN_INSYNC], default)
+    return list(entries.values())
+
+
+def _show_default(entry: _Result, value: int) -> None:
+    """Show a default that depends on the cluster, in place of Kafka's."""
+    entry.value = str(value)
+    entry.config_source = Source.DEFAULT
+    entry.synonyms = [DescribeConfigsSynonym(entry.name, entry.value, Source.DEFAULT)]
 
 
 def _broker(broker: Services, wanted: Collection[str]) -> list[_Result]:
@@ -159,11 +171,16 @@ def _broker(broker: Services, wanted: Collection[str]) -> list[_Result]:
         for name in _LISTED_WHILE_SET
         if any(one.source is not Source.DEFAULT for one in effective.broker_synonyms(config, name)[:1])
     ]
-    entries = [
-        _entry(d, config.text(name), effective.broker_synonyms(config, name), "brokerconfigs")
+    if min_insync.is_auto(min_insync.stored(config)):
+        given.append(min_insync.AUTO)
+    listed = {
+        name: _entry(d, config.text(name), effective.broker_synonyms(config, name), "brokerconfigs")
         for name, d in known.items()
         if not d.internal or name in given or (name == _OPEN_TO_ALL and name in wanted)
-    ]
+    }
+    if not config.is_set(DEFAULT_FACTOR):
+        _show_default(listed[DEFAULT_FACTOR], default_factor(broker.image, config))
+    entries = list(listed.values())
     unknown = dict.fromkeys(name for _, layer in config.all_layers() for name in layer if name not in known)
     entries += (_unlisted(config.text(name), effective.broker_synonyms(config, name), name) for name in unknown)
     if problems.CONFIG in wanted:
@@ -177,7 +194,10 @@ def _broker(broker: Services, wanted: Collection[str]) -> list[_Result]:
 def _of_all_brokers(broker: Services) -> list[_Result]:
     """The configs that were set as the default for all brokers."""
     entries = []
-    for name, text in config_changes.set_on(broker.image, Resource.BROKER, "").items():
+    stored = config_changes.set_on(broker.image, Resource.BROKER, "")
+    for name, text in stored.items():
+        if name == min_insync.AUTO and not min_insync.is_auto(stored):
+            continue
         all_synonyms = effective.broker_synonyms(broker.config, name)
         synonyms = [synonym for synonym in all_synonyms if synonym.source is Source.DYNAMIC_DEFAULT_BROKER]
         definition = definitions.broker().get(name)

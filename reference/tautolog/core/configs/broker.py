@@ -24,6 +24,8 @@ REPLICATION_FACTORS: Final = (
     "transaction.state.log.replication.factor",
 )
 """These configs must not be larger than the number of brokers. Otherwise their topics cannot be created."""
+KAFKAS_REPLICAS: Final = {"default.replication.factor": "1", "min.insync.replicas.auto": "false"}
+"""With these configs, a cluster has Apache Kafka's defaults for the replicas of its topics."""
 
 
 class BrokerConfig:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any, NamedTuple
 
-from tautolog.core.configs import definitions
+from tautolog.core.configs import definitions, min_insync
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Definition, Source, base_name
 from tautolog.core.log.config import LogConfig
@@ -100,6 +100,7 @@ def log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> LogConfig:
             fields[field] = tuple(value) if isinstance(value, list) else value
     if INTERNAL_SEGMENT_BYTES in values:
         fields["segment_bytes"] = known[INTERNAL_SEGMENT_BYTES].read(values[INTERNAL_SEGMENT_BYTES])
+    fields["min_insync_is_auto"] = min_insync.is_auto(min_insync.stored(config), overrides)
     return LogConfig(**fields, producer_id_expiration_ms=config.get_int("producer.id.expiration.ms"))
 
 

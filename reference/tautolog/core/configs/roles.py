@@ -30,7 +30,7 @@ _PATTERNS: Final[Mapping[Role, str]] = {
         auto.leader.rebalance.enable leader.imbalance.check.interval.seconds
         auto.replica.rebalance.enable auto.replica.rebalance.max.moves
         controller.quorum.auto.join.enable controller.quorum.election.* controller.quota.*
-        delete.topic.enable max.replication.factor first.user.* unclean.*
+        delete.topic.enable max.replication.factor first.user.* unclean.* min.insync.replicas.auto
         group.*.min.* group.*.max.*.ms group.*.max.*.limit group.*.max.partition.* group.*.max.standby.replicas
     """,
     Role.BOTH: f"""

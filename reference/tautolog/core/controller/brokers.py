@@ -19,6 +19,8 @@ from typing import Final
 import attrs
 
 from tautolog.common.text import count
+from tautolog.core.configs import min_insync
+from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.by_logs import AT_ONCE, ByLogs
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.disks import handed_over
@@ -424,8 +426,10 @@ class Brokers:
             broker = image.brokers.get(node_id)
             return node_id == back or (node_id != gone and broker is not None and broker.active)
 
-        min_isr = int(controller.topic_setting(topic, "min.insync.replicas"))
-        return Rules(active, min_isr, unclean, prefer_first, controller.without)
+        min_isr = int(controller.topic_setting(topic, min_insync.MIN_INSYNC))
+        is_auto = min_insync.is_auto(image.configs.get((Resource.BROKER, ""), {}), topic.configs)
+        is_auto = is_auto and all(broker.has(min_insync.FEATURE) for broker in image.brokers.values())
+        return Rules(active, min_isr, unclean, prefer_first, controller.without, min_isr_is_auto=is_auto)
 
     def _doubts(self, node_id: int, log_dirs: Sequence[bytes], *, crashed: bool) -> list[MetadataRecord]:
         """Return the new doubts about the replicas of a broker that registers with these directories, or is unregistered."""
@@ -450,7 +454,8 @@ class Brokers:
                 lost.append(LostReplica(node_id, before[0]))
             doubts = doubts._replace(lost=lost, losses=losses)
             complete = len(partition.replicas) > 1 and (node_id in partition.isr or node_id in partition.elr)
-            if crashed and complete and not has_min_isr(others, partition.replicas, rules(topic).min_isr):
+            min_isr = rules(topic).of(partition.replicas, partition.adding).min_isr
+            if crashed and complete and not has_min_isr(others, partition.replicas, min_isr):
                 doubts = doubts._replace(crashed=sorted({*doubts.crashed, node_id}))
             if doubts != partition.doubts:
                 records.append(PartitionDoubtsRecord(topic.topic_id, index, doubts))

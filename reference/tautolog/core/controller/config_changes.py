@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import BadValue, Definition, Resource, Source, base_name, trim
+from tautolog.core.configs.min_insync import AUTO, MIN_INSYNC
 from tautolog.core.controller.creation import Refusal, check_topic_configs
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Image
@@ -32,7 +33,6 @@ from tautolog.protocol.errors import ErrorCode
 
 RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
-MIN_INSYNC: Final = "min.insync.replicas"
 MAX_VALUE_BYTES: Final = 32767
 
 _INTERVAL_MS: Final = range(100, 3_600_001)
@@ -100,6 +100,9 @@ def config_records(
     then = _outcome(definitions.of(kind), now, changes)
     if isinstance(then, Refusal):
         return (_broker_problem(image, node_id, resource) if kind == Resource.BROKER else None) or then
+    chosen = {change.name for change in changes if change.operation == ConfigOperation.SET}
+    if (kind, resource) == (Resource.BROKER, "") and MIN_INSYNC in chosen and AUTO not in chosen:
+        then[AUTO] = "false"  # a number that somebody has chosen holds for each topic, even if it is the stored one
     refusal = _resource_problem(image, node_id, kind, resource) or check(
         _Wish(image, config, node_id, resource, now, then)
     )
@@ -142,7 +145,7 @@ def no_longer_eligible(
     With a smaller value, the leader can commit records without the others. So replicas that are not in sync are no
     longer eligible (KIP-966), and no longer count as complete but for a crash.
     """
-    if not any(isinstance(change, ConfigRecord) and change.name == MIN_INSYNC for change in changes):
+    if not any(isinstance(change, ConfigRecord) and change.name in {MIN_INSYNC, AUTO} for change in changes):
         return []
     if kind == Resource.TOPIC:
         topics = [image.topics[resource]]
@@ -280,10 +283,11 @@ def _check_broker(wish: _Wish) -> Refusal | None:
     for name, text in wish.new.items():
         if problem := support.problem(name, text, running=True):
             return _bad_request(problem)
-    if wish.resource and wish.now.get(MIN_INSYNC) != wish.then.get(MIN_INSYNC):
-        return _bad_config(f"Broker-level {MIN_INSYNC} cannot be altered while ELR is enabled.")
-    if not wish.resource and MIN_INSYNC in wish.now and MIN_INSYNC not in wish.then:
-        return _bad_config(f"Cluster-level {MIN_INSYNC} cannot be removed while ELR is enabled.")
+    for name in MIN_INSYNC, AUTO:
+        if wish.resource and wish.now.get(name) != wish.then.get(name):
+            return _bad_config(f"Broker-level {name} cannot be altered while ELR is enabled.")
+        if not wish.resource and name in wish.now and name not in wish.then:
+            return _bad_config(f"Cluster-level {name} cannot be removed while ELR is enabled.")
     return _check_limits(wish.then)
 
 

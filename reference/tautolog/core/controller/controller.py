@@ -16,7 +16,7 @@ from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from tautolog.common.steps import RECORD, Steps
-from tautolog.core.configs import definitions
+from tautolog.core.configs import definitions, min_insync
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller import config_changes, creation, from_clock, remote_logs, user_changes
@@ -114,8 +114,8 @@ class Controller:
             records: list[MetadataRecord] = [
                 FeatureLevelRecord(name, level) for name, (_, level) in features.SUPPORTED.items()
             ]
-            least = self.config.text(config_changes.MIN_INSYNC)
-            records.append(ConfigRecord(Resource.BROKER, "", config_changes.MIN_INSYNC, least))
+            first_configs = min_insync.first_configs(self.config)
+            records += (ConfigRecord(Resource.BROKER, "", name, text) for name, text in first_configs.items())
             self.write([*records, founding.record(self.image, self.runtime.founding_id, self.runtime.chance)])
         if founding.of(self.image) == founding.OLDER:
             self.write([founding.record(self.image, self.runtime.founding_id, self.runtime.chance)])
@@ -243,7 +243,9 @@ class Controller:
         """Say once that topics get fewer replicas than they ask for."""
         most = self.config.get_int(creation.MAX_FACTOR)
         for topic in created:
-            if not self._has_reported_cap and 0 < most < (wanted := creation.wanted_factor(self.config, topic)):
+            if not self._has_reported_cap and 0 < most < (
+                wanted := creation.wanted_factor(self.image, self.config, topic)
+            ):
                 self._has_reported_cap = True
                 text = f"topic {topic.name} asks for {wanted} replicas and gets {most}, as will every later topic"
                 self.runtime.report("warning", f"{text}, because {creation.MAX_FACTOR} is {most}")

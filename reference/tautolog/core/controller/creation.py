@@ -32,6 +32,9 @@ MAX_PARTITIONS: Final = 10_000
 MAX_RECORDS: Final = 10_000
 """The maximum number of records in one change of the metadata."""
 
+DEFAULT_FACTOR: Final = "default.replication.factor"
+USUAL_FACTOR: Final = 3
+"""The replicas of a topic if nobody has chosen a number, and the cluster has enough brokers."""
 MAX_FACTOR: Final = "max.replication.factor"
 """A new topic gets at most this number of replicas, so that a program for a large cluster runs with a small one. 0 is no limit."""
 
@@ -97,7 +100,7 @@ def topic_records(
     placed = _placement(image, config, topic, chance)
     if isinstance(placed, Refusal):
         return placed
-    records: list[MetadataRecord] = [TopicRecord(topic.name, topic_id)]
+    records: list[MetadataRecord] = [TopicRecord(topic.name, topic_id, _early_factor(config, topic, len(placed[0])))]
     records += (ConfigRecord(Resource.TOPIC, topic.name, name, value) for name, value in overrides.items())
     records += _partition_records(image, topic_id, 0, placed)
     return records
@@ -156,7 +159,7 @@ def _placement(image: Image, config: BrokerConfig, topic: CreatableTopic, chance
     """Return the replicas of each partition of a new topic."""
     if topic.assignments:
         return _assigned(image, topic, config.get_int(MAX_FACTOR))
-    factor = wanted_factor(config, topic)
+    factor = wanted_factor(image, config, topic)
     count = config.get_int("num.partitions") if topic.num_partitions == -1 else topic.num_partitions
     if factor <= 0:
         text = "Replication factor must be larger than 0, or -1 to use the default value."
@@ -167,11 +170,25 @@ def _placement(image: Image, config: BrokerConfig, topic: CreatableTopic, chance
     return _place(image, count, min(factor, config.get_int(MAX_FACTOR) or factor), chance)
 
 
-def wanted_factor(config: BrokerConfig, topic: CreatableTopic) -> int:
+def wanted_factor(image: Image, config: BrokerConfig, topic: CreatableTopic) -> int:
     """Return the number of replicas that a request asks for."""
     if topic.assignments:
         return len(topic.assignments[0].broker_ids)
-    return config.get_int("default.replication.factor") if topic.replication_factor == -1 else topic.replication_factor
+    return default_factor(image, config) if topic.replication_factor == -1 else topic.replication_factor
+
+
+def default_factor(image: Image, config: BrokerConfig) -> int:
+    """Return the number of replicas for a topic that names none."""
+    if config.is_set(DEFAULT_FACTOR):
+        return config.get_int(DEFAULT_FACTOR)
+    return min(USUAL_FACTOR, max(len(_candidates(image)), 1))
+
+
+def _early_factor(config: BrokerConfig, topic: CreatableTopic, factor: int) -> int:
+    """Return `TopicRecord.early_factor` for a topic that gets `factor` replicas."""
+    is_chosen = topic.replication_factor != -1 or bool(topic.assignments) or config.is_set(DEFAULT_FACTOR)
+    is_capped = config.get_int(MAX_FACTOR) > 0
+    return 0 if is_chosen or is_capped or factor == USUAL_FACTOR else factor
 
 
 def _capped(image: Image, brokers: list[int], most: int) -> list[int]:

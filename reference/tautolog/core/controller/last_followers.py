@@ -54,7 +54,8 @@ class LastFollowers:
     def note(self, topic: Topic, index: int, node_id: int, roles: Roles, rules: Rules) -> list[MetadataRecord]:
         """Return the records that come before the change in which the controller takes `node_id` out of the in-sync replicas."""
         controller, partition = self._controller, topic.partitions[index]
-        if node_id not in partition.isr or roles.isr != [roles.leader] or rules.min_isr > 1:
+        min_isr = rules.of(partition.replicas, partition.adding).min_isr
+        if node_id not in partition.isr or roles.isr != [roles.leader] or min_isr > 1:
             return []
         if roles.leader == controller.quorum.node_id:
             return []
@@ -102,4 +103,5 @@ def holds_commits(partition: PartitionImage) -> bool:
 
 
 def _commits_alone(partition: PartitionImage, rules: Rules) -> bool:
-    return partition.leader >= 0 and has_min_isr(partition.isr, partition.replicas, rules.min_isr)
+    min_isr = rules.of(partition.replicas, partition.adding).min_isr
+    return partition.leader >= 0 and has_min_isr(partition.isr, partition.replicas, min_isr)

@@ -279,7 +279,7 @@ def _replaced(
     topic: Topic, index: int, rules: Rules, replicas: list[int], adding: list[int], removing: list[int]
 ) -> _Decision:
     partition = topic.partitions[index]
-    roles = elections.elect(partition, rules, replicas=replicas)
+    roles = elections.elect(partition, rules, replicas=replicas, adding=adding)
     complete = {*partition.isr, *partition.elr} or set(partition.last_known_elr)
     if complete and complete.isdisjoint(replicas) and not roles.isr:
         text = f"None of the replicas {replicas} of {topic.name}-{index} has all records: that would be an unclean election."

@@ -94,6 +94,8 @@ class LogConfig(NamedTuple):
     """Ends the delay of `remote.copy.lag.ms` once this many bytes follow the segment; -1 means `local.retention.bytes`."""
     producer_id_expiration_ms: int = _DAY_MS
     """A broker config that topics cannot override, so it has no `Spec`. Each log removes its own idle producers."""
+    min_insync_is_auto: bool = False
+    """Whether a partition with many replicas needs more than `min_insync_replicas` (`core/configs/min_insync.py`)."""
 
     @property
     def codec(self) -> tuple[Codec, int | None] | None:

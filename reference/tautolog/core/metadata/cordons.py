@@ -37,4 +37,4 @@ def is_cordoned(image: Image, node_id: int) -> bool:
     text = image.configs.get((Resource.BROKER, str(node_id)), {}).get(CONFIG)
     if text is not None:
         return bool(entries(text))
-    return any(feature.name == FEATURE for feature in image.brokers[node_id].features)
+    return image.brokers[node_id].has(FEATURE)

@@ -73,6 +73,10 @@ class RegisteredBroker:
         """Whether this broker may lead partitions and be in sync."""
         return not self.fenced and not self.in_controlled_shutdown
 
+    def has(self, feature: str) -> bool:
+        """Whether the process has registered with this feature."""
+        return any(known.name == feature for known in self.features)
+
     def record(self) -> RegisterBrokerRecord:
         """The record that gives this state."""
         return RegisterBrokerRecord(
@@ -131,6 +135,8 @@ class Topic:
     partitions: list[PartitionImage]
     configs: dict[str, str]
     internal: bool
+    early_factor: int = 0
+    """See `TopicRecord`."""
 
     @property
     def tiered(self) -> bool:
@@ -244,7 +250,7 @@ class Image:
         for entity, quotas in self.quotas.items():
             records += (ClientQuotaRecord(list(entity), key, value) for key, value in quotas.items())
         for topic in self.topics.values():
-            records.append(TopicRecord(topic.name, topic.topic_id))
+            records.append(TopicRecord(topic.name, topic.topic_id, topic.early_factor))
             records += (ConfigRecord(Resource.TOPIC, topic.name, name, value) for name, value in topic.configs.items())
             records += (
                 partition_record(index, topic.topic_id, partition) for index, partition in enumerate(topic.partitions)
@@ -288,10 +294,10 @@ class Image:
         return topic
 
     def _add_topic(self, record: TopicRecord) -> None:
-        name, topic_id = record
+        name, topic_id, early_factor = record
         if name in self.topics or topic_id in self.by_id:
             raise InvariantBroken(f"the metadata log creates topic {name} twice")
-        topic = Topic(name, topic_id, [], {}, name in INTERNAL)
+        topic = Topic(name, topic_id, [], {}, name in INTERNAL, early_factor)
         self.topics[name] = self.by_id[topic_id] = topic
         self.colliding.setdefault(collision_key(name), {})[name] = None
 

@@ -95,6 +95,8 @@ class TopicRecord(NamedTuple):
 
     name: str
     topic_id: bytes
+    early_factor: int = 0
+    """The number of replicas, if the topic got fewer than the default only because brokers were lacking."""
 
 
 class PartitionRecord(NamedTuple):
@@ -306,7 +308,7 @@ _LAYOUTS: Final[dict[type, tuple[int, int, Layout[Any]]]] = {
         ),
     ),
     UnregisterBrokerRecord: (1, 0, Layout(UnregisterBrokerRecord, {"broker_id": INT32, "broker_epoch": INT64})),
-    TopicRecord: (2, 0, Layout(TopicRecord, {"name": STRING, "topic_id": UUID})),
+    TopicRecord: (2, 0, Layout(TopicRecord, {"name": STRING, "topic_id": UUID}, {100: ("early_factor", INT16)})),
     PartitionRecord: (
         3,
         2,

@@ -22,6 +22,7 @@ from typing import Final, Protocol
 import attrs
 
 from tautolog.common.steps import finish
+from tautolog.core.configs.min_insync import by_replicas
 from tautolog.core.errors import IllegalChange, require
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
@@ -95,6 +96,8 @@ class Partition:
     partition_epoch: int = -1
     replicas: list[int] = attrs.Factory(list)
     isr: list[int] = attrs.Factory(list)
+    default_min_isr: int = 1
+    """The default of `min.insync.replicas` for these replicas."""
     remote: RemoteLog = attrs.Factory(RemoteLog)
     """The segments in the object store. `log` has only the local records."""
     holds_commits: bool = False
@@ -188,6 +191,7 @@ class Partition:
             # The response to AlterPartition may have brought this state first, but without the list of replicas.
             if state.partition_epoch == self.partition_epoch:
                 self.replicas = state.replicas
+                self.default_min_isr = by_replicas(state.replicas, state.adding)
                 if self.in_sync is not None:
                     self.in_sync.place(state.replicas)
             return
@@ -195,6 +199,7 @@ class Partition:
         self.leader, self.leader_epoch = state.leader, state.leader_epoch
         self.partition_epoch = state.partition_epoch
         self.replicas, self.isr = state.replicas, state.isr
+        self.default_min_isr = by_replicas(state.replicas, state.adding)
         self.was_in_sync = self.was_in_sync or self.node_id in state.isr
         if led and new_epoch:
             self._step_down()
@@ -435,7 +440,7 @@ class Partition:
         if self.in_sync is not None:
             if self.durable_end is not None:  # the followers may have synced more than their leader
                 offset = min(offset, self.durable_end.offset)
-            offset = self.in_sync.committed(offset, log.local.config.min_insync_replicas)
+            offset = self.in_sync.committed(offset, self.min_isr)
         elif self.leader != self.node_id:
             return
         elif self.flushes is None:  # a sole replica has nobody to wait for
@@ -463,9 +468,17 @@ class Partition:
         else:
             self.purgatory.await_commit(end_offset, then)
 
+    @property
+    def min_isr(self) -> int:
+        """The `min.insync.replicas` of this partition."""
+        config = self.log.local.config
+        if config.min_insync_is_auto and self.default_min_isr > config.min_insync_replicas:
+            return self.default_min_isr
+        return config.min_insync_replicas
+
     def has_min_isr(self) -> bool:
         """Whether enough replicas are in sync for `acks=all`."""
-        return self.in_sync is None or has_min_isr(self.isr, self.replicas, self.log.local.config.min_insync_replicas)
+        return self.in_sync is None or has_min_isr(self.isr, self.replicas, self.min_isr)
 
     @property
     def knows_committed(self) -> bool:

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
+from tautolog.core.configs.min_insync import by_replicas
 from tautolog.core.errors import IllegalChange
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import NO_LEADER
@@ -37,6 +38,14 @@ class Rules(NamedTuple):
     without: frozenset[Protection] = frozenset()
     asked: bool = False
     """Whether an operator asks for an unclean election now."""
+    min_isr_is_auto: bool = False
+    """Whether a partition with many replicas needs more than `min_isr` (`core/configs/min_insync.py`)."""
+
+    def of(self, replicas: Sequence[int], adding: Sequence[int]) -> Rules:
+        """Return the rules for one partition, whose `min_isr` is final."""
+        if not self.min_isr_is_auto:
+            return self
+        return self._replace(min_isr=max(self.min_isr, by_replicas(replicas, adding)), min_isr_is_auto=False)
 
 
 class Roles(NamedTuple):
@@ -64,18 +73,22 @@ def elect(
     *,
     isr: Sequence[int] | None = None,
     replicas: Sequence[int] | None = None,
+    adding: Sequence[int] = (),
     lost: Collection[int] = (),
     blindly: bool = False,
 ) -> Roles:
     """Return the roles when the in-sync replicas of a partition become `isr`, and its replicas become `replicas`.
 
     The controller calls this for each change. If a broker stops, restarts or falls silent, `isr` is the old set without it, and `lost`
-    is the result of `not_eligible_after_start`.
+    is the result of `not_eligible_after_start`. `adding` are those of `replicas` that a reassignment still adds.
     With `blindly`, the metadata decides even if the partition `needs_logs`.
 
     Model: `replication-elr`, `fence_leader`, `fence_isr_member` and `elect_leader`.
     """
-    targets = list(partition.replicas if replicas is None else replicas)
+    if replicas is None:
+        replicas, adding = partition.replicas, partition.adding
+    targets = list(replicas)
+    rules = rules.of(replicas, adding)
     # Even the last member leaves the ISR. Kafka once kept it there. After a power cut it led again with whatever its disk had kept, and all
     # followers truncated their logs to that (the "last replica standing" of KIP-966).
     members = [node for node in (partition.isr if isr is None else isr) if node in targets]
@@ -109,6 +122,7 @@ def eligible(
 
     Model: `replication-elr`, `fence_isr_member` and `alter_partition`.
     """
+    assert not rules.min_isr_is_auto, "the caller has used `Rules.of`"
     if has_min_isr(members, targets, rules.min_isr):
         return []  # the leader may commit again, and does not wait for any other replica
     # The replicas that were in sync or eligible have all records that are committed so far, and
@@ -177,6 +191,7 @@ def with_leader(partition: PartitionImage, rules: Rules, leader: int, *, lost: C
 
     Model: `replication-elr`, `elect_leader_from_elr` and `fence_leader`.
     """
+    rules = rules.of(partition.replicas, partition.adding)
     if leader == NO_LEADER:
         # A replica that has reported a loss stays in `elr` for now, so that the next election can name that loss.
         return Roles(NO_LEADER, [], eligible(partition, [], partition.replicas, rules, lost), partition.recovering)

@@ -47,6 +47,8 @@ SEVERITIES: Final = {
     "certificate-expires": "warning",
     "certificate-expired": "error",
     "internal-topic-waits": "error",
+    "few-replicas": "warning",
+    "old-min-insync": "warning",
     "removals-wait": "warning",
     "removals-paused": "warning",
     "remote-storage-down": "error",

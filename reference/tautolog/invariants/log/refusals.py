@@ -64,7 +64,7 @@ class Refusals(Rule):
         for key, sent in node.request.notes[self]:
             if key[1:] not in {(partition.topic, partition.index), (partition.topic_id, partition.index)}:
                 continue
-            needed = min(replica.log.config.min_insync_replicas, len(partition.replicas))
+            needed = replica.needed(replica.log.config)
             if node.request.body.acks == _ALL and len(partition.isr) < needed:
                 text = f"a batch with acks=all is appended while only {partition.isr} are in sync, and {needed} are required"
                 replica.fail(text, Guarantee.RECORDS_SURVIVE)

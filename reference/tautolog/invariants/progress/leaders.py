@@ -54,7 +54,7 @@ def _caught_up_follower_joins_the_isr(
 def _replicated_records_are_committed(replica: Replica, end_offsets: Mapping[int, int]) -> Iterator[Due]:
     """The high watermark passes a record as soon as all in-sync replicas have it."""
     partition = replica.partition
-    min_isr = min(replica.log.config.min_insync_replicas, len(partition.replicas))
+    min_isr = replica.needed(replica.log.config)
     if len(partition.isr) < min_isr:
         return
     if partition.flushing or partition.holds_commits:

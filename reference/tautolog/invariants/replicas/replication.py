@@ -181,7 +181,7 @@ class Replication(Rule):
         state = partition.in_sync
         if not partition.leads or len(partition.replicas) == 1:
             return
-        needed = min(len(partition.replicas), *(config.min_insync_replicas for config in replica.configs[-2:]))
+        needed = min(map(replica.needed, replica.configs[-2:]))
         if len(partition.isr) < needed:
             text = f"offset {offset} is committed while only {partition.isr} are in sync, and {needed} are required"
             replica.fail(text, Guarantee.RECORDS_SURVIVE)

@@ -54,7 +54,7 @@ class LogStarts(Rule):
 
     def _note(self, leader: Replica, start: int) -> None:
         partition = leader.partition
-        if len(partition.isr) < min(leader.configs[-1].min_insync_replicas, len(partition.replicas)):
+        if len(partition.isr) < leader.needed(leader.configs[-1]):
             absent = [node_id for node_id in partition.replicas if node_id not in partition.isr]
             deletion = _Partial(leader.leader_epoch, partition.partition_epoch, start, absent)
             self._partial[leader.committed].append(deletion)

@@ -11,6 +11,7 @@ from typing import Final
 
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.configs.min_insync import by_replicas
 from tautolog.core.configs.throttles import RATES
 from tautolog.core.metadata import names
 from tautolog.core.quorum.follower import Follower
@@ -108,5 +109,8 @@ def _of_partitions(broker: Broker) -> Iterator[tuple[str, list[int]]]:
             elif len(state.isr) < len(state.replicas):
                 needed = set(state.replicas).difference(state.adding)
                 if not needed.issubset(state.isr):
-                    least = min(broker.replicas.logs.log_config(topic).min_insync_replicas, len(needed))
+                    config = broker.replicas.logs.log_config(topic)
+                    least = min(config.min_insync_replicas, len(needed))
+                    if config.min_insync_is_auto:
+                        least = max(least, by_replicas(state.replicas, state.adding))
                     yield "under-min-isr" if len(state.isr) < least else "under-replicated", state.replicas

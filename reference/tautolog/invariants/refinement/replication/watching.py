@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any
 
 from tautolog.core.broker import Broker
+from tautolog.core.configs import min_insync
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.tiering import is_true
 from tautolog.core.controller.partitions import UNCLEAN, TopicAndIndex
@@ -103,10 +104,12 @@ class PartitionHistories:
         when = self.now_ns(), controller, self._metadata_end
         for topic in broker.image.topics.values():
             min_isr = int(_setting(broker, topic, "min.insync.replicas"))
+            is_auto = min_insync.is_auto(broker.image.configs.get((Resource.BROKER, ""), {}), topic.configs)
             is_unclean = is_true(_setting(broker, topic, "unclean.leader.election.enable"))
             for index, state in enumerate(topic.partitions):
                 decisions = self.of(topic.name, topic.topic_id, index).decisions
                 replicas = frozenset(state.replicas)
+                default = min_insync.by_replicas(replicas, state.adding) if is_auto else 1
                 is_asked = bool(decisions) and (topic.topic_id, index, decisions[-1].epoch) in self._asked_unclean
                 decision = Decision(
                     *when,
@@ -116,7 +119,7 @@ class PartitionHistories:
                     state.leader,
                     state.leader_epoch,
                     state.partition_epoch,
-                    min(min_isr, len(replicas)),
+                    min(max(min_isr, default), len(replicas)),
                     active & replicas,
                     tuple(registration for registration in registered if registration.node_id in replicas),
                     without_disk & replicas,
@@ -199,7 +202,7 @@ class _Replicas:
             partition.leader,
             partition.leader_epoch,
             partition.partition_epoch,
-            min(log.config.min_insync_replicas, len(partition.replicas)),
+            min(partition.min_isr, len(partition.replicas)),
             max(log.start_offset, first_known),
             log.end_offset,
             log.high_watermark,

@@ -34,7 +34,8 @@ _DELAYS: Final = {
 }
 """With such a config, the responses of the APIs with this word depend on the time. Each group can switch it off."""
 _COPIED: Final = re.compile(
-    r"num\.partitions|default\.replication\.factor|min\.insync\.replicas|(auto\.create\.topics|delete\.topic)\.enable"
+    r"num\.partitions|default\.replication\.factor|min\.insync\.replicas(\.auto)?"
+    r"|(auto\.create\.topics|delete\.topic)\.enable"
     r"|(message|fetch|offset\.metadata)\.max\.bytes|compression\.type|transaction\.max\.timeout\.ms"
     r"|log\.(retention\.(ms|minutes|hours|bytes)|cleanup\.policy|message\.timestamp\..*|segment\.bytes|roll\..*)"
     r"|log\.cleaner\.(delete\.retention\.ms|min\.cleanable\.ratio|m..\.compaction\.lag\.ms)|log\.index\.interval\.bytes"

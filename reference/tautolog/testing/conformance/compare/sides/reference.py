@@ -8,6 +8,7 @@ from functools import partial
 from itertools import count
 from typing import Any, Final
 
+from tautolog.core.configs.broker import KAFKAS_REPLICAS
 from tautolog.core.runtime.node import Disconnect, Effect, Peer
 from tautolog.protocol.codec import decode_request, encode_response
 from tautolog.sim.choices import SeededStream
@@ -29,11 +30,11 @@ _INTERNAL_TOPICS: Final = ("offsets.topic", "transaction.state.log", "share.coor
 
 
 class Reference(SteppedCluster):
-    """A new cluster with these broker configs. See `Side` for the methods."""
+    """A new cluster with these broker configs, and Kafka's defaults. See `Side` for the methods."""
 
     def __init__(self, brokers: int = 1, settings: Mapping[str, str] | None = None, prefix_length: int = 22) -> None:
         factors = {f"{topic}.replication.factor": str(min(3, brokers)) for topic in _INTERNAL_TOPICS}
-        all_settings = {**(settings or {}), **factors, **_FIXED}
+        all_settings = {**KAFKAS_REPLICAS, **(settings or {}), **factors, **_FIXED}
         super().__init__(SeededStream(0, "reference"), range(1, brokers + 1), all_settings, network=OrderedCalls)
         self._prefix_length = prefix_length
         self._numbers = count(CLIENT.connection)

@@ -1,0 +1,57 @@
+"""Warns of topics that keep fewer copies than the defaults would give them today, although nobody has chosen that.
+
+Both problems concern the whole cluster, so only the active broker with the lowest id reports them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from tautolog.core.configs import min_insync
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.min_insync import AUTO, MIN_INSYNC
+from tautolog.core.controller.creation import DEFAULT_FACTOR, USUAL_FACTOR
+from tautolog.core.metadata.image import Image
+from tautolog.core.runtime.problems import OwnProblem
+
+NAMED: Final = 5
+"""The text of a problem names so many topics."""
+
+
+def problems(image: Image, config: BrokerConfig, node_id: int) -> Iterator[OwnProblem]:
+    """Yield the problems that this node reports."""
+    active = [broker.node_id for broker in image.brokers.values() if broker.active]
+    if len(active) > 1 and node_id == min(active):
+        yield from _created_early(image, config, min(USUAL_FACTOR, len(active)))
+        yield from _old_min_insync(image, config)
+
+
+def _created_early(image: Image, config: BrokerConfig, factor: int) -> Iterator[OwnProblem]:
+    """A cluster cannot know that more brokers will come, so its first topics may have one replica."""
+    if config.is_set(DEFAULT_FACTOR):
+        return
+    partitions = [
+        (topic.name, index)
+        for topic in image.topics.values()
+        if 0 < topic.early_factor < factor
+        for index, partition in enumerate(topic.partitions)
+        if len(partition.replicas) == topic.early_factor
+    ]
+    if topics := sorted({name for name, _ in partitions}):
+        more = f" and {len(topics) - NAMED} more" if len(topics) > NAMED else ""
+        text = f"reports topics that were created while the cluster was smaller, and have fewer than {factor} replicas"
+        advice = f"for each of them, run: tautolog topic alter {topics[0]} --replication-factor {factor}"
+        yield OwnProblem("few-replicas", f"{text}: {', '.join(topics[:NAMED])}{more}", advice, partitions)
+
+
+def _old_min_insync(image: Image, config: BrokerConfig) -> Iterator[OwnProblem]:
+    """An upgrade keeps the stored value, because a higher one refuses writes that have succeeded until now."""
+    if AUTO in min_insync.stored(config) or config.get_int(MIN_INSYNC) > 1:
+        return
+    inheriting = (topic for topic in image.topics.values() if MIN_INSYNC not in topic.configs)
+    partitions = (partition for topic in inheriting for partition in topic.partitions)
+    if any(min_insync.by_replicas(partition.replicas, partition.adding) > 1 for partition in partitions):
+        text = f"reports that the cluster has the former default {MIN_INSYNC}=1, so one replica can acknowledge alone"
+        advice = f"to keep that, set {MIN_INSYNC}=1 for the cluster; to require 2 of three or more replicas, "
+        yield OwnProblem("old-min-insync", text, f"{advice}run: tautolog cluster config {AUTO}=true")
