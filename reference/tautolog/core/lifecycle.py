@@ -19,7 +19,7 @@ from typing import Final, cast
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs import min_insync
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.metadata import cordons, data_version, disks, displaced, features
+from tautolog.core.metadata import cordons, data_version, disks, displaced, doubts, features
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.runtime.control import HEARTBEATS
 from tautolog.core.runtime.node import METADATA_FOLDER, Answer, Outcome, Ready
@@ -92,6 +92,8 @@ class Lifecycle:
         self._directory_id = directory_id
         self._listeners = listeners
         self._features = own_features()
+        if runtime.syncs_always:
+            self._features.append(Feature(doubts.SYNCS_FEATURE, 1, 1))
         if cordons.entries(config.text(cordons.CONFIG) or ""):
             self._features.append(Feature(cordons.FEATURE, 1, 1))
         self._kept_data = kept_data

@@ -180,7 +180,7 @@ class Services(Runtime):
             self, self.metadata, config, self.channel, remote_reads, node_id=node_id, when_confirmed=self.confirmed.when
         )
         self.replicas.changes_configs = self.forgotten_configs.opened
-        self.replicas.watch.kept_data, self.replicas.watch.syncs_always = kept_data, syncs_always
+        self.replicas.watch.kept_data = kept_data
         self.tiering = Tiering(
             self,
             self.metadata,

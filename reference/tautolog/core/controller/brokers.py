@@ -27,7 +27,7 @@ from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.controller.partition_changes import change_record
 from tautolog.core.metadata import data_version, disks, features
-from tautolog.core.metadata.doubts import Loss, LostReplica
+from tautolog.core.metadata.doubts import SYNCS_FEATURE, Loss, LostReplica
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.records import (
     BrokerRegistrationChangeRecord,
@@ -456,7 +456,7 @@ class Brokers:
             complete = len(partition.replicas) > 1 and (node_id in partition.isr or node_id in partition.elr)
             min_isr = rules(topic).of(partition.replicas, partition.adding).min_isr
             if crashed and complete and not has_min_isr(others, partition.replicas, min_isr):
-                doubts = doubts._replace(crashed=sorted({*doubts.crashed, node_id}))
+                doubts = doubts.with_crashed(node_id, synced=known is not None and known.has(SYNCS_FEATURE))
             if doubts != partition.doubts:
                 records.append(PartitionDoubtsRecord(topic.topic_id, index, doubts))
         return records

@@ -157,7 +157,7 @@ def no_longer_eligible(
             if partition.elr and partition.leader != NO_LEADER:
                 records.append(PartitionChangeRecord(index, topic.topic_id, eligible_leader_replicas=[]))
             if partition.doubts.crashed and partition.leader != NO_LEADER:
-                records.append(PartitionDoubtsRecord(topic.topic_id, index, partition.doubts._replace(crashed=[])))
+                records.append(PartitionDoubtsRecord(topic.topic_id, index, partition.doubts.with_crashed_among(())))
     return records
 
 

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tautolog.core.controller.controller import Controller
+from tautolog.core.metadata.doubts import SYNCS_FEATURE
 from tautolog.core.metadata.image import PartitionImage, Topic
 from tautolog.core.metadata.records import MetadataRecord, PartitionDoubtsRecord
 from tautolog.core.replication.commits import has_min_isr
@@ -60,14 +61,15 @@ class LastFollowers:
         if roles.leader == controller.quorum.node_id:
             return []
         self._wait_for(roles.leader, controller.next_offset)
-        doubts = partition.doubts._replace(crashed=sorted({*partition.doubts.crashed, node_id}))
+        broker = controller.image.brokers.get(node_id)
+        doubts = partition.doubts.with_crashed(node_id, synced=broker is not None and broker.has(SYNCS_FEATURE))
         return [PartitionDoubtsRecord(topic.topic_id, index, doubts)]
 
     def settle(self) -> None:
         """Remove the notes that their leaders have fetched. Call it before a leader is replaced."""
         heard = [node_id for node_id, offset in self._unheard.items() if self._has_fetched(node_id, offset)]
         records: list[MetadataRecord] = [
-            PartitionDoubtsRecord(topic.topic_id, index, partition.doubts._replace(crashed=[]))
+            PartitionDoubtsRecord(topic.topic_id, index, partition.doubts.with_crashed_among(()))
             for topic in (self._controller.image.topics.values() if heard else ())
             for index, partition in enumerate(topic.partitions)
             if partition.doubts.crashed and partition.leader in heard and _commits_alone(partition, self._rules(topic))

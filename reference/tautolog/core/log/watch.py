@@ -29,8 +29,6 @@ class Watch:
         self.kept_data = False
         """Whether it is certain that there was no power cut between the node's last process and the current process."""
         self.manifest = Manifest()
-        self.syncs_always = False
-        """Whether each response waits for a sync. Then a power cut loses no record that this node has acknowledged."""
         self.set_aside: Callable[[str], None] = lambda _folder: None
         """Called when a log may have moved truncated records to this folder (`corruption/aside.py`)."""
 

@@ -6,11 +6,14 @@ its leader lacks may have been committed.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from tautolog.protocol.records.fields import BOOL, INT32, INT32S, INT64, UUID, Layout, array
 
 MOST_ELECTIONS: Final = 8
+SYNCS_FEATURE: Final = "tautolog.fsync.always"
+"""A process registers with this feature if it syncs each record before it reports or commits it."""
 
 
 class LostReplica(NamedTuple):
@@ -51,7 +54,7 @@ class DoubtfulElection(NamedTuple):
     seemed_complete: bool = False
     """Whether a trusted replica has taken part in the election, with no sign that its log was incomplete."""
     after_crash: bool = False
-    """Whether each such replica may have lost the records that it had not synced."""
+    """Whether each such replica may have lost committed records that it had not synced."""
     start_offset: int = 0
     start_epoch: int = -1
     """The start of another replica's log, which the winner must adopt (`elections_by_logs.missed_start`)."""
@@ -83,6 +86,22 @@ class Doubts(NamedTuple):
     synced_by: int = -1
     synced_end: int = 0
     """The only replica, `synced_by`, has synced the records below this offset. A move keeps this until another replica is in sync."""
+    crashed_synced: list[int] = []  # noqa: RUF012  # never changed
+    """Those of `crashed` whose processes had `SYNCS_FEATURE`. Their next processes may have another mode."""
+
+    def with_crashed(self, node_id: int, *, synced: bool) -> Doubts:
+        """Add a replica to `crashed`. If it is there already, its first crash counts."""
+        if node_id in self.crashed:
+            return self
+        crashed_synced = [*self.crashed_synced, node_id] if synced else self.crashed_synced
+        return self._replace(crashed=sorted([*self.crashed, node_id]), crashed_synced=crashed_synced)
+
+    def with_crashed_among(self, node_ids: Collection[int]) -> Doubts:
+        """Take all other replicas out of `crashed`."""
+        return self._replace(
+            crashed=[node for node in self.crashed if node in node_ids],
+            crashed_synced=[node for node in self.crashed_synced if node in node_ids],
+        )
 
     def has_lost(self, node_id: int) -> bool:
         """Whether this replica has lost its log."""
@@ -94,9 +113,8 @@ class Doubts(NamedTuple):
             return self.without_synced_end().remaining(replicas, isr, joined=joined)
         if not (self.lost or self.crashed or self.disputed):
             return self
-        return self._replace(
+        return self.with_crashed_among(() if joined else replicas)._replace(
             lost=[one for one in self.lost if one.node_id in replicas and not (joined and one.node_id in isr)],
-            crashed=[] if joined else [node for node in self.crashed if node in replicas],
             disputed=self.disputed and not joined,
         )
 
@@ -162,4 +180,5 @@ DOUBTS: Final = Layout(
         "synced_by": INT32,
         "synced_end": INT64,
     },
+    {0: ("crashed_synced", INT32S)},
 )

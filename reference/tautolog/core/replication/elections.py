@@ -8,8 +8,8 @@ The controller does not know which records are committed, and in the usual elect
 The next leader is a live in-sync replica. If there is none, the partition has no leader until the replicas have reported their logs
 (`elections_by_logs`). Only where there is nothing to compare, the metadata alone decides then, as it does in Kafka (`_by_metadata`).
 
-A commit needs no sync, unless the brokers run with `--fsync always`. So after a power cut a broker may lack committed records, and it
-leaves both sets before it can be elected (`not_eligible_after_start`).
+A commit needs no sync on a broker without `--fsync always`. So after a power cut a broker may lack committed records,
+and it leaves both sets before it can be elected (`not_eligible_after_start`).
 """
 
 from __future__ import annotations

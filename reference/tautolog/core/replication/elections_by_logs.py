@@ -212,7 +212,7 @@ def remembered(partition: PartitionImage, choice: Choice, reported: Logs) -> Dou
         leaders_between=last_epoch < partition.leader_epoch - 1,
         trusted=sorted(set(_trusted(partition))),
         seemed_complete=bool(choice.whole),
-        after_crash=not any(node in partition.elr for node in choice.whole),
+        after_crash={*partition.elr, *partition.doubts.crashed_synced}.isdisjoint(choice.whole),
         start_offset=start_offset,
         start_epoch=start_epoch,
     )

@@ -226,9 +226,17 @@ def test_deposed_leader_is_not_elected_over_a_log_whose_records_have_expired(
     assert [(world.values(node), world.problems(node)) for node in (1, 2)] == [([4], beyond_the_winner), ([4], [])]
 
 
-def with_late_leader(end, meanwhile=lambda _: None, **options):
+def with_late_leader(end, meanwhile=lambda _: None, *, synced=True, unsynced_before=(), synced_after=None):
     """All replicas end while the leader has a record that nobody has copied. It returns when the others have committed another one."""
-    world = World(unclean_recovery_timeout_ms=SESSION_MS, **options)
+    world = World(unclean_recovery_timeout_ms=SESSION_MS, synced=synced)
+    if unsynced_before:
+        world.synced = False
+        for node_id in unsynced_before:
+            world.processes[node_id].stop()
+            world.restart(node_id)
+            world.in_sync(1, 2, 3)
+        assert world.state.leader == 1
+    world.synced = synced if synced_after is None else synced_after
     world.write(2)
     world.run(2000)
     world.cut |= {(1, 2), (1, 3)}
@@ -259,6 +267,19 @@ def test_uncommitted_tail_of_a_leader_that_misses_the_election_needs_no_operator
 
 def test_tail_may_be_acknowledged_if_the_power_cut_has_taken_unsynced_records():
     assert with_late_leader(SteppedProcess.power_off, synced=False).problems(1) == ["records-set-aside"]
+
+
+@pytest.mark.parametrize(
+    ("modes", "kind"),
+    [
+        pytest.param({"synced": False, "synced_after": True}, "records-set-aside", id="all sync only after the cut"),
+        pytest.param({"unsynced_before": (2, 3)}, "records-set-aside", id="only the leader has synced"),
+        pytest.param({"unsynced_before": (2,)}, "unacknowledged-set-aside", id="one successor has synced"),
+        pytest.param({"synced_after": False}, "unacknowledged-set-aside", id="all sync only before the cut"),
+    ],
+)
+def test_modes_of_the_replicas_before_the_power_cut_decide_whether_the_tail_may_be_acknowledged(modes, kind):
+    assert with_late_leader(SteppedProcess.power_off, **modes).problems(1) == [kind]
 
 
 def manifest_of(disk):

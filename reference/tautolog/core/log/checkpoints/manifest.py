@@ -34,7 +34,7 @@ SPARE_BYTES: Final = 64 << 10
 
 UNKNOWN_START: Final = -1
 
-_STORED: Final = 9
+_STORED: Final = 10
 """The number of fields of a `Note`, from the first one on, that are written to the manifest.
 
 Release 0.12 stores seven, and reads the next two as `committed_end` and `written_epoch`. That is harmless, because a
@@ -66,6 +66,8 @@ class Note(NamedTuple):
     branches: tuple[tuple[int, int], ...] = ()
     """Where the log has continued after each doubtful election: a leader epoch, and the first offset of a committed
     record with that epoch. A file with an older epoch from that offset on has records that were given up."""
+    led_synced: bool = False
+    """Whether `led_end` is from a process with `--fsync always`. Else a power cut may take many later notes."""
     committed_end: int = 0
     """The high watermark at which this process has closed the log after an exception, until the next opening."""
     written_epoch: int = NO_EPOCH
@@ -128,13 +130,13 @@ class Manifest:
         self._unwritten: dict[str, Note] = {}  # with the note that the files have
         self._is_outdated = False  # whether the files are corrupt, or have notes that no longer count
         self._is_refused = False  # whether the last write has failed
-        self._unread: tuple[dict[str, None], bool, bool] | None = None  # the arguments of a `load` that has failed
+        self._unread: tuple[dict[str, None], bool] | None = None  # the arguments of a `load` that has failed
         self._number = 0
         self._room = 0  # the bytes that may be appended to the last file
 
-    def load(self, folders: Collection[str], *, kept_data: bool, syncs_always: bool = False) -> None:
+    def load(self, folders: Collection[str], *, kept_data: bool) -> None:
         """Read the notes about `folders`, before the first opening. `kept_data` rules out a power cut since the last process."""
-        self._unread = dict.fromkeys(folders), kept_data, syncs_always
+        self._unread = dict.fromkeys(folders), kept_data
         with suppress(StorageError):
             self.require()
 
@@ -143,18 +145,18 @@ class Manifest:
         storage = self._storage
         if self._unread is None or storage is None:
             return
-        folders, kept_data, syncs_always = self._unread
+        folders, kept_data = self._unread
         found, is_whole = _read_again_if_corrupt(storage)
         self._unread = None
         self._notes = {folder: found[folder] for folder in folders if folder in found}
         self._is_outdated = not is_whole or len(self._notes) < len(found)
         for folder in () if kept_data else folders:
             self._change(folder, may_be_torn=True)
-        if not is_whole or not (kept_data or syncs_always):
-            leaders = [folder for folder, note in self._notes.items() if note.led_epoch != NO_EPOCH]
-            for folder in leaders:
-                self._change(folder, led_epoch=NO_EPOCH, led_end=0)
-            self._is_outdated |= bool(leaders)
+        for folder, note in list(self._notes.items()):
+            is_recent = is_whole and (kept_data or note.led_synced)
+            if note.led_epoch != NO_EPOCH and not is_recent:
+                self._change(folder, led_epoch=NO_EPOCH, led_end=0, led_synced=False)
+                self._is_outdated = True
         if self._is_outdated:  # at once, because the next start may not know of this doubt
             self.try_to_write()
 

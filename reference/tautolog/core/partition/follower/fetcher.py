@@ -119,7 +119,7 @@ class Fetcher:
         self.health.disconnected_ms = None  # the controller has just elected this leader
         topic = self._metadata.image.by_id.get(partition.topic_id)
         is_added = topic is not None and self._node_id in topic.partitions[partition.index].adding
-        if is_added and self._node_id not in partition.isr and not partition.log.local.watch.syncs_always:
+        if is_added and self._node_id not in partition.isr and not self._runtime.syncs_always:
             state.stage = FetchStage.CATCHING_UP
             self._sync_copy(key, state)  # it may have caught up with the previous leader, or before a restart
         self._start()

@@ -279,7 +279,6 @@ class FormerReplicas:
             (last_epoch, log.end_offset),
             high_watermark=log.high_watermark,
             was_behind=not doubtful,
-            syncs_always=self._watch.syncs_always,
         )
         if committed:
             self._lacked[folder] = first_offset

@@ -37,7 +37,6 @@ def may_be_acknowledged(
     *,
     high_watermark: int,
     was_behind: bool,
-    syncs_always: bool,
 ) -> bool:
     """Whether it is an error, and not only a warning, that a leader lacks a replica's records from `offset` on.
 
@@ -53,9 +52,7 @@ def may_be_acknowledged(
         return True
     # The replica's last commits may lack a note. So each later leader must be a replica that should have these records,
     # also after a power cut.
-    return not all(
-        election.seemed_complete and (syncs_always or not election.after_crash) for election in doubts.passed_over(*end)
-    )
+    return not all(election.seemed_complete and not election.after_crash for election in doubts.passed_over(*end))
 
 
 class ManifestWriter:
@@ -105,7 +102,8 @@ class ManifestWriter:
     def _note_commits(self, folders: list[str]) -> None:
         for folder in filter(self._leaders.__contains__, folders):
             partition, epoch, epoch_start = self._leaders.pop(folder)
-            self.manifest.note(folder, led_epoch=epoch, led_end=max(epoch_start, partition.high_watermark))
+            led_end = max(epoch_start, partition.high_watermark)
+            self.manifest.note(folder, led_epoch=epoch, led_end=led_end, led_synced=self._runtime.syncs_always)
             partition.on_commit = self.commits
 
     def _finish_round(self, leaders: int) -> None:

@@ -168,6 +168,5 @@ def reason_for(partition: Partition, offset: int, why: str, *, was_behind: bool)
         (log.local.last_epoch, log.end_offset),
         high_watermark=log.high_watermark,
         was_behind=was_behind,
-        syncs_always=log.local.watch.syncs_always,
     )
     return Reason(why, acknowledged)

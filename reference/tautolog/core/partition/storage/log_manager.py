@@ -84,9 +84,7 @@ class LogManager:
             runtime.report("error", f"the folders of old partitions cannot be renamed: {error}; check the disk")
         former = list(filterfalse(is_entry, others))
         # The manifest comes first, because deleting a former replica removes its entry.
-        self.watch.manifest.load(
-            [*owned.values(), *former], kept_data=self.watch.kept_data, syncs_always=self.watch.syncs_always
-        )
+        self.watch.manifest.load([*owned.values(), *former], kept_data=self.watch.kept_data)
         self.aside.start([folder for folder in others if is_entry(folder)])
         for folder in former:
             self.former_replicas.add(folder)

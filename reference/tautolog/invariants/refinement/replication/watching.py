@@ -210,6 +210,6 @@ class _Replicas:
             () if in_sync is None else tuple((node, known.broker_epoch) for node, known in in_sync.progress.items()),
             None if in_sync is None or in_sync.proposal is None else tuple(in_sync.proposal),
             faults,
-            log.watch.syncs_always,
+            self._broker.syncs_always,
         )
         self._histories.of(partition.topic, partition.topic_id, partition.index).add(view)
