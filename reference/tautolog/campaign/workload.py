@@ -104,7 +104,7 @@ class Workload(Participants):
         self._least_ms, self._most_ms = 200 * profile.slowdown, 1000 * profile.slowdown
         """The shortest and the longest pause of the clients of a small workload."""
         frequent = maintenance.BROKER_SETTINGS if profile.maintenance else {}
-        settings = {**self._broker_settings(), **frequent, **(configs or {})}
+        settings = {**self._broker_settings(), **self._replica_settings(configs), **frequent, **(configs or {})}
         super().__init__(Cluster(world, profile.brokers, settings, fsync, make_broker), shared, settings)
         self._fixed = members or {}
         self._configured: set[str] = set()
@@ -119,13 +119,18 @@ class Workload(Participants):
             "group.min.session.timeout.ms": "1000",
             "offsets.topic.num.partitions": str(stream.pick([1, 3] if self.profile.small else [1, 3, 50])),
             "replica.fetch.wait.max.ms": str(2000 * self.profile.slowdown if self.profile.small else 500),
-            "default.replication.factor": str(min(3, self.profile.brokers)),
             "offsets.topic.replication.factor": str(min(3, self.profile.brokers)),
-            "min.insync.replicas": str(min(2, self.profile.brokers)),
             "transaction.state.log.replication.factor": str(min(3, self.profile.brokers)),
             "transaction.state.log.min.isr": str(min(2, self.profile.brokers)),
             "transaction.state.log.num.partitions": "3",
         }
+
+    def _replica_settings(self, configs: Mapping[str, str] | None) -> dict[str, str]:
+        """A record needs two replicas wherever there are two. The defaults give that, unless a topic has only two."""
+        brokers = self.profile.brokers
+        if brokers != 2 and not configs:
+            return {}
+        return {"default.replication.factor": str(min(3, brokers)), "min.insync.replicas": str(min(2, brokers))}
 
     def _group_settings(self) -> dict[str, str]:
         stream, protocol = self._stream, self.profile.group_protocol

@@ -218,6 +218,11 @@ class Node:
         probes.REPLICAS_CONFIGURE.around(broker.replicas, self._configure)
 
     @property
+    def always(self) -> bool:
+        """Whether this process runs with `--fsync always`. `Observer.always` says that of all processes of a run."""
+        return self.observer.always or self.broker.syncs_always
+
+    @property
     def now_ms(self) -> int:
         """The monotonic clock of the last step."""
         return self.broker.now.monotonic_ms

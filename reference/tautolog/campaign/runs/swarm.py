@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
@@ -27,6 +27,8 @@ from tautolog.sim.choices import Choices
 from tautolog.sim.faults import Fault
 from tautolog.sim.world import World
 
+_AUTO_MIN_INSYNC_PPM: Final = 400_000
+
 
 def _focus(choices: Choices, profile: Profile, fsync: Fsync | None) -> Focus | None:
     """Draw whether a seed has one of the focuses whose faults may lose records."""
@@ -45,10 +47,13 @@ def mix_of(choices: Choices, profile: Profile, fsync: Fsync | None, seed: int) -
         return planned
     mix = draw_mix(choices, fsync, focus=_focus(choices, profile, fsync))
     may_mix = mix.fsync is Fsync.INTERVAL and mix.focus is not Focus.HEALING
+    may_be_auto = mix.focus is Focus.BLACKOUT or not mix.needs_two_in_sync
+    may_be_auto = may_be_auto and mix.focus not in {Focus.ABSENCES, Focus.HEALING}  # their checks use the number
     return attrs.evolve(
         mix,
         shipped=shipped.draw_subjects(choices.stream("mix/shipped"), mix),
         mixed_fsync=may_mix and choices.stream("mix/mixed-fsync").happens(profile.mixed_fsync_ppm),
+        auto_min_insync=may_be_auto and choices.stream("mix/auto-min-insync").happens(_AUTO_MIN_INSYNC_PPM),
     )
 
 

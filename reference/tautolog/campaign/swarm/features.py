@@ -227,7 +227,7 @@ _ODDS: Final = {
 }  # fmt: skip
 
 
-FLAGS: Final = ("slow_links", "mixed_fsync")
+FLAGS: Final = ("slow_links", "mixed_fsync", "auto_min_insync")
 """The attributes of `Mix` that a plan names if they are true."""
 
 
@@ -251,6 +251,8 @@ class Mix:
     """The subjects whose configs have their defaults (`shipped.py`)."""
     mixed_fsync: bool = False
     """Whether each start of a broker draws `always` or `interval`. The guarantees are those of `interval`."""
+    auto_min_insync: bool = False
+    """Whether `min.insync.replicas` follows the replicas, as by default. Faults and operators count on only 1."""
 
     def __contains__(self, feature: Feature) -> bool:
         return feature in self.features
@@ -270,6 +272,11 @@ class Mix:
     def replicas(self) -> int:
         """The replication factor of all topics."""
         return min(3, self.brokers)
+
+    @property
+    def needs_two_in_sync(self) -> bool:
+        """Whether a fault may take the acknowledged records of one broker, so that another one must have them."""
+        return Feature.LATE_SYNCS in self or Feature.NEW_DISKS in self
 
     @property
     def transactions(self) -> bool:

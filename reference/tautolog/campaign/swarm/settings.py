@@ -110,6 +110,8 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
         values["offsets.retention.check.interval.ms"] = [mix.timeout_ms]
     else:  # a clock that has jumped must not suspend the expiries for the rest of a run
         values["clock.settle.ms"] = [2 * mix.timeout_ms]
+    if mix.auto_min_insync:
+        values |= {"min.insync.replicas": [1], "min.insync.replicas.auto": ["true"]}
     if Feature.TIERED_STORAGE in mix:
         values |= _tiered_storage(mix)
     if Feature.RACKS in mix:
@@ -124,7 +126,7 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
 def _cluster(mix: Mix) -> Values:
     timeout = mix.timeout_ms
     # with one in-sync replica, only a sync protects an acknowledged record
-    least = [min(2, mix.replicas)] * 3 + ([] if Feature.LATE_SYNCS in mix or Feature.NEW_DISKS in mix else [1])
+    least = [min(2, mix.replicas)] * 3 + ([] if mix.needs_two_in_sync else [1])
     if mix.focus is Focus.ABSENCES and 1 in least:  # only then does its topic wait for an operator to give up records
         least += [1] * 5
     return {

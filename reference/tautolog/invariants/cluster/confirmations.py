@@ -109,7 +109,7 @@ def confirm(asked: Asked, replica: Replica, entry: Entry) -> None:
     ):
         text = f"{_name(asked)} is confirmed, but its record at offset {entry.base} is not committed"
         replica.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
-    if replica.node.observer.always:
+    if replica.node.always:
         asked.leaving.append(partial(_is_durable, asked, replica, entry))
 
 
@@ -169,11 +169,11 @@ class ProducedRecords(Rule):
                 _has_same_records(replica, sent, entry)
             if asked.body.acks == _ALL:
                 confirm(asked, replica, entry)
-            elif self.observer.always:
+            elif replica.node.always:
                 asked.leaving.append(partial(_is_durable, asked, replica, entry))
-            if not self.observer.always and all(config.flush_messages == 1 for config in replica.configs):
+            if not replica.node.always and all(config.flush_messages == 1 for config in replica.configs):
                 _is_durable(asked, replica, entry)
-            elif not self.observer.always:
+            elif not replica.node.always:
                 _is_flushed(replica, entry)
 
 

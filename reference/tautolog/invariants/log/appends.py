@@ -64,14 +64,14 @@ class FlushedRecords(Rule):
 
     def calling(self, node: Node, call: Call) -> None:
         """A follower reports its records with its next fetch."""
-        for topic in call.body.topics if type(call.body) is FetchRequest and not self.observer.always else ():
+        for topic in call.body.topics if type(call.body) is FetchRequest and not node.always else ():
             for wanted in topic.partitions:
                 if replica := node.replica("", wanted.partition, topic.topic_id):
                     self._check(replica, wanted.fetch_offset, "a follower reports")
 
     def advanced(self, replica: Replica, before: int) -> None:
         """A leader commits them."""
-        if replica.leads and not self.observer.always and replica.high_watermark > before:
+        if replica.leads and not replica.node.always and replica.high_watermark > before:
             self._check(replica, replica.high_watermark, "the leader commits")
 
     def _check(self, replica: Replica, offset: int, what: str) -> None:
