@@ -111,8 +111,6 @@ spec:
               value: PLAINTEXT://$(POD).$(DOMAIN):9092,CONTROLLER://$(POD).$(DOMAIN):9093
             - name: KAFKA_DEFAULT_REPLICATION_FACTOR
               value: "3"
-            - name: KAFKA_MIN_INSYNC_REPLICAS
-              value: "2"
             # Half of the memory that the pod requests. Raise both together.
             - name: KAFKA_QUEUED_MAX_BYTES
               value: "268435456"

@@ -53,6 +53,8 @@ _BROKER = """
 
 Set them [at startup or at run time](../how-to/run-a-broker.md#change-configs). `tautolog serve` has its own defaults for the
 addresses, the data directory, the node id and the roles, and `--brokers` sets the replication factors. `tautolog cluster config --all` shows the values in use.
+Unless they are set, `default.replication.factor` and `min.insync.replicas` rise above the listed 1
+[with the number of brokers](../how-to/run-a-broker.md#choose-the-number-of-replicas).
 
 As in Kafka, that command lists the two [throttles](cluster-operations.md#moves) `leader.replication.throttled.rate` and `follower.replication.throttled.rate`
 only while they are set. Tautolog also has configs of its own, for [automatic reassignments](cluster-operations.md#what-moves-by-itself),

@@ -88,6 +88,8 @@ OTHERS: dict[str, list[Other]] = {
         ),
     ],
     "Where Tautolog keeps more records": [
+        Other("`default.replication.factor` is not set", "3, or the number of brokers if that is less", "1", Why.LOSS),
+        Other("`min.insync.replicas` is not set", "2 for three or more replicas, and else 1", "1", Why.LOSS),
         Other(
             "A leader has fewer committed records than a follower, for example after a restore from a snapshot",
             "the follower keeps them, and the leader loses its leadership",

@@ -59,7 +59,7 @@ PARTS: dict[str, dict[str, Section]] = {
         ),
         "early-acknowledgement": Section(
             "Safe means replicated to the in-sync replicas, and with the default `--fsync always` also synced. "
-            "With the default `min.insync.replicas=1`, the leader can be the only one. "
+            "If `min.insync.replicas` is 1, the default below three replicas, the leader can be the only one. "
             "Violation: with `acks=all`, a leader responds before its in-sync follower has the record.",
             ("replication-elr.committed_to_min_isr", "idempotence.acknowledged_is_stored"),
         ),

@@ -62,7 +62,8 @@ def listed(world, *kinds, version=1):
 def test_describe_lists_all_configs(world, kind, name, keys):
     result = describe(world, kind, name, keys)
     assert result.error_code == 0
-    assert sorted(config.name for config in result.configs) == sorted(listed_configs(kind))
+    own = ["min.insync.replicas.auto"] if kind == BROKER else []
+    assert sorted(config.name for config in result.configs) == sorted([*listed_configs(kind), *own])
 
 
 def test_topic_configs_have_values_sources_and_synonyms(world):
@@ -263,7 +264,11 @@ def test_broker_config_overrides_cluster_default(world):
     assert shown(world, BROKER, "1", "log.segment.bytes") == ("2000000", 2, three)
     assert shown(world, TOPIC, "t", "segment.bytes") == ("2000000", 2, three)
     assert shown(world, BROKER, "", "log.segment.bytes") == ("3000000", 3, three[1:2])
-    assert {c.name for c in describe(world, BROKER, "").configs} == {"log.segment.bytes", "min.insync.replicas"}
+    assert {c.name for c in describe(world, BROKER, "").configs} == {
+        "log.segment.bytes",
+        "min.insync.replicas",
+        "min.insync.replicas.auto",
+    }
     world.restart()
     assert shown(world, BROKER, "1", "log.segment.bytes") == ("2000000", 2, three)
     assert change(world, BROKER, "1", ("log.segment.bytes", DELETE, None)) == (0, None)

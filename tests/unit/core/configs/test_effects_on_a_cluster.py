@@ -256,7 +256,7 @@ def created(name, settings):
     return len(topic.partitions[0].replicas), process.broker.replicas.logs.log_config(topic).min_insync_replicas
 
 
-test_replicas_of_a_new_topic = shows(("default.replication.factor", 2, (1, 1), (2, 1)))(partial(created, "t"))
+test_replicas_of_a_new_topic = shows(("default.replication.factor", 2, (3, 1), (2, 1)))(partial(created, "t"))
 test_replicas_of_offsets = shows(("offsets.topic.replication.factor", 2, (3, 1), (2, 1)))(
     partial(created, OFFSETS_TOPIC)
 )
