@@ -41,6 +41,7 @@ from tautolog.sim.object_store import SimBackend, SimStore
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.storage_checks import check_clean_stop
+from tautolog.sim.syncing import SimulatedSyncing
 
 RESTART_MS: Final = 1000
 """The delay before the restart of a process that ended because of its disk."""
@@ -168,7 +169,14 @@ class ServerProcess(Process):
         endpoints = [self.adapt(self.node, endpoint(name, port), self.report) for name, port in self.listeners.items()]
         store = None if self._store is None else SimBackend(self._store, self.loop)
         server = Server(
-            self.node, self.disk, endpoints, fsync=self.fsync, now=self.instant, say=self.report, object_store=store
+            self.node,
+            self.disk,
+            endpoints,
+            fsync=self.fsync,
+            now=self.instant,
+            say=self.report,
+            object_store=store,
+            syncing=SimulatedSyncing(),
         )
         self.server = server
         server.driver.stops_on_bugs = True

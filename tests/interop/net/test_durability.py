@@ -55,6 +55,7 @@ def commit(client, group, topic, offset):
 def committed(client, group, topic):
     find_coordinator(client, group)
     request = OffsetFetchRequest(group_id=group, topics=[OffsetFetchRequestTopic(topic, [0])])
+    wait_for(lambda: client.ask(OFFSET_FETCH, 5, request).error_code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
     answer = client.ask(OFFSET_FETCH, 5, request)
     assert answer.error_code == 0
     return answer.topics[0].partitions[0].committed_offset

@@ -31,6 +31,7 @@ from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 from tautolog.sim.choices import Seeded
+from tautolog.sim.syncing import SimulatedSyncing
 from tautolog.sim.world import World
 
 LARGE_BYTES, LARGEST_BYTES = 300, 1500
@@ -256,7 +257,15 @@ class Crowd:
     async def main(self, process):
         node = self.node
         endpoints = [Endpoint(CLIENTS, self.accept)]
-        server = Server(node, self.disk, endpoints, fsync=self.fsync, now=process.instant, say=lambda *_: None)
+        server = Server(
+            node,
+            self.disk,
+            endpoints,
+            fsync=self.fsync,
+            now=process.instant,
+            say=lambda *_: None,
+            syncing=SimulatedSyncing(),
+        )
         self.driver, node.queues = server.driver, server.driver.queues
         self.driver.stops_on_bugs, node.queues.requests = True, ByteQueue(1500, 1000)
         running = asyncio.create_task(server.run())

@@ -259,9 +259,7 @@ def test_large_parked_requests_have_a_total_and_small_ones_pass(monkeypatch):
 
 def test_answers_that_wait_for_the_disk_count():
     with site() as at:
-        at.send(produce(0, 1))
-        at.lab.run(200)
-        consumer = at.send(produce(1, 1) + fetch(0))
+        consumer = at.send(produce(0, 1) + fetch(0))
         assert at.most(lambda: at.queues.answers.total, lambda: len(consumer.data) > len(BATCH)) == len(BATCH)
         assert at.queues.answers.total == 0
 

@@ -1,7 +1,5 @@
 """What the end of a sync does: it releases effects or stops the node, unless the node is stopping already."""
 
-import asyncio
-
 import pytest
 
 from tautolog.core.errors import InvariantBroken
@@ -45,8 +43,8 @@ def test_effect_is_released_when_its_sync_ends():
 
 @pytest.mark.parametrize(
     ("error", "reported"),
-    [(SyncFailed("no disk"), [SyncFailed]), (KeyError("a bug"), [InvariantBroken]), (asyncio.CancelledError(), [])],
-    ids=["failed", "crashed", "cancelled"],
+    [(SyncFailed("no disk"), [SyncFailed]), (KeyError("a bug"), [InvariantBroken])],
+    ids=["failed", "crashed"],
 )
 def test_sync_that_does_not_succeed_releases_nothing(error, reported):
     node = Node()

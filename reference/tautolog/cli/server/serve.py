@@ -242,7 +242,7 @@ def serve(
         ended = run(options, partial(development.ready, observing, settings, options.data, [options.data]))
     if isinstance(ended, DiskTooSlow):
         standard_error.drain()
-        os._exit(DONE)  # Python would wait for the sync thread, which cannot be stopped
+        os._exit(DONE)  # Python would wait for the threads that sync files, which cannot be stopped
     if isinstance(ended, (StorageError, SyncFailed)):
         return DISK_FAILED
     return DONE if ended is None else BUG

@@ -27,6 +27,7 @@ from tautolog.net.server.listener import Accept, Limits, Listener, Served
 from tautolog.net.server.node import Driver, Fsync, LoopClock, Now, Say, ServedNode
 from tautolog.net.server.read_threads import ReadingStorage, ReadThreads
 from tautolog.net.server.store_calls import Backend, StoreCalls
+from tautolog.net.server.syncs import Syncing
 
 BACKLOG_S = 1.0
 """For this time, a server that stops still reads from producers whose records wait. Then the server has the same time
@@ -69,6 +70,7 @@ class Server:
         say: Say,
         secured: Secured | None = None,
         object_store: Backend | None = None,
+        syncing: Syncing | None = None,
     ) -> None:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_exception)
@@ -79,7 +81,14 @@ class Server:
         self._failure: asyncio.Future[BaseException] = loop.create_future()
         self._left: asyncio.Future[None] = loop.create_future()
         self._driver = Driver(
-            node, storage, fsync=fsync, interval_ms=fsync_interval_ms, clock=LoopClock(now), say=say, failed=self._fail
+            node,
+            storage,
+            fsync=fsync,
+            interval_ms=fsync_interval_ms,
+            clock=LoopClock(now),
+            say=say,
+            failed=self._fail,
+            syncing=syncing,
         )
         self._calls = Calls(self._driver.answered, secured)
         self._calls.progress = self._driver.progress

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
-from typing import Protocol
+from queue import SimpleQueue
+from typing import Protocol, TypeAlias
 
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
@@ -28,28 +30,43 @@ class Syncing(Protocol):
         """Do not wait for a running sync."""
 
 
+_Job: TypeAlias = tuple[RunningSync, Callable[[BaseException | None], None]]
+
+
 class InThreads:
-    """The `Syncing` of a server: each series has a thread beside the running event loop."""
+    """The `Syncing` of a server: each series has a thread beside the running event loop.
+
+    Nearly each request waits for a sync, and on a quick disk the two futures of `run_in_executor` cost about as much CPU
+    time as the request itself. So the threads have plain queues.
+    """
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._threads: dict[Series, ThreadPoolExecutor] = {}
+        self._queues: dict[Series, SimpleQueue[_Job | None]] = {}
 
     def soon(self, action: Callable[[], None]) -> None:
         self._loop.call_soon(action)
 
     def run(self, series: Series, sync: RunningSync, ended: Callable[[BaseException | None], None]) -> None:
-        thread = self._threads.get(series)
-        if thread is None:
-            thread = self._threads[series] = ThreadPoolExecutor(1, "sync")
-        running = self._loop.run_in_executor(thread, sync.run)
-        running.add_done_callback(
-            lambda done: ended(asyncio.CancelledError() if done.cancelled() else done.exception())
-        )
+        queue = self._queues.get(series)
+        if queue is None:
+            queue = self._queues[series] = SimpleQueue()
+            threading.Thread(target=self._work, args=[queue], name="sync", daemon=True).start()
+        queue.put((sync, ended))
 
     def close(self) -> None:
-        for thread in self._threads.values():
-            thread.shutdown(wait=False)
+        for queue in self._queues.values():
+            queue.put(None)
+
+    def _work(self, queue: SimpleQueue[_Job | None]) -> None:
+        for sync, ended in iter(queue.get, None):
+            failure = None
+            try:
+                sync.run()
+            except Exception as error:  # noqa: BLE001  # `ended` stops the node
+                failure = error
+            with suppress(RuntimeError):  # the node has stopped meanwhile, and its event loop is closed
+                self._loop.call_soon_threadsafe(ended, failure)
 
 
 class Syncs:
@@ -106,7 +123,7 @@ class Syncs:
         if not self._storage.end_sync(sync):
             self._syncing.soon(partial(self._synced, series, sync, error))
             return
-        if self._closed or isinstance(error, asyncio.CancelledError):
+        if self._closed:
             return
         if error is None:
             self._end(series)
