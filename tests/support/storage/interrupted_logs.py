@@ -34,7 +34,7 @@ def recover(tried, folder=FOLDER):
     watch = Watch()
     watch.sets_aside = True
     tried.log = Log(tried.storage, folder, tried.config, tried.report, tried.waiting.append, watch=watch)
-    finish(tried.log.opening(tried.now, restorable=True))
+    finish(tried.log.opening(tried.now))
 
 
 def _restart_at(offset):

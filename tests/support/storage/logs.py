@@ -54,7 +54,8 @@ class TryLog:
     Methods with the name of a method of the log also carry out the syncs that it waits for.
     """
 
-    def __init__(self, disk=None, *, opened=True, now=START, **settings):
+    def __init__(self, disk=None, *, opened=True, now=START, folder=FOLDER, **settings):
+        self.folder = folder
         self.disk = SimDisk() if disk is None else disk
         self.config = LogConfig(**settings)
         self.reports = []
@@ -71,7 +72,7 @@ class TryLog:
         self.disk.close()
         self.waiting.clear()
         self.storage = CutShort(self.disk)
-        self.log = Log(self.storage, FOLDER, self.config, self.report, self.waiting.append)
+        self.log = Log(self.storage, self.folder, self.config, self.report, self.waiting.append)
         self.log.open(self.now)
         self.log.check_invariants()
         return self.log
@@ -135,7 +136,7 @@ class TryLog:
 
     def cleaned_to(self):
         """The first offset that the cleaner has not processed, as the checkpoint has it."""
-        checkpoint = Checkpoint.decode(self.content(f"{FOLDER}/{FILE}")) if FILE in self.names() else None
+        checkpoint = Checkpoint.decode(self.content(f"{self.folder}/{FILE}")) if FILE in self.names() else None
         return checkpoint.cleaned_to if checkpoint else 0
 
     def configure(self, **settings):
@@ -165,10 +166,10 @@ class TryLog:
             self.append(b"v" * size, **fields)
 
     def path(self, offset, suffix=".log"):
-        return f"{FOLDER}/{offset:020d}{suffix}"
+        return f"{self.folder}/{offset:020d}{suffix}"
 
     def names(self, suffix=""):
-        return [name for name in self.disk.list(FOLDER) if name.endswith(suffix)]
+        return [name for name in self.disk.list(self.folder) if name.endswith(suffix)]
 
     def content(self, path):
         return bytes(self.disk.read(path, 0, self.disk.size(path)))

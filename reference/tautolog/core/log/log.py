@@ -125,11 +125,11 @@ class Log:
         """Do all of `opening` now."""
         finish(self.opening(now))
 
-    def opening(self, now: Instant, *, restorable: bool = False, leader_epoch: int | None = None) -> Work:
+    def opening(self, now: Instant, *, leader_epoch: int | None = None) -> Work:
         """Recover the log from its files (`load_log`), and give each part its state. After a crash, this may wait for the disk."""
         local, checkpoints = self.local, self.checkpoints
         arguments = local.storage, local.folder, local.config, local.report, now, local.watch
-        loaded = yield from load_log(*arguments, restorable=restorable, leader_epoch=leader_epoch)
+        loaded = yield from load_log(*arguments, leader_epoch=leader_epoch)
         local.set_segments(loaded.segments)
         local.start_offset, local.end_offset = loaded.start_offset, loaded.end_offset
         local.set_high_watermark(loaded.high_watermark, may_fall=True)

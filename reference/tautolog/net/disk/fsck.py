@@ -184,7 +184,7 @@ class Inspection:
         log = Log(runtime.storage, folder, config, runtime.report, runtime.when_durable, watch=self._watch)
         # A start would first get the lost changes of the metadata.
         leader_epoch = None if self._lacks_metadata or len(partition.replicas) == 1 else partition.leader_epoch
-        finish(log.opening(runtime.now, restorable=True, leader_epoch=leader_epoch))
+        finish(log.opening(runtime.now, leader_epoch=leader_epoch))
         self._losses(folder, log.start_offset, log.end_offset)
         if has_loss(log, partition, self._node_id):
             text = f"{folder}: records from offset {log.end_offset} on are lost; unless another replica has them, the partition stays offline"

@@ -56,7 +56,7 @@ class StoppedLog:
         watch.manifest = Manifest(self.disk)
         watch.manifest.load([FOLDER], kept_data=True)
         self.log = Log(self.disk, FOLDER, self.config, lambda *_: None, self.unsynced.append, watch=watch)
-        finish(self.log.opening(NOW, restorable=True))
+        finish(self.log.opening(NOW))
         self.log.check_invariants()
 
     def sync(self):

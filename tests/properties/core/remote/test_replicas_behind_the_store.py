@@ -60,6 +60,7 @@ class Broker(TieredBroker):
         self.close()
         self.run(10)
         self.disk.files.clear()
+        self.watch.manifest.forget(self.log.folder)  # it was on the same disk
         self.log_config = self.log_config._replace(segment_bytes=1 << 20)
         self.metadata.repeat(self.topic_id, 0)
         for entry in entries:

@@ -61,7 +61,7 @@ def started(tried, *, acknowledged=False):
     watch = Watch()
     watch.sets_aside = watch.kept_data = True
     log = Log(tried.disk, ENTRY, tried.config, tried.report, tried.waiting.append, watch=watch)
-    finish(log.opening(tried.now, restorable=True))
+    finish(log.opening(tried.now))
     entries = aside.entries(tried.disk)
     assert all(entry.acknowledged == acknowledged for entry in entries)
     return log, sorted(path.rpartition("/")[2] for entry in entries for path in aside.files(tried.disk, entry.folder))

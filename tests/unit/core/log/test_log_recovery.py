@@ -11,6 +11,7 @@ from tautolog.core.log.checkpoints.recovery_work import BATCH_COST
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
+from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import StorageError, SyncFailed
 from tautolog.protocol.records.record import build
 
@@ -314,19 +315,19 @@ class TestLostSyncedData:
         tried.delete_before(11)
         assert [record.offset for _, _, record in everything(tried.reopen())] == [11, 12]
 
-    def test_all_segments(self):
-        tried = grown(checkpoint=10)
+    def test_all_segments_of_the_metadata_log(self):
+        tried = grown(checkpoint=10, folder=METADATA_FOLDER)
         tried.disk.remove(tried.path(0))
         tried.reopen()
         assert (tried.log.start_offset, tried.log.end_offset) == (10, 10)
         level, text = tried.reports[0]
         assert level == "error"
-        assert text.startswith(f"{FOLDER}: everything below offset 10 is lost; check the disk")
+        assert text.startswith(f"{METADATA_FOLDER}: everything below offset 10 is lost; check the disk")
         tried.append(b"next", epoch=1)
         assert [record.offset for _, _, record in everything(tried.reopen())] == [10]
 
-    def test_first_segment(self):
-        tried = grown(checkpoint=10, segment_bytes=350)
+    def test_first_segment_of_the_metadata_log(self):
+        tried = grown(checkpoint=10, segment_bytes=350, folder=METADATA_FOLDER)
         tried.disk.remove(tried.path(0))
         tried.reopen()
         assert (tried.log.start_offset, tried.log.end_offset, tried.reports[0][0]) == (2, 10, "error")

@@ -49,7 +49,7 @@ class Node:
         self.manifest.load([FOLDER], kept_data=kept_data)
         self.log = Log(self.disk, FOLDER, self.config, lambda *_: None, self.waiting.append, watch=watch)
         if opens:
-            finish(self.log.opening(START, restorable=True))
+            finish(self.log.opening(START))
         self.manifest.write()
         return self.log.manifest_entry.note
 
@@ -300,7 +300,7 @@ def test_no_log_opens_and_no_note_is_lost_while_the_manifest_cannot_be_read(monk
             node.start()
         node.manifest.write()
         node.sync()
-    finish(node.log.opening(START, restorable=True))
+    finish(node.log.opening(START))
     assert node.log.manifest_entry.note.lost_end == 4
 
 

@@ -9,9 +9,9 @@ from tautolog.core.log.recovery.corrupt.salvage import IntactRange, OffsetGap, d
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.restored.file_ends import FileEnd
 from tautolog.core.log.recovery.restored.listing import classify
-from tautolog.core.log.recovery.verdicts import BatchVerdict, HeadVerdict
+from tautolog.core.log.recovery.verdicts import BatchVerdict, HeadVerdict, SnapshotUse
 
-POWER_CUT = LogFacts(start_offset=10, recovery_point=20, synced_end=30, committed_end=30, restorable=True)
+POWER_CUT = LogFacts(start_offset=10, recovery_point=20, synced_end=30, committed_end=30)
 CRASH = POWER_CUT._replace(no_power_cut=True)
 NOT_RESTORABLE = POWER_CUT._replace(restorable=False)
 NO_MANIFEST = POWER_CUT._replace(synced_end=0, committed_end=0)
@@ -167,3 +167,29 @@ def test_salvage(facts, offset, intact, offsets, acknowledged, lost_end):
 def test_segment_at_offset_20(state, previous, foreign, missing):
     flags = {flag: flag in state for flag in ("listed", "announced", "present")}
     assert classify(20, previous, **flags) == (foreign, missing)
+
+
+REPLAY, DELETED, BEFORE_LOSS = SnapshotUse
+AT_20 = Checkpoint(recovery_point=25, snapshot=20)
+NO_PRODUCERS = Checkpoint(recovery_point=20, snapshot=-1)
+
+
+@situations(
+    "use, checkpoint, first_offset, end_offset, chosen",
+    replay_prefers_the_newest=(REPLAY, Checkpoint(), 0, 30, [30, 20, 10]),
+    replay_cannot_take_batches_out=(REPLAY, Checkpoint(), 0, 29, [20, 10]),
+    replay_may_begin_at_the_first_batch=(REPLAY, Checkpoint(), 20, 30, [30, 20]),
+    replay_cannot_skip_deleted_batches=(REPLAY, Checkpoint(), 21, 29, []),
+    no_producer_has_changed_up_to_the_recovery_point=(REPLAY, AT_20, 25, 29, [20]),
+    producers_may_have_changed_after_it=(REPLAY, AT_20, 26, 29, []),
+    that_holds_only_for_the_named_snapshot=(REPLAY, AT_20, 15, 19, []),
+    replay_ignores_snapshots_of_truncated_records=(REPLAY, NO_PRODUCERS, 0, 30, [30]),
+    deleted_producers_come_from_the_next_snapshot=(DELETED, Checkpoint(), 20, 0, [20, 30]),
+    earlier_snapshot_lacks_deleted_batches=(DELETED, AT_20, 21, 0, [30]),
+    nothing_is_deleted=(DELETED, Checkpoint(), 0, 0, []),
+    deleted_producers_were_truncated=(DELETED, NO_PRODUCERS, 5, 0, [30]),
+    newest_snapshot_is_from_before_the_loss=(BEFORE_LOSS, Checkpoint(), 11, 0, [30, 20]),
+    nothing_was_deleted_before_the_loss=(BEFORE_LOSS, Checkpoint(), 0, 0, []),
+)
+def test_choice_among_the_snapshots_at_10_20_and_30(use, checkpoint, first_offset, end_offset, chosen):
+    assert verdicts.choose_snapshots(use, [10, 20, 30], checkpoint, first_offset, end_offset) == chosen

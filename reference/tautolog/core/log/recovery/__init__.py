@@ -17,8 +17,8 @@ the synced end, that is normally a *torn write*: an append that the crash or the
     The loaded log has no invalid batch in its tail. If it lacks a record below its synced end, the manifest records a loss.
 
 A replica reports a loss before it can lead, so that the other replicas do not truncate their intact logs to match. Recovery can itself
-be interrupted, so it makes a loss durable before it removes the evidence, and a copy before it removes the original. A log that is not
-`LogFacts.restorable` records no loss here; the metadata log keeps its own record (`core/quorum/losses.py`).
+be interrupted, so it makes a loss durable before it removes the evidence, and a copy before it removes the original. The metadata log
+records no loss here, because it keeps its own record (`core/quorum/losses.py`).
 
 | recovery finds | verdict | then |
 |---|---|---|

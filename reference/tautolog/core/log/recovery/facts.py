@@ -20,8 +20,9 @@ class LogFacts(NamedTuple):
     """An earlier recovery has missed records below this offset, and the log has not gone on without them."""
     no_power_cut: bool = False
     """Whether it is certain that the power has not failed since the log was last recovered."""
-    restorable: bool = False
-    """Whether another replica or an operator may bring missing records back. Such a log keeps their offsets free, and records the loss."""
+    restorable: bool = True
+    """Whether a repair or an operator may bring missing records back. Such a log keeps their offsets free, and records
+    the loss. This is false only for the metadata log, which keeps its own record (`core/quorum/losses.py`)."""
     has_checkpoint: bool = True
     """Whether the folder has a valid checkpoint, which may be the replacement of a lost one. A new log has none."""
     lost_checkpoint: bool = False

@@ -34,6 +34,7 @@ from tautolog.core.log.segments.segment import (
 )
 from tautolog.core.log.truncation import marker
 from tautolog.core.log.watch import Watch
+from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import Instant, Storage
 
 
@@ -67,13 +68,12 @@ def load_log(
     now: Instant,
     watch: Watch,
     *,
-    restorable: bool = False,
     leader_epoch: int | None = None,
 ) -> Steps[LoadedLog]:
     """Recover the log in the folder `path`. This may wait for the disk. After a `StorageError`, it can be called again.
 
-    `LogFacts` explains `restorable`. With `leader_epoch`, the partition's epoch in the metadata, a batch with an implausible epoch is
-    invalid, because it could win an election. A sole replica passes None, and keeps such a batch.
+    With `leader_epoch`, the partition's epoch in the metadata, a batch with an implausible epoch is invalid, because it
+    could win an election. A sole replica passes None, and keeps such a batch.
     """
     watch.manifest.require()
     folder = LogFolder(storage, path, config, report, now.wall_ms, watch)
@@ -84,14 +84,14 @@ def load_log(
     interrupted.complete_rescues(folder)
     interrupted.complete_swaps(folder)
     interrupted.complete_truncation(folder)
-    facts = _read_facts(folder, leader_epoch, restorable=restorable, has_checkpoint=has_checkpoint)
+    facts = _read_facts(folder, leader_epoch, has_checkpoint=has_checkpoint)
 
     # 2. Find the segments. They differ from the checkpoint's list only if files were lost, or restored from a copy.
     interrupted.remove_obsolete_files(folder, facts)
     holes = Holes(folder, FileEnds(folder))
     yield from holes.accept_returned(facts)
     if has_checkpoint and folder.checkpoint.recovery_point < facts.recovery_point:  # for a returned file
-        facts = _read_facts(folder, leader_epoch, restorable=restorable, has_checkpoint=True)
+        facts = _read_facts(folder, leader_epoch, has_checkpoint=True)
     differences = yield from foreign.set_unlisted_aside(folder)
     yield from interrupted.complete_deletion(folder, facts)
     if moved := (yield from holes.move_below_recovery_point(facts)):
@@ -161,7 +161,7 @@ def _read_checkpoint(folder: LogFolder) -> bool:
     return False
 
 
-def _read_facts(folder: LogFolder, leader_epoch: int | None, *, restorable: bool, has_checkpoint: bool) -> LogFacts:
+def _read_facts(folder: LogFolder, leader_epoch: int | None, *, has_checkpoint: bool) -> LogFacts:
     """Learn from the checkpoint and the manifest which offsets the log must have."""
     if version4.LOST_END in folder.names:
         folder.watch.manifest.take_old_loss(folder.storage, folder.path)
@@ -173,7 +173,7 @@ def _read_facts(folder: LogFolder, leader_epoch: int | None, *, restorable: bool
         synced_end=note.synced_end_with(checkpoint),
         committed_end=max(note.synced_end_with(checkpoint), note.committed_end),
         no_power_cut=folder.watch.rules_out_power_cut(folder.path),
-        restorable=restorable,
+        restorable=folder.path != METADATA_FOLDER,
         # This node's metadata may lag behind the epochs that the log has reached.
         known_epoch=None if leader_epoch is None else max(leader_epoch, checkpoint.last_epoch, note.led_epoch),
     )

@@ -2,6 +2,7 @@
 
 The checkpoint names a snapshot with the states at the recovery point, and the scan applies the tail to it. A batch cannot be taken out of
 the states again. So if the log ends before that snapshot, or is truncated later, the states are replayed from an older one.
+`verdicts.choose_snapshots` decides which one.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder
+from tautolog.core.log.recovery.verdicts import SnapshotUse
 from tautolog.core.log.segments.segment import (
     LOG,
     SNAPSHOT,
@@ -48,16 +50,27 @@ def read_producers(folder: LogFolder, facts: LogFacts) -> Steps[ProducerStates |
     return producers
 
 
-def deleted_producers(folder: LogFolder, offset: int, *, newest: bool = False) -> Steps[ProducerStates]:
-    """Return what the next or the `newest` snapshot knows of the batches below `offset`, which the log has deleted."""
-    later, states = ProducerStates(), ProducerStates()
-    for snapshot in sorted(folder.offsets(SNAPSHOT), reverse=newest) if offset else ():
-        is_usable = snapshot >= offset and not folder.checkpoint.voids(snapshot)
-        if is_usable and (yield from later.loading(folder.read(f"{snapshot:020d}{SNAPSHOT}"))):
-            states = yield from later.copying_below(offset)
-            states.changed = bool(states.producers)
-            break
+def deleted_producers(
+    folder: LogFolder, offset: int, use: SnapshotUse = SnapshotUse.DELETED_PRODUCERS
+) -> Steps[ProducerStates]:
+    """Return what a later snapshot knows of the batches below `offset`, which the log has deleted."""
+    chosen = verdicts.choose_snapshots(use, folder.offsets(SNAPSHOT), folder.checkpoint, offset)
+    _, later = yield from _first_intact(folder.storage, folder.path, chosen)
+    if later is None:
+        return ProducerStates()
+    states = yield from later.copying_below(offset)
+    states.changed = bool(states.producers)
     return states
+
+
+def _first_intact(storage: Storage, folder: str, offsets: list[int]) -> Steps[tuple[int, ProducerStates | None]]:
+    """Return the offset and the states of the first of these snapshots that is not corrupt, or -1 and None."""
+    states = ProducerStates()
+    for offset in offsets:
+        path = file_name(folder, offset, SNAPSHOT)
+        if (yield from states.loading(bytes(storage.read(path, 0, storage.size(path))))):
+            return offset, states
+    return -1, None
 
 
 def producers_at_end(
@@ -90,7 +103,8 @@ def producers_at_end(
     if facts.is_sole and facts.producers_end < newest <= max(end_offset, verdicts.kept_snapshots_end(facts)):
         # A snapshot from before a loss knows the producers of a hole that has been deleted since. Its transactions are
         # not taken, because it may be from another history, or from after a deletion that a power cut has undone.
-        states.add_unknown((yield from deleted_producers(folder, max(first_offset, facts.start_offset), newest=True)))
+        deleted_to = max(first_offset, facts.start_offset)
+        states.add_unknown((yield from deleted_producers(folder, deleted_to, SnapshotUse.PRODUCERS_BEFORE_LOSS)))
     later = [offset for offset in folder.offsets(SNAPSHOT) if offset > end_offset]
     if later and first_offset and states.producers and not facts.has_checkpoint:
         folder.write_snapshot(end_offset, states.encode())  # no other file may know the deleted producers
@@ -115,21 +129,17 @@ def replay_producers(
 
     No producer has changed between the snapshot of a `checkpoint` and its recovery point, so those batches are not read.
 
-    A snapshot is unusable if batches after it are deleted: a transaction would stay open for ever if its marker was among them.
-    Without a usable one, the replay begins with the `deleted` producers, which are those below `deleted_to`. A gap
+    Without a usable snapshot, the replay begins with the `deleted` producers, those below `deleted_to`. A gap
     makes the result provisional.
     """
     first = segments[0].base_offset if segments else end_offset
     if deleted is not None and deleted.producers:
         first = max(first, deleted_to)
-    states, snapshot = deleted or ProducerStates(), -1
-    for offset in reversed(offsets_of(storage.list(folder), SNAPSHOT)):
-        path, stored = file_name(folder, offset, SNAPSHOT), ProducerStates()
-        current_to = max(offset, checkpoint.recovery_point) if offset == checkpoint.snapshot else offset
-        usable = offset <= end_offset and current_to >= first and not checkpoint.voids(offset)
-        if usable and (yield from stored.loading(storage.read(path, 0, storage.size(path)))):
-            states, snapshot = stored, offset
-            break
+    offsets = offsets_of(storage.list(folder), SNAPSHOT)
+    chosen = verdicts.choose_snapshots(SnapshotUse.REPLAY, offsets, checkpoint, first, end_offset)
+    snapshot, states = yield from _first_intact(storage, folder, chosen)
+    if states is None:
+        states = deleted or ProducerStates()
     from_offset = max(snapshot, first)
     if checkpoint.snapshot == snapshot and checkpoint.recovery_point <= end_offset:
         from_offset = max(from_offset, checkpoint.recovery_point)

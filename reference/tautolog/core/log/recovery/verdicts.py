@@ -68,6 +68,40 @@ def kept_snapshots_end(facts: LogFacts) -> int:
     return durable_end(facts) if facts.is_sole else 0
 
 
+class SnapshotUse(Enum):
+    """Why a producer snapshot is needed."""
+
+    REPLAY = auto()
+    """The batches after it will be applied to it. The newest one leaves the fewest."""
+    DELETED_PRODUCERS = auto()
+    """It tells the producers of deleted batches. The oldest one has had the least time to forget them."""
+    PRODUCERS_BEFORE_LOSS = auto()
+    """The same after a loss. The newest one may be from before it, while an older one was written without the files."""
+
+
+def choose_snapshots(
+    use: SnapshotUse, offsets: Iterable[int], checkpoint: Checkpoint, first_offset: int, end_offset: int = 0
+) -> list[int]:
+    """Return the usable snapshots among `offsets`, the best one first. The others stand in for a corrupt file.
+
+    The batches below `first_offset` cannot be read, so a snapshot must have them all. Otherwise a transaction would
+    stay open for ever if its marker was among them. A replay stops at `end_offset`, and cannot begin after that.
+    """
+    valid = sorted(offset for offset in offsets if not checkpoint.voids(offset))
+    if use is SnapshotUse.REPLAY:
+        reached = [offset for offset in reversed(valid) if offset <= end_offset]
+        return [offset for offset in reached if _current_to(checkpoint, offset) >= first_offset]
+    if first_offset == 0:  # no batch is deleted
+        return []
+    later = [offset for offset in valid if offset >= first_offset]
+    return later if use is SnapshotUse.DELETED_PRODUCERS else later[::-1]
+
+
+def _current_to(checkpoint: Checkpoint, snapshot: int) -> int:
+    """No producer has changed between the snapshot of a checkpoint and its recovery point."""
+    return max(snapshot, checkpoint.recovery_point) if snapshot == checkpoint.snapshot else snapshot
+
+
 class HeadVerdict(Enum):
     """What to do with a log, given its first segment."""
 

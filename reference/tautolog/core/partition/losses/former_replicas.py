@@ -202,7 +202,7 @@ class FormerReplicas:
         assert topic is not None
         log = Log(runtime.storage, folder, self._log_config(topic), runtime.report, when_durable, watch=watch)
         try:
-            for cost in log.opening(runtime.now, restorable=True):
+            for cost in log.opening(runtime.now):
                 yield cost
                 if self.folders.get(folder, False) is not None:
                     return

@@ -107,7 +107,7 @@ class LogManager:
             self.folders.make_room(folder)
             has_peers = len(topic.partitions[index].replicas) > 1
             leader_epoch = topic.partitions[index].leader_epoch if has_peers else None
-            yield from log.opening(runtime.now, restorable=True, leader_epoch=leader_epoch)
+            yield from log.opening(runtime.now, leader_epoch=leader_epoch)
             state = self._metadata.image.by_id[topic.topic_id].partitions[index]
             if repeats := would_repeat_offsets(log, state):
                 # Only the first missing offset counts as lost, because the later ones may never have been committed.

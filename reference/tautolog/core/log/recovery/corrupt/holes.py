@@ -45,7 +45,7 @@ _UNKNOWN: Final = 0
 
 @attrs.define(eq=False)
 class Holes:
-    """The steps of one recovery that change the list. Only a `restorable` log has holes."""
+    """The steps of one recovery that change the list. The metadata log has no holes."""
 
     _folder: LogFolder
     _ends: FileEnds
@@ -55,16 +55,16 @@ class Holes:
     def accept_returned(self, facts: LogFacts) -> Work:
         """List each returned file that fits. Set those of another history aside."""
         folder = self._folder
-        if not facts.restorable and not folder.watch.sets_aside:
+        if not facts.restorable:
             return
         files = yield from self._files()
-        for base in folder.offsets(LOG)[:-1] if facts.restorable else ():
+        for base in folder.offsets(LOG)[:-1]:
             # A former placeholder has no entry, and would hide the file that has the start offset.
             if folder.checkpoint.segment < base <= facts.start_offset and not folder.storage.size(folder.file(base)):
                 folder.remove(base, LOG)
         first = verdicts.first_needed_segment(facts, folder.checkpoint, list(files))
         listed, missing = self._listed(files), self._known_missing()
-        if facts.restorable and folder.watch.sets_aside:
+        if folder.watch.sets_aside:
             returned = yield from self._finding_returned(facts, files, listed, missing)
             bases = [base for base in files if base >= first or base in returned]
             others = yield from history.find_others(folder, facts, self._ends, bases, returned)
@@ -80,7 +80,7 @@ class Holes:
             )
             if is_behind_hole and checkpoint.rewritten and checkpoint.segment in files:
                 self._remove_outdated_epochs(checkpoint.segment)
-        if facts.restorable and not folder.checkpoint.swapping and folder.checkpoint.segment in listed:
+        if not folder.checkpoint.swapping and folder.checkpoint.segment in listed:
             yield from self._filling_holes(facts, files, listed, missing)
         if folder.watch.sets_aside:
             yield from self._resuming_in_earlier_file(files)
