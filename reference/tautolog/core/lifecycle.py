@@ -227,9 +227,8 @@ class Lifecycle:
             self._old_brokers_error_ms = now_ms + session_ms + self._interval_ms()
         elif now_ms >= self._old_brokers_error_ms:
             self._old_brokers_error_ms = inf
-            named = ", ".join(f"broker {node_id}" for node_id in sorted(node_ids))
-            text = f"this broker cannot start beside a release of Tautolog that is too old ({named})"
-            self._runtime.report("error", f"{text}; {data_version.WAY_OUT}")
+            problem = data_version.problem(" and ".join(f"broker {node_id}" for node_id in sorted(node_ids)))
+            self._runtime.report("error", f"this broker does not start: it {problem.text}. {problem.advice}")
         if self._heartbeat is not None:
             self._heartbeat.cancel()
         self._heartbeat = self._runtime.after(RETRY_MS, self._catch_up)

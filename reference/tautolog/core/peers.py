@@ -1,8 +1,8 @@
 """Each node asks some others for their clock, their founding and their process, as often as it sends heartbeats (CompareNodes).
 
 It asks the voters, also the vacant ones, a few brokers, and each address that the metadata has for its own id.
-`tautolog.core.runtime.clock`, `tautolog.core.identity` and `tautolog.core.quorum.splits` act on the answers. An older
-release does not know the request, and counts as silent.
+`tautolog.core.runtime.clock`, `tautolog.core.identity` and `tautolog.core.quorum.splits` act on the answers. A node
+that does not know the request is too old (`metadata/data_version.py`).
 
 Only an answer proves that two processes run with one id: it was made after this process had asked. A request may be a late one of the
 process before a restart.
@@ -19,12 +19,13 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.identity import NodeIdentity
 from tautolog.core.last_time import LastTime
 from tautolog.core.lifecycle import Lifecycle
+from tautolog.core.metadata import data_version
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.quorum import given_up, splits
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import clock
 from tautolog.core.runtime.control import COMPARISONS
-from tautolog.core.runtime.node import CONTROLLERS, Address, Answer, Durable, Outcome
+from tautolog.core.runtime.node import CONTROLLERS, Address, Answer, Durable, FailureKind, Outcome
 from tautolog.core.runtime.problems import OF_CERTIFICATES, RELAYED, SEVERITIES, SPLIT, OwnProblem
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.messages import api_keys
@@ -44,6 +45,7 @@ _LOGGED: Final = frozenset(
     {
         "clock-differs",
         "clock-unconfirmed",
+        data_version.TOO_OLD,
         "other-founding",
         "duplicate-node-id",
         "metadata-conflict",
@@ -217,6 +219,8 @@ class Peers:
         self._brokers.pop(address, None)
         quorum.committed.elsewhere.pop(address, None)
         if not isinstance(outcome, Answer):
+            if outcome.kind is FailureKind.UNSUPPORTED:
+                self._note(address, data_version.problem(f"the node {identity.at(address)}"))
             return
         other = cast("CompareNodesResponse", outcome.message)
         if self._identity.is_foreign(other.founding_id):

@@ -42,6 +42,7 @@ from tautolog.core.replication import elections
 from tautolog.core.replication.commits import has_min_isr
 from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
+from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.situations import Situation
@@ -99,8 +100,9 @@ class Brokers:
         self._sessions: dict[int, BrokerSession] = {}
         self._stopping: dict[int, int] = {}
         """The brokers in controlled shutdown, with the metadata offset that moved their partitions to other leaders."""
-        self._too_old: dict[int, bytes] = {}
-        """The incarnation id of each broker whose refusal is in the log. Such a broker retries for ever."""
+        self._too_old: dict[int, int] = {}
+        """The brokers that are too old, each with the time until which its last attempt to register is a problem."""
+        self._runtime.problems.watch(self._problems)
 
     def lead(self) -> None:
         """Wait for heartbeats of each unfenced broker.
@@ -169,7 +171,7 @@ class Brokers:
         if body.broker_id < 0:  # in a record, a negative leader means no leader or no change
             return ErrorCode.INVALID_REGISTRATION
         if data_version.is_too_old(_features(body)):
-            self._report_too_old(body)
+            self._note_too_old(body.broker_id)
             return ErrorCode.UNSUPPORTED_VERSION
         ranges = {one.name: (one.min_supported_version, one.max_supported_version) for one in body.features}
         if not features.can_run(controller.image, ranges):
@@ -182,13 +184,18 @@ class Brokers:
         self._last_followers.settle()
         return self._register_process(known, body)
 
-    def _report_too_old(self, body: BrokerRegistrationRequest) -> None:
-        if self._too_old.get(body.broker_id) != body.incarnation_id:
-            self._too_old[body.broker_id] = body.incarnation_id
-            text = (
-                f"broker {body.broker_id} is refused, because its release of Tautolog is too old to run beside this one"
-            )
-            self._runtime.report("error", f"{text}; {data_version.WAY_OUT}")
+    def _note_too_old(self, node_id: int) -> None:
+        """Such a broker retries for as long as it runs, so the log names it only once."""
+        now_ms = self._runtime.now.monotonic_ms
+        if self._too_old.get(node_id, now_ms) <= now_ms:
+            problem = data_version.problem(f"broker {node_id}")
+            self._runtime.report("error", f"this controller {problem.text}. {problem.advice}")
+        self._too_old[node_id] = now_ms + self._controller.config.get_int("broker.session.timeout.ms")
+
+    def _problems(self) -> Iterator[OwnProblem]:
+        for node_id, until_ms in self._too_old.items():
+            if self._runtime.now.monotonic_ms < until_ms:
+                yield data_version.problem(f"broker {node_id}")
 
     def _is_clone(self, known: RegisteredBroker, body: BrokerRegistrationRequest) -> bool:
         """Whether a second process has the id of a live broker.
@@ -230,6 +237,7 @@ class Brokers:
         if refusal:
             return refusal
         self._forget(body.broker_id)
+        self._too_old.pop(body.broker_id, None)
         if known is not None and 0 <= body.previous_broker_epoch < known.epoch:
             self._warn_of_older_copy(body.broker_id)
         return epoch

@@ -6,6 +6,9 @@ data version in its registration, and two rules keep an older broker apart from 
 * The controller refuses its registration and its heartbeats, so it is fenced (`core/controller/brokers.py`).
 * An older controller does not fence it. So a broker opens no log while such a broker is unfenced (`core/lifecycle.py`).
 
+A node that is only a controller has no registration. It is known to be too old only if it lacks CompareNodes
+(`core/peers.py`).
+
 The metadata of a stopped cluster still has its old registrations. They are replaced or fenced like any others.
 
 Increase `CURRENT` in a release that writes something that the last release cannot read. That release must then hold
@@ -19,6 +22,7 @@ from typing import Final
 
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import SupportedFeature
+from tautolog.core.runtime.problems import OwnProblem
 
 FIRST: Final = 1
 """The version of a directory or a broker that names none."""
@@ -26,7 +30,8 @@ CURRENT: Final = 6
 OLDEST_PEER: Final = 6
 """The version of the last release. Releases 0.9 to 0.12 have it too, and nothing that they send tells them apart."""
 FEATURE: Final = "tautolog.data.version"
-WAY_OUT: Final = "stop all nodes, install the same release on each, and start them"
+TOO_OLD: Final = "release-too-old"
+WAY_OUT: Final = "Stop all nodes, install the same release on each, and start them."
 
 
 def is_too_old(features: Iterable[SupportedFeature]) -> bool:
@@ -38,3 +43,8 @@ def is_too_old(features: Iterable[SupportedFeature]) -> bool:
 def unfenced_old_brokers(image: Image) -> list[int]:
     """Return the brokers that are too old, and may still lead partitions."""
     return [node_id for node_id, broker in image.brokers.items() if not broker.fenced and is_too_old(broker.features)]
+
+
+def problem(nodes: str) -> OwnProblem:
+    """The problem of a node that meets older ones. `nodes` names them."""
+    return OwnProblem(TOO_OLD, f"cannot work with {nodes}, whose release of Tautolog is too old", WAY_OUT)

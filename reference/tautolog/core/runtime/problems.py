@@ -37,6 +37,7 @@ SEVERITIES: Final = {
     "config-forgotten": "warning",
     "clock-differs": "error",
     "clock-unconfirmed": "warning",
+    "release-too-old": "error",
     "other-founding": "error",
     "duplicate-node-id": "error",
     "metadata-conflict": "error",

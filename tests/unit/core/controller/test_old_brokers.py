@@ -8,6 +8,7 @@ from support.broker.lone_controller import LoneController
 from support.clusters.one_partition import OTHER, SESSION_MS, World
 from tautolog.core import lifecycle
 from tautolog.core.metadata import data_version
+from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.broker_registration import Feature
 
@@ -49,7 +50,13 @@ def test_running_old_brokers_are_fenced_and_named_once(monkeypatch):
     world.run(2 * SESSION_MS)
     brokers = world.processes[OTHER].broker.image.brokers
     assert [node_id for node_id, broker in brokers.items() if not broker.fenced] == [OTHER]
-    assert [sum(f"broker {node_id} is refused" in line for line in ways_out(world)) for node_id in (1, 2, 3)] == [1] * 3
+    assert [sum(f"with broker {node_id}," in line for line in ways_out(world)) for node_id in (1, 2, 3)] == [1] * 3
+    assert world.problems(OTHER) == [data_version.TOO_OLD] * 3
+    world.kill(1, 2, 3)
+    world.restart(1)
+    assert world.problems(OTHER) == [data_version.TOO_OLD] * 2
+    world.run(SESSION_MS)
+    assert data_version.TOO_OLD not in world.problems(OTHER)
 
 
 def test_broker_opens_no_log_beside_old_brokers_of_an_old_controller(monkeypatch):
@@ -60,7 +67,17 @@ def test_broker_opens_no_log_beside_old_brokers_of_an_old_controller(monkeypatch
     world.run(3 * SESSION_MS)
     assert (world.processes[3].ready, world.replica(3), sorted(world.state.isr)) == (False, None, [1, 2])
     (line,) = ways_out(world)
-    assert "(broker 1, broker 2, broker 4)" in line
+    assert "with broker 1 and broker 2 and broker 4," in line
+
+
+def test_node_that_does_not_know_the_comparison_is_named():
+    world = World()
+    process = world.processes[1]
+    peers, address = process.broker.peers, world.processes[OTHER].broker.node_endpoint
+    peers._asking.add(address)
+    process.step(lambda now: peers._answered(address, now.monotonic_ms, Failure(FailureKind.UNSUPPORTED)))
+    world.run(100)
+    assert (world.problems(1), len(ways_out(world))) == ([data_version.TOO_OLD], 1)
 
 
 @pytest.mark.parametrize("power", [False, True], ids=["killed", "power cut"])
