@@ -12,11 +12,11 @@ So retention, compaction and the expiry of remote segments first note what is du
 
 What is due by the configs after step 3, and was already due before step 1, was due while these configs were in force.
 
-The broker asks the voters itself, with a pre-vote for an epoch that is over, which changes nothing. Each release answers both requests,
-so the rule also holds during an upgrade. The controller and the broker need not be asked again, so one request is enough for three voters.
+The broker asks the voters itself, with a pre-vote for an epoch that is over, which changes nothing.
+The controller and the broker need not be asked again, so one request is enough for three voters.
 
 After `tautolog recover`, even the newest metadata may lack such a change. So a recovery sets `PAUSED`, and no configs count as confirmed
-until an operator has reset it. It is an ordinary config of the cluster, so each release can store it, and it outlasts restarts.
+until an operator has reset it. It is an ordinary config of the cluster, so it outlasts restarts.
 """
 
 from __future__ import annotations

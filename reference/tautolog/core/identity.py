@@ -7,7 +7,7 @@
     are of two copies of one cluster                    the copy at other addresses never calls its former ones
 
 A node knows its founding when the record is committed, and not before: the first leader may crash, and the next one draws another id.
-A node that names none is new, or runs an older release, and works with each node. A request names the founding in its client id, so no API
+A node that names none is new, and works with each node. A request names the founding in its client id, so no API
 needs a field for it, and no connection can outlive a check.
 
 This module also words the problems, for both sides. `tautolog.core.peers` finds them.
@@ -16,7 +16,6 @@ Some choices need a reason:
 
 * Nodes compare themselves with a request of its own (CompareNodes), because heartbeats go only to the controller. Its clock can be the
   wrong one, and a refused node must still learn why.
-* The founding is a config record, because older releases store and copy that. So a rolling upgrade needs no step of its own.
 * The second process with an id refuses itself, because the controller sees only registrations, and a clone has the first one's directory
   id and vote.
 * A node keeps committed metadata and waits, where it would set records aside. Otherwise the epochs of partitions would go back, and the

@@ -1,7 +1,7 @@
 """Which brokers get no new replicas, because `cordoned.log.dirs` names their data directory (KIP-1066).
 
 A broker has one directory, so a value that names any directory cordons the whole broker. The controller knows a value that was set at
-run time from the metadata. A value of the start comes as a feature in the registration, which each release can store and read.
+run time from the metadata. A value of the start comes as a feature in the registration.
 """
 
 from __future__ import annotations

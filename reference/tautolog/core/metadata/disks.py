@@ -1,7 +1,7 @@
 """Which brokers have said that their disks do not work.
 
-The mark is a feature in the registration, which the controller writes again with the same broker epoch. So each release can store and
-read it, and the next start of the broker begins without it.
+The mark is a feature in the registration, which the controller writes again with the same broker epoch. So the
+next start of the broker begins without it.
 """
 
 from __future__ import annotations

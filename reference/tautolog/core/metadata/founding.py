@@ -1,9 +1,9 @@
 """The id of a founding: a random id that the first controller of a cluster writes into the metadata.
 
 `cluster.id` comes from the configs, so nodes that start without their disks found a second cluster with the same one. Only this id tells
-the two apart. A cluster of an older release gets it from its first controller that knows it.
+the two apart. Metadata that was stored without it gets it from the next controller.
 
-It is a config of a resource type that no request can name, so each release can store it, and a recovery keeps it.
+It is a config of a resource type that no request can name, and a recovery keeps it.
 
 Each node also keeps it in the file `__cluster_metadata-0/founding`. A copy of a whole cluster has the id of its original.
 """
@@ -18,7 +18,7 @@ from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import ConfigRecord
 from tautolog.core.runtime.ports import Chance
 
-_KEY: Final = displaced.RESOURCE, "founding"  # a broker of data version 3 stops at each other unknown type
+_KEY: Final = displaced.RESOURCE, "founding"
 OLDER: Final = "older-release"
 """Stands for the id of a cluster that has metadata, but has not got its id yet."""
 _LATER: Final = "upgraded-"

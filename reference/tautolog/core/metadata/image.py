@@ -237,7 +237,7 @@ class Image:
         """Return the shortest list of records that gives this image: a snapshot."""
         acls = [AccessControlEntryRecord(acl_id, *acl) for acl_id, acl in self.acls.by_id.items()]
         deleted: list[MetadataRecord] = []
-        # All releases can read these records, and the name is free before the first topic.
+        # A deleted topic has no record of its own. The name is free before the first topic.
         for topic_id in self.deleted_topics:
             deleted += TopicRecord("deleted", topic_id), RemoveTopicRecord(topic_id)
         return [*deleted, *self._records_without_acls(), *acls]

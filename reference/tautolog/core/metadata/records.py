@@ -330,7 +330,7 @@ _LAYOUTS: Final[dict[type, tuple[int, int, Layout[Any]]]] = {
                 0: ("leader_recovery_state", INT8),
                 1: ("eligible_leader_replicas", INT32S),
                 2: ("last_known_elr", INT32S),
-                100: ("unclean_epochs", INT32S),  # not in Kafka; earlier releases skip it
+                100: ("unclean_epochs", INT32S),  # not in Kafka
             },
         ),
     ),

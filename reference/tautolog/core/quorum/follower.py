@@ -159,7 +159,7 @@ class Follower:
             max_wait_ms=wait_ms,
             max_bytes=member.timing.fetch_max_bytes,
             topics=[FetchTopic(TOPIC, METADATA_TOPIC_ID, [wanted])],
-            rack_id=log.checksum_of_epoch(log.last_epoch),  # no release has another use for this field here
+            rack_id=log.checksum_of_epoch(log.last_epoch),  # the quorum has no other use for this field
         )
         # The leader counts the fetch offset for a commit, so a power cut must not take these records.
         after = Durable.METADATA

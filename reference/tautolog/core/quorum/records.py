@@ -116,7 +116,7 @@ _VOTER: Final = Layout(
 _VOTERS: Final = Layout(
     VotersRecord,
     {"version": INT16, "voters": array(_VOTER.kind)},
-    # Older releases and Kafka's tools skip unknown tags. Kafka gives out its own from 0 on.
+    # Kafka's tools skip unknown tags. Kafka gives out its own from 0 on.
     {10_000: ("vacant", array(_VOTER.kind)), 10_001: ("removed", INT32S), 10_002: ("lost", UUIDS)},
 )
 _EPOCH_START: Final = Layout(FirstBatch, {"epoch": INT32, "offset": INT64, "checksum": STRING})

@@ -9,7 +9,7 @@ A recovery leaves the places of the other voters vacant, so the leader looks at 
     a node in the same epoch     ignores that, and knows a committed record of this epoch that the leader never sent it
     a node in a newer epoch      ignores that, too, and knows a committed record of that epoch
 
-A node that starts, has a new disk, or is still copying the snapshot shows none of these facts. Each release from 0.9 on
+A node that starts, has a new disk, or is still copying the snapshot shows none of these facts. Each node
 tells them in CompareNodes.
 
 The node in the older epoch knows the split, too, because the place of the leader that it refuses is vacant in its log.

@@ -96,7 +96,7 @@ class PartitionDescription(NamedTuple):
 
     Segments below `start_offset`, and those of a leader epoch below `removed_below_epoch`, wait for their removal.
     `start_offset` is -1 before the first segment. The segments up to `end_offset` were published, and there may be later ones. It is -1
-    if that is unknown: programs before data version 4 neither write nor read it.
+    if that is unknown: an object from before data version 4 lacks it.
     """
 
     topic: str

@@ -9,7 +9,7 @@
     14  the current assignment of a member
     15  the share-partitions: those whose state is being initialized, is initialized, or is being deleted
 
-Record 15 can have a tagged field that Kafka and earlier releases ignore. It has `old_counts` and `awaited` of `SharePartitions`. Without
+Record 15 can have a tagged field that Kafka ignores. It has `old_counts` and `awaited` of `SharePartitions`. Without
 it, exactly the partitions in the record are old.
 """
 

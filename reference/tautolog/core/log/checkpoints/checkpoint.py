@@ -12,7 +12,7 @@ segments, because a file with such a name can reach past the start offset, and a
 | it has restarted, and given up the old records | the start offset | is deleted (`discarded_segments`) |
 | its files were missing, or a truncation has removed them | 0 | belongs to the log again (`absent_segment`) |
 
-Release 0.9 wrote the same two forms, and takes a checkpoint with a new field for corrupt.
+A field of its own would need a new data version, because a checkpoint with an unknown field counts as corrupt.
 """
 
 from __future__ import annotations

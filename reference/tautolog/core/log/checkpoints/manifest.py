@@ -37,8 +37,7 @@ UNKNOWN_START: Final = -1
 _STORED: Final = 10
 """The number of fields of a `Note`, from the first one on, that are written to the manifest.
 
-Release 0.12 stores seven, and reads the next two as `committed_end` and `written_epoch`. That is harmless, because a
-log was committed up to its start, and a list is equal to no epoch. It leaves both out when it writes the manifest.
+A manifest of release 0.12 or older has only the first seven.
 """
 _NAME: Final = re.compile(rf"{PREFIX}(\d{{1,18}})", re.ASCII)
 

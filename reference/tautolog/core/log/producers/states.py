@@ -6,7 +6,7 @@ headers. The aborted transactions of the log are here, too, because consumers wi
 A snapshot file has Kafka's format (`ProducerSnapshot` version 1), which contains only the last batch. The four batches
 before it and the aborted transactions follow after the part that Kafka reads. So a retry of these batches is
 recognised after a restart, too, where Kafka responds with OUT_OF_ORDER_SEQUENCE_NUMBER. Provisional states end
-with a list of what they do not know (`corruption/derived.py`). Release 0.10 skips that list.
+with a list of what they do not know (`corruption/derived.py`).
 """
 
 from __future__ import annotations
