@@ -63,6 +63,16 @@ def test_counts_are_exact(served, url):
     assert found["kafka_network_requestmetrics_totaltimems_count", "FetchConsumer"] == 2
 
 
+def test_lag_leaves_out_deleted_records(served, url):
+    with RawClient(served.address) as client:
+        client.create("trimmed")
+        client.produce("trimmed", [b"v"] * 10)
+        commit(client, "slow", "trimmed", {0: 2})
+    line = f"topic delete-records trimmed --before 6 --bootstrap {served.bootstrap}"
+    assert CliRunner().invoke(tautolog, line).exit_code == 0
+    assert scrape(url)["kafka_consumergroup_lag", "slow", "0", "trimmed"] == 4
+
+
 def test_requests_of_a_busy_connection_are_counted(serve):
     broker = serve(arguments=("--metrics=127.0.0.1:0",))
     with KafkaClient(broker.port, "busy") as client:

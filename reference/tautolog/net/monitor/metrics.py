@@ -280,14 +280,14 @@ class Metrics:
         by_leader: defaultdict[int, set[TopicIdPartition]] = defaultdict(set)
         for _, topic, index, _ in offsets:
             by_leader[topics[topic].partitions[index].leader].add((ids[topic], index))
-        ends: dict[TopicIdPartition, int] = {}
+        logs: dict[TopicIdPartition, range] = {}
         share_lags = asyncio.create_task(self._all_share_lags())
-        for found in await asyncio.gather(*map(self._ends, by_leader.values())):
-            ends |= found
+        for found in await asyncio.gather(*map(self._offsets, by_leader.values())):
+            logs |= found
         lags = [
-            (group, topic, index, max(0, ends[ids[topic], index] - offset))
+            (group, topic, index, max(0, log.stop - max(log.start, offset)))
             for group, topic, index, offset in offsets
-            if (ids[topic], index) in ends
+            if (log := logs.get((ids[topic], index))) is not None
         ]
         lags += await share_lags
         labels = ["consumergroup", "topic", "partition"]
@@ -296,10 +296,17 @@ class Metrics:
             Family("kafka_consumergroup_lag", "Records that a group has not committed or finished.", labels, lags),
         ]
 
-    async def _ends(self, partitions: set[TopicIdPartition]) -> dict[TopicIdPartition, int]:
-        """Ask one leader for its high watermarks."""
-        ends = await self._ask(self._broker.groups.share_offsets.find_ends, list(partitions))
-        return {partition: end for partition, end in ends.items() if not isinstance(end, ErrorCode)}
+    async def _offsets(self, partitions: set[TopicIdPartition]) -> dict[TopicIdPartition, range]:
+        """Ask one leader for the offsets that its logs have, up to the high watermarks."""
+        finder = self._broker.groups.share_offsets
+        starts, ends = await asyncio.gather(
+            self._ask(finder.find_starts, list(partitions)), self._ask(finder.find_ends, list(partitions))
+        )
+        return {
+            partition: range(starts[partition], ends[partition])
+            for partition in starts.keys() & ends.keys()
+            if not isinstance(starts[partition], ErrorCode) and not isinstance(ends[partition], ErrorCode)
+        }
 
     async def _all_share_lags(self) -> list[_Lag]:
         """Each share-partition costs a request, so they are asked for in slices, and clients are served in between.

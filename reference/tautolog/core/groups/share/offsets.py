@@ -108,9 +108,13 @@ class ShareOffsets:
 
             # The stored start offset passes deleted records only with the next acknowledgement, which may never come.
             wanted = list(finished)
-            self._find(wanted, _LOG_START, lambda firsts: self.find_ends(wanted, partial(found, firsts)))
+            self.find_starts(wanted, lambda firsts: self.find_ends(wanted, partial(found, firsts)))
 
         self._states.read(group_id, existing, read)
+
+    def find_starts(self, partitions: list[TopicIdPartition], then: Callable[[Found], None]) -> None:
+        """Ask the leaders for the first offsets of partitions."""
+        self._find(partitions, _LOG_START, then)
 
     def find_ends(self, partitions: list[TopicIdPartition], then: Callable[[Found], None]) -> None:
         """Ask the leaders for the ends of partitions."""
