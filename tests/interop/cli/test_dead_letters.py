@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from tautolog.cli.main import tautolog
+from tautolog.client.cluster import Cluster
 
 
 @pytest.fixture
@@ -42,6 +43,21 @@ def topics(shell, tmp_path):
     text = "\n".join(map(json.dumps, lines)).replace("SOURCE", source)
     shell("produce", f"{source}.dead", "--json", stdin=text)
     return source, f"{source}.dead"
+
+
+def test_list_fails_if_an_open_transaction_hides_dead_letters(shell, topics, broker, monkeypatch):
+    _, dead = topics
+    with Cluster(broker.bootstrap, {}).producer(transactional_id=dead) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send(dead, b"v", partition=0).get()
+        shell("produce", dead, "--json", stdin=json.dumps(letter(6, "hidden")))
+        with monkeypatch.context() as patched:
+            patched.setattr("tautolog.client.cluster.TIMEOUT_SECONDS", 0)
+            assert f"an open transaction hides {dead}:0 from offset 3 on" in shell("dead-letters", "list", dead, code=1)
+            assert "k0" in shell("dead-letters", "list", dead, "--partition", 0, "--offset", 0)
+        producer.abort_transaction()
+    assert "hidden" in shell("dead-letters", "list", dead)
 
 
 def consumed(shell, topic):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from fnmatch import fnmatchcase
 
 from attrs import frozen
@@ -11,9 +12,12 @@ from tautolog.client import positions
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.client.link import CHANGE_MS, connect
+from tautolog.client.link import CHANGE_MS, Link, NotYet, connect
+from tautolog.client.protocol import LATEST
 from tautolog.client.reading.fetching import Gaps, TopicReader
+from tautolog.client.reading.partitions import all_offsets
 from tautolog.common.text import count
+from tautolog.protocol.topic_partition import TopicPartition
 
 
 @frozen
@@ -30,17 +34,42 @@ class LetterSelection:
         with connect(cluster, CHANGE_MS) as link:
             wanted = () if self.partition is None else (self.partition,)
             partitions = positions.partitions_of(link, topic, wanted)
-            starts, ends = positions.bounds(link, partitions, committed=True)
+            starts, ends = positions.bounds(link, partitions)
+            if self.offset is not None:
+                ends = {partition: min(end, self.offset + 1) for partition, end in ends.items()}
+                partitions = [at for at in partitions if starts[at] <= self.offset < ends[at]]
+            ends = self._stable(link, {partition: ends[partition] for partition in partitions})
         if self.offset is not None:
-            partitions = [partition for partition in partitions if starts[partition] <= self.offset < ends[partition]]
             if not partitions:
                 raise Failed(f"topic {topic} on {cluster} has no offset {self.offset}")
             if len(partitions) > 1:
                 raise InvalidInput(
                     f"{len(partitions)} partitions of {topic} have an offset {self.offset}: give --partition, too"
                 )
-            starts, ends = {partitions[0]: self.offset}, {partitions[0]: self.offset + 1}
+            starts = {partitions[0]: self.offset}
         return self._between(cluster, topic, positions.by_index(starts), positions.by_index(ends))
+
+    def _stable(self, link: Link, ends: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
+        """Wait for the transactions before these ends, and return how far a reader gets.
+
+        An open transaction also hides the committed records after it. Most end within moments.
+        """
+        stable = all_offsets(link, ends, LATEST, committed=True)
+
+        def hidden() -> list[TopicPartition]:
+            return [partition for partition, end in ends.items() if stable[partition] < end]
+
+        def ask_again() -> None:
+            stable.update(all_offsets(link, hidden(), LATEST, committed=True))
+            if hidden():
+                raise NotYet("a transaction is open")
+
+        if hidden():
+            with suppress(NotYet):
+                link.retrying(ask_again)
+        if places := [f"{topic}:{index} from offset {stable[topic, index]} on" for topic, index in hidden()]:
+            self.gaps.report_hidden(f"an open transaction hides {', '.join(places)}; see tautolog transaction list")
+        return {partition: min(end, stable[partition]) for partition, end in ends.items()}
 
     def _between(
         self, cluster: Cluster, topic: str, starts: dict[int, int], ends: dict[int, int]

@@ -49,6 +49,7 @@ class Gaps:
         self._warn = warn
         self._count = 0
         self._kind: type[ClientError] = InvalidInput
+        self._hidden: str | None = None
 
     def report(self, error: ClientError) -> None:
         """Say that a batch is left out."""
@@ -57,8 +58,14 @@ class Gaps:
         if isinstance(error, Failed):
             self._kind = Failed
 
+    def report_hidden(self, reason: str) -> None:
+        """Note that the read ends early."""
+        self._hidden = reason
+
     def fail_if_any(self) -> None:
-        """Raise `Failed` if a damaged batch was left out, and `InvalidInput` if only batches above the limit were."""
+        """Raise `InvalidInput` if only batches above the limit were left out, and `Failed` for any other gap."""
+        if self._hidden is not None:
+            raise Failed(f"the result is incomplete, because {self._hidden}")
         if self._count:
             raise self._kind(f"the result is incomplete, because {self._count} of the batches cannot be read")
 
