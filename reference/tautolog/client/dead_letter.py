@@ -18,6 +18,9 @@ ID: Final = "tautolog.id"
 OMITTED: Final = "tautolog.omitted"
 ORIGINAL: Final = "tautolog.original"
 """A worker stores a dead letter that is too large as a stub. These two headers name its missing parts, and where they are."""
+_FIELDS: Final = ("topic", "partition", "offset", "group", "delivery.count", "message")
+HEADERS: Final = frozenset({*(ABOUT + field for field in _FIELDS), ID, OMITTED, ORIGINAL})
+"""All headers that `DeadLetterRecord.of` reads."""
 NUMBER: Final = re.compile(r"\d{1,19}")
 
 

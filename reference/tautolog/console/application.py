@@ -18,7 +18,8 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.client.reading.overview import Overview, Row
+from tautolog.client.reading.overview import Overview
+from tautolog.client.reading.totals import Row
 from tautolog.client.schemas.decoder import Decoder
 from tautolog.console import fields, records, settings, workers
 from tautolog.console.access import Access, Refused
@@ -71,6 +72,7 @@ class Application:
             "/api/workers": self._workers,
             "/api/records": partial(self._job, partial(records.search, cluster, decoder)),
             "/api/tail": partial(self._job, partial(records.tail, cluster, decoder)),
+            "/api/value": partial(self._job, partial(records.value, cluster, decoder)),
             "/api/configs": partial(self._job, partial(settings.configs, cluster)),
             "/api/acls": partial(self._job, partial(settings.acls, cluster)),
             **{f"/api/{name}": partial(self._change, change) for name, change in CHANGES.items()},
@@ -108,7 +110,7 @@ class Application:
         watch = self._watch
         watch.visited.set()
         latest = watch.latest
-        about: Row = {"bootstrap": str(self._cluster), "write": self._write, "failure": watch.failure}
+        about: Row = {"bootstrap": str(self._cluster), "write": self._write, "failure": watch.why_old()}
         about["registry"] = self._decoder and str(self._decoder.registry)
         if latest is None or latest.summary["time"] == asked.get("known"):
             return about
@@ -133,7 +135,8 @@ class Application:
     def _workers(self, _asked: Row) -> Row:
         """The reports of the workers, or None without a store."""
         latest = self._watch.latest
-        groups = [row["group"] for row in latest.summary["groups"] if row["members"]] if latest else []
+        rows = latest.summary["groups"] if latest else []
+        groups = [row["group"] for row in rows if row["members"] != 0]  # their number may be unknown
         return {"workers": None if self._store is None else workers.reports(self._store, groups)}
 
     def _change(self, change: Callable[[Cluster, Row], Row], asked: Row) -> Row:

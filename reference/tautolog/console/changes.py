@@ -17,8 +17,9 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
-from tautolog.client.reading.overview import Row
+from tautolog.client.reading.partitions import of_topic
 from tautolog.client.reading.search import whole
+from tautolog.client.reading.totals import Row
 from tautolog.client.sending import FLUSH_SECONDS, CountingSender
 from tautolog.common import values
 from tautolog.console import fields
@@ -96,6 +97,19 @@ def alter_topic(cluster: Cluster, asked: Row) -> Row:
     return {"changed": list(configs)}
 
 
+def delete_topic(cluster: Cluster, asked: Row) -> Row:
+    """Delete a topic with all its records. The visitor must have typed its name again, as the `confirmation`."""
+    topic = fields.required(asked, "topic")
+    if fields.text(asked, "confirmation") != topic:
+        raise InvalidInput(f"nothing was deleted: to confirm, type the name {topic}")
+    with connect(cluster, CHANGE_MS) as link:
+        if of_topic(link, topic).is_internal:
+            raise InvalidInput(f"the console does not delete {topic}, because the cluster keeps its own state there")
+        _log.info("console: %s deletes the topic %r", asked["visitor"], topic)
+        topics.delete_topics(link, [topic]).check()
+    return {"deleted": topic}
+
+
 def reset_group(cluster: Cluster, asked: Row) -> Row:
     """Move a group without members `to` a position in a topic, or in one `partition`. With `dry_run`, only return the offsets."""
     group, topic = fields.required(asked, "group"), fields.required(asked, "topic")
@@ -121,6 +135,7 @@ CHANGES: Final[dict[str, Callable[[Cluster, Row], Row]]] = {
     "send": send,
     "create-topic": create_topic,
     "alter-topic": alter_topic,
+    "delete-topic": delete_topic,
     "reset-group": reset_group,
 }
 

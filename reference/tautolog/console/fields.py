@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from tautolog.client.errors import InvalidInput
-from tautolog.client.reading.overview import Row
+from tautolog.client.reading.totals import Row
 
 LONGEST: Final = 4000
 

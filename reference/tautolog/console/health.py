@@ -6,8 +6,8 @@ from tautolog.client import health
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unsupported
 from tautolog.client.reading import quorum
-from tautolog.client.reading.overview import Row
 from tautolog.client.reading.partitions import NOBODY, View
+from tautolog.client.reading.totals import Row
 from tautolog.core.quorum import standing
 
 

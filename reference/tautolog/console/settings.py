@@ -10,7 +10,7 @@ from tautolog.client.admin import configs as admin_configs
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import connect
-from tautolog.client.reading.overview import Row
+from tautolog.client.reading.totals import Row
 from tautolog.console import fields
 from tautolog.core.metadata.acls import Filter
 from tautolog.protocol.errors import ErrorCode

@@ -13,7 +13,7 @@ from collections import deque
 from typing import Final
 
 from tautolog.client.errors import ClientError
-from tautolog.client.reading.overview import Overview, OverviewReader, total
+from tautolog.client.reading.overview import Overview, OverviewReader
 from tautolog.console import health
 
 _log = logging.getLogger("tautolog.console")
@@ -23,6 +23,8 @@ SECONDS: Final = 5.0
 IDLE_SECONDS: Final = 15.0
 """The additional time between readings while no page is open."""
 LONGEST_SECONDS: Final = 30.0
+OLD_MS: Final = 60_000
+"""A reading of this age is overdue, even after the longest pause."""
 KEPT_MS: Final = 3_600_000
 
 Point = tuple[int, float | None]
@@ -30,15 +32,22 @@ Point = tuple[int, float | None]
 
 
 class Watch:
-    """`latest` is the last successful reading. `failure` is the reason why it is old."""
+    """`latest` is the last successful reading."""
 
     def __init__(self, reader: OverviewReader) -> None:
         self.latest: Overview | None = None
-        self.failure: str | None = None
+        self._failure: str | None = None
         self.visited = threading.Event()
         self._changed = threading.Event()
         self._reader = reader
         self._history: dict[tuple[str, str], deque[Point]] = {}
+
+    def why_old(self) -> str | None:
+        """The reason why `latest` is old. A reading that waits for brokers which hang has not failed yet."""
+        is_overdue = self.latest is not None and 1000 * time.time() - self.latest.summary["time"] > OLD_MS
+        if self._failure is None and is_overdue:
+            return "the console is still waiting for the cluster"
+        return self._failure
 
     def history(self, kind: str, name: str) -> list[Point]:
         """The rate of a "topic", the lag of a "group", or the "rate" or the "lag" of the "cluster"."""
@@ -55,13 +64,14 @@ class Watch:
         topics, groups = latest.summary["topics"], latest.summary["groups"]
         self._add(
             {
-                ("cluster", "rate"): total(row["rate"] for row in topics if not row["topic"].startswith("__")),
-                ("cluster", "lag"): total(row["lag"] for row in groups),
+                ("cluster", "rate"): latest.summary["totals"]["rate"],
+                ("cluster", "lag"): latest.summary["totals"]["lag"],
                 **{("topic", row["topic"]): row["rate"] for row in topics},
                 **{("group", row["group"]): row["lag"] for row in groups},
             }
         )
-        self.latest, self.failure = latest, None
+        self.latest = latest
+        self._failure = None
 
     def run(self) -> None:
         """Read until the process ends."""
@@ -79,13 +89,13 @@ class Watch:
             except Exception as error:  # noqa: BLE001  # the page shows it, and the console continues
                 _log.exception("the console cannot read the cluster")
                 self._failed(f"this is a bug in tautolog: {error!r}")
-            wanted = 2 * pause if self.failure else 20 * (time.thread_time() - began)
+            wanted = 2 * pause if self._failure else 20 * (time.thread_time() - began)
             pause = min(max(SECONDS, wanted), LONGEST_SECONDS)
 
     def _failed(self, reason: str) -> None:
-        if reason != self.failure:
+        if reason != self._failure:
             _log.warning("console: %s", reason)
-        self.failure = reason
+        self._failure = reason
         self._add({})
 
     def _add(self, values: dict[tuple[str, str], float | None]) -> None:

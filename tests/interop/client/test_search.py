@@ -5,6 +5,7 @@ import random
 import pytest
 
 from support.observed import write
+from support.served import wait_for
 from support.sizes import sweep
 from support.wire.raw_client import RawClient
 from tautolog.client.cluster import Cluster
@@ -70,6 +71,19 @@ def test_search_starts_at_a_time_or_an_offset(link, written):
     assert (
         list(everything(link, search.Query("ordered", Position("offset", 7), 1))) == [r for r in rows if r[1] == 1][7:]
     )
+
+
+def test_open_transaction_is_a_problem_of_the_search(link, served):
+    with RawClient(served.address) as client:
+        client.create("open")
+    with link.cluster.producer(transactional_id="open") as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send("open", b"v").get()
+        page = search.Search(link, search.Query("open")).page()
+        assert (page.records, page.problems) == ([], ["an open transaction hides partition 0 from offset 0 on"])
+        producer.commit_transaction()
+    wait_for(lambda: not search.Search(link, search.Query("open")).page().problems)
 
 
 def test_aborted_records_are_not_found(link, served):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from support.browser import open_tab
 from support.observed import ATTACK, DEAD, commit, console_url, write
 from support.servers.schema_registry import mock_registry
 from support.wire.raw_client import RawClient
@@ -40,3 +41,17 @@ def served(serve_session, registry):
 @pytest.fixture(scope="session")
 def url(served):
     return console_url(served)
+
+
+@pytest.fixture(scope="module")
+def shared_tab(tmp_path_factory):
+    with open_tab(tmp_path_factory.mktemp("browser")) as opened:
+        yield opened
+
+
+@pytest.fixture
+def tab(shared_tab):
+    shared_tab.visit("about:blank", "")  # the page of the last test may show the text that this one waits for
+    shared_tab.errors.clear()
+    yield shared_tab
+    assert shared_tab.errors == []

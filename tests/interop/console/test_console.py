@@ -102,7 +102,7 @@ def test_redrive_does_not_believe_a_header(served, url):
         assert client.end_offset("returned") == before
 
 
-@pytest.mark.parametrize("method", ["state", "records", "tail", "configs", "acls", "workers", *CHANGES])
+@pytest.mark.parametrize("method", ["state", "records", "tail", "value", "configs", "acls", "workers", *CHANGES])
 @pytest.mark.parametrize(
     "headers",
     [
@@ -134,6 +134,7 @@ def test_token_is_needed_and_does_not_allow_writes(served, host, has_login):
         {"start": "soon"},
         {"start": "9" * 30},
         {"partition": -1},
+        {"header": "=value"},
         {"left": [[0, 1]]},
         {"left": [[0, 0, "1"]]},
     ],
@@ -187,6 +188,7 @@ def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypa
         ("send", {"topic": "dead", "record": {"value": "v"}}),
         ("create-topic", {"topic": "new"}),
         ("alter-topic", {"topic": "dead", "configs": {"retention.ms": "1"}}),
+        ("delete-topic", {"topic": "dead", "confirmation": "dead"}),
         ("reset-group", {"group": "g", "topic": "dead", "to": "latest"}),
         ("configs", {"topic": "dead"}),
         ("acls", {}),

@@ -6,11 +6,9 @@ import os
 import signal
 from urllib.parse import quote
 
-import pytest
 from click.testing import CliRunner
 
-from support.browser import open_tab
-from support.observed import ATTACK, ask, children, commit, console_url, write
+from support.observed import ATTACK, DEAD, ask, children, commit, console_url, write
 from support.served import wait_for
 from support.servers.schema_registry import ORDER, TEA
 from support.sizes import size
@@ -20,19 +18,6 @@ from tautolog.cli.main import tautolog
 from tautolog.protocol.records.record import Record
 from tautolog.sim import requests
 from tautolog.worker.store import WorkerStatus, open_store
-
-
-@pytest.fixture(scope="module")
-def shared_tab(tmp_path_factory):
-    with open_tab(tmp_path_factory.mktemp("browser")) as opened:
-        yield opened
-
-
-@pytest.fixture
-def tab(shared_tab):
-    shared_tab.errors.clear()
-    yield shared_tab
-    assert shared_tab.errors == []
 
 
 def test_each_view_shows_hostile_data_as_text(tab, url):
@@ -79,7 +64,7 @@ def test_keyboard_alone_searches_and_redrives(tab, url):
     tab.press("/", "k", "Enter")
     tab.shows("1 record found")
     assert "key=k" in tab.run("location.hash")
-    tab.press("Tab", "Tab", "Tab", "Tab", "Tab", "Enter")
+    tab.press(*["Tab"] * 8, "Enter")
     tab.shows("This writes to returned")
     tab.press("Tab", "Enter")
     tab.shows("Redrove 1 message to returned")
@@ -130,6 +115,90 @@ def test_topic_is_created_changed_written_and_followed(tab, url):
     tab.shows("2 received")
     values = tab.run("[...document.querySelectorAll('summary > :last-child')].map((one) => one.textContent)")
     assert values == ["hex ff 00", ATTACK]
+
+
+def test_topic_is_deleted_only_after_its_name_is_typed(tab, served, url):
+    with RawClient(served.address) as client:
+        client.create("doomed")
+        tab.visit(f"{url}#tail?name=doomed", "Live.")
+        click(tab, "Delete topic")
+        tab.press(*"orders", "Enter")
+        tab.shows("Nothing was deleted")
+        fill(tab, confirmation="doomed")
+        click(tab, "Delete")
+        tab.shows("Create topic")
+        assert client.create("doomed") == 0
+    tab.errors.clear()  # the refused requests
+
+
+def test_tail_is_not_live_while_its_topic_is_deleted(tab, served, url):
+    with RawClient(served.address) as client:
+        client.create("reborn")
+        client.produce("reborn", [b"old"])
+        tab.visit(f"{url}#tail?name=reborn", "Live. 1 received")
+        ask(url, "delete-topic", topic="reborn", confirmation="reborn")
+        tab.shows("Interrupted")
+        click(tab, "Pause")
+        client.create("reborn")
+        client.produce("reborn", [b"first", b"second"])
+    click(tab, "Resume")
+    tab.shows("Live. 3 received")
+    tab.errors.clear()
+
+
+def test_one_escape_closes_a_dialog(tab, url):
+    tab.visit(f"{url}#topics", "Create topic")
+    click(tab, "Create topic")
+    tab.press("x", "Escape")  # the browser lets a page keep a dialog open only after an input of the user
+    assert not tab.run("!!document.querySelector('dialog[open]')")
+
+
+def test_size_is_shown_in_the_unit_in_which_it_was_given(tab, url):
+    ask(url, "create-topic", topic="sized", configs={"retention.bytes": "3GB"})
+    tab.visit(f"{url}#configs?name=sized", "3221225472 · 3 GB")
+
+
+def test_whole_value_is_copied(tab, url):
+    tab.call("Browser.grantPermissions", permissions=["clipboardReadWrite", "clipboardSanitizedWrite"])
+    tab.visit(f"{url}#records?name=orders&text=€", "1 record found")
+    tab.run("document.querySelector('details').open = true")
+    tab.shows("only a part is shown")
+    click(tab, "Copy value")
+    tab.shows("Copied.")
+    assert tab.run("navigator.clipboard.readText()") == "€" * 50_000
+
+
+def test_page_searches_by_exact_key_header_and_reason(tab, served, url):
+    def letter(number, key, trace, reason):
+        return Record(number, 5, key, b"v", [("trace", trace), *DEAD, ("__dlq.errors.message", reason)])
+
+    with RawClient(served.address) as client:
+        client.create("filtered")
+        letters = [(b"k", b"1", b"timeout"), (b"k2", b"1", b"timeout"), (b"k", b"2", b"timeout"), (b"k", b"1", b"no")]
+        write(client, "filtered", [letter(number, *fields) for number, fields in enumerate(letters)])
+    filters = "name=filtered&exact_key=k&header=trace%3D1&reason=time"
+    tab.visit(f"{url}#dead-letters?{filters}", "1 record found. The search is complete.")
+    tab.visit(f"{url}#tail?{filters}", "1 received")
+
+
+def test_group_without_a_commit_has_a_lag_and_its_own_topic(tab, served, url):
+    from confluent_kafka import Consumer
+
+    preselected = "document.querySelector('dialog [name=topic]').value"
+    config = {"bootstrap.servers": served.bootstrap, "group.id": "stuck", "group.protocol": "consumer"}
+    with RawClient(served.address) as client:
+        client.create("unread")
+        client.produce("unread", [b"v"] * 7)
+    with Consumer(config | {"enable.auto.commit": False}) as member:
+        member.subscribe(["unread"])
+        wait_for(lambda: member.poll(0.1) or member.assignment())
+        tab.visit(f"{url}#group?name=stuck", "none\t7\t0\t7")
+        click(tab, "Reset offsets")
+        assert tab.run(preselected) == "unread"
+        click(tab, "Close")
+    tab.shows("has no partitions")
+    click(tab, "Reset offsets")
+    assert tab.run(preselected) == ""
 
 
 def test_reset_needs_a_preview_of_the_same_values(tab, served, url):

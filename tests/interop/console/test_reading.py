@@ -2,7 +2,7 @@
 
 import json
 
-from support.observed import ask, write
+from support.observed import DEAD, ask, write
 from support.served import wait_for
 from support.servers.schema_registry import ORDER, TEA
 from support.wire.raw_client import RawClient
@@ -54,6 +54,15 @@ def test_tail_gives_each_new_record_once_and_counts_what_it_leaves_out(served, u
     assert follow(None)[2] == 0
 
 
+def test_dead_letter_with_large_headers_keeps_its_reason(served, url):
+    headers = [("large", b"h" * 65_400), *DEAD, ("__dlq.errors.message", b"timeout" + b"." * 70_000 + b"end")]
+    with RawClient(served.address) as client:
+        client.create("large.dead")
+        write(client, "large.dead", [Record(0, 5, None, b"v", headers)])
+    (letter,) = ask(url, "records", topic="large.dead", reason="end", header="large")[1]["records"]
+    assert (letter["reason"][:7], letter["source"]["topic"], letter["cut"]) == ("timeout", "returned", True)
+
+
 def test_search_decodes_whole_values_and_tells_failures_apart(served, url, registry):
     prefix, later = registry.add(ORDER), registry.add(ORDER)
     large = b"\x10\x80\x80\x10" + b"x" * 2**17
@@ -66,6 +75,9 @@ def test_search_decodes_whole_values_and_tells_failures_apart(served, url, regis
         )
         assert (plain, good["text"], good["format"]) == (None, '{"id": 7, "item": "tea"}', "AVRO")
         assert (cut["cut"], cut["text"][:21]) == (True, '{"id": 8, "item": "xx')
+        place = {"topic": "decoded", "partition": 0, "offset": 1, "decoded": True}
+        assert json.loads(ask(url, "value", **place, timestamp=1)[1]["value"]) == {"id": 8, "item": "x" * 2**17}
+        assert "no longer has" in ask(url, "value", **place, timestamp=2)[1]["error"]
         assert ("does not match" in wrong["error"], wrong["registry_failed"]) == (True, False)
         (found,) = ask(url, "records", topic="decoded", text='"id": 7')[1]["records"]
         assert found["value"].encode() == prefix + TEA

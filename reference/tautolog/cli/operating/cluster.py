@@ -23,7 +23,7 @@ from tautolog.cli.operating.set_aside import set_aside
 from tautolog.cli.remote import cluster_options, without_subcommand
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import Link, Unanswered, connect
-from tautolog.client.reading.partitions import NOBODY, View, look
+from tautolog.client.reading.partitions import Condition, View, look
 
 if TYPE_CHECKING:
     from rich.console import Group, RenderableType
@@ -76,6 +76,10 @@ def cluster(*, cluster: Cluster, partitions: bool, as_json: bool) -> None:
                 printing.show(BROKERS, broker_rows(view))
         else:
             _follow(link, view)
+            return
+    if not as_json:
+        for gap in view.gaps():
+            printing.problem(gap)
 
 
 def _follow(link: Link, view: View) -> None:
@@ -123,6 +127,7 @@ def document(view: View) -> dict[str, Any]:
             {
                 "topic": partition.topic,
                 "partition": partition.index,
+                "state": view.condition(partition).value,
                 "leader": partition.leader,
                 "replicas": partition.replicas,
                 "in_sync": partition.in_sync,
@@ -137,14 +142,20 @@ def drawn(view: View) -> Group:
     """Both tables for a terminal. Partitions with a problem come first, internal topics last. The number of rows depends on the terminal."""
     from rich.console import Group
 
-    troubled = [partition for partition in view.partitions if not partition.healthy]
-    ordered = sorted(view.partitions, key=lambda each: (each.healthy, each.topic.startswith("__")))
+    troubled = {
+        partition.topic_partition for partition in view.partitions if view.condition(partition) is not Condition.IN_SYNC
+    }
+    ordered = sorted(
+        view.partitions, key=lambda each: (each.topic_partition not in troubled, each.topic.startswith("__"))
+    )
     brokers = printing.table(BROKERS, broker_rows(view))
     room = max(3, printing.console().height - brokers.row_count - 8)
     rows = partition_rows(attrs.evolve(view, partitions=ordered))
     summary = f"cluster {view.cluster_id}: {printing.count(len(rows), 'partition')}, "
-    summary += f"{len(troubled)} without all replicas in sync" if troubled else "all replicas in sync"
-    summary += "; there is no active controller" if view.controller == NOBODY else ""
+    states = view.gaps()
+    if unhealthy := sum(not partition.healthy for partition in view.partitions):
+        states.insert(0, f"{unhealthy} without all replicas in sync")
+    summary += "; ".join(states) or "all replicas in sync"
     parts: list[RenderableType] = [printing.styled(summary), "", brokers, "", printing.table(PARTITIONS, rows[:room])]
     if len(rows) > room:
         parts.append(f"… and {printing.count(len(rows) - room, 'more partition')}")

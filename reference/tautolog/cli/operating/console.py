@@ -35,7 +35,7 @@ from tautolog.client.cluster import Cluster
     "--write",
     "write",
     is_flag=True,
-    help="Let the console send records, create topics, change their configs, reset groups and redrive dead letters.",
+    help="Let the console send records, create, change and delete topics, reset groups and redrive dead letters.",
 )
 @click.option(
     "--store",

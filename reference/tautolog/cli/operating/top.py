@@ -17,12 +17,14 @@ from tautolog.cli.addresses import parse_address
 from tautolog.cli.remote import cluster_options
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
+from tautolog.client.reading.totals import Row, lower_bound
+from tautolog.common.text import size
 
 if TYPE_CHECKING:
     from rich.console import Group, RenderableType
     from rich.table import Table
 
-    from tautolog.client.reading.overview import OverviewReader, Row
+    from tautolog.client.reading.overview import OverviewReader
 
 TABLES: Final = {
     "brokers": ("broker", "address", "state", "leads", "replicas", "in_sync", "bytes", "rate"),
@@ -39,6 +41,7 @@ TITLES: Final = {
     "bytes_out": "receives/s",
 }
 TEXTS: Final = frozenset({"broker", "address", "state", "topic", "group", "type", "client"})
+TROUBLED: Final = frozenset({"down", "offline", "unknown", "under-replicated"})
 
 metrics_option = click.option(
     "--metrics",
@@ -65,6 +68,7 @@ def top(*, cluster: Cluster, interval: float, metrics: list[tuple[str, int]], as
     """Show the brokers, the busiest topics and clients, and consumer lag.
 
     On a terminal, the display refreshes until Ctrl-C. In a pipe, the rows are printed once, each prefixed with its type.
+    A total with an unknown part is shown as `≥ N` on a terminal, as `-` in a pipe, and as null in JSON.
     """
     from tautolog.client.reading.overview import OverviewReader
 
@@ -103,8 +107,8 @@ def _follow(reader: OverviewReader, summary: Row, interval: float) -> None:
 
 
 def _ordered(summary: Row) -> Row:
-    topics = sorted(summary["topics"], key=lambda row: (-(row["rate"] or 0), -(row["bytes"] or 0)))
-    return summary | {"topics": topics, "groups": sorted(summary["groups"], key=lambda row: -(row["lag"] or 0))}
+    topics = sorted(summary["topics"], key=lambda row: (-lower_bound(row, "rate"), -lower_bound(row, "bytes")))
+    return summary | {"topics": topics, "groups": sorted(summary["groups"], key=lambda row: -lower_bound(row, "lag"))}
 
 
 def drawn(summary: Row, height: int) -> Group:
@@ -132,21 +136,21 @@ def _table(fields: tuple[str, ...], rows: list[Row], shown: int) -> Table:
     for field in fields[1:]:
         table.add_column(TITLES.get(field, field), justify="left" if field in TEXTS else "right", no_wrap=True)
     for row in rows[:shown]:
-        troubled = row.get("state") == "down" or row.get("unhealthy")
-        table.add_row(
-            *(printing.styled(_cell(field, row[field])) for field in fields), style="red" if troubled else None
-        )
+        troubled = str(row.get("state")).lower() in TROUBLED
+        table.add_row(*(printing.styled(_cell(field, row)) for field in fields), style="red" if troubled else None)
     return table
 
 
-def _cell(field: str, value: Any) -> str:
-    from rich.filesize import decimal
+def _cell(field: str, row: Row) -> str:
+    if row[field] is not None:
+        return str(row[field]) if field in TEXTS else _amount(field, row[field])
+    if bound := lower_bound(row, field):
+        return f"≥ {_amount(field, bound)}"
+    return printing.NOTHING
 
-    if value is None:
-        return printing.NOTHING
-    if field in TEXTS:
-        return str(value)
-    return decimal(round(value)) if field.startswith("bytes") else f"{round(value, 1 if value < 10 else None):,}"
+
+def _amount(field: str, value: float) -> str:
+    return size(round(value)) if field.startswith("bytes") else f"{round(value, 1 if value < 10 else None):,}"
 
 
 def _rounded(value: Any) -> Any:

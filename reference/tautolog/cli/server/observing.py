@@ -62,7 +62,7 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--console-write",
         is_flag=True,
-        help="Let the console send records, create topics, change their configs, reset groups and redrive dead letters.",
+        help="Let the console send records, create, change and delete topics, reset groups and redrive dead letters.",
     )
     @click.option(
         "--console-store",

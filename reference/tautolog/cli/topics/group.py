@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from tautolog.cli import printing
@@ -10,6 +12,7 @@ from tautolog.cli.remote import cluster_options
 from tautolog.client import positions
 from tautolog.client.admin import groups
 from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -25,9 +28,12 @@ def group() -> None:
 def list_(*, cluster: Cluster, as_json: bool) -> None:
     """List groups: name, state, type, protocol."""
     with connect(cluster, CHANGE_MS) as link:
+        is_incomplete = groups.lacks_coordinator(link)
         rows = groups.list_groups(link)
     keys = ("group", "state", "type", "protocol")
     printing.show(keys, rows, as_json=as_json)
+    if is_incomplete:
+        raise Failed("the list may be incomplete, because a group coordinator is offline; see tautolog cluster health")
     if not rows and not as_json:
         printing.say(f"no groups on {cluster}")
 
@@ -38,12 +44,24 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as_json: bool) -> None:
-    """Show the committed offset, end offset and lag of each partition."""
+    """Show the committed offset, end offset and lag of each partition.
+
+    The lag counts the offsets that the log still has, and that the group has not committed. If a lag is unknown, the
+    command prints the other ones and exits with code 1.
+    """
     with connect(cluster, CHANGE_MS) as link:
         documents = [groups.describe(link, name) for name in names]
     if as_json:
         printing.show_json(documents)
-        return
+    else:
+        _show(documents, with_members=with_members)
+    unknown = [row for document in documents for row in document["partitions"] if row["lag"] is None]
+    if unknown and not with_members:
+        where = f"{printing.count(len(unknown), 'partition')}, such as {unknown[0]['topic']}:{unknown[0]['partition']}"
+        raise Failed(f"the lag is unknown in {where}; see tautolog cluster health")
+
+
+def _show(documents: list[dict[str, Any]], *, with_members: bool) -> None:
     for document in documents:
         name, state = document["group"], document["state"]
         title = f"{name}  {state}, {printing.count(len(document['members']), 'member')}"

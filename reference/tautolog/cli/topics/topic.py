@@ -16,6 +16,7 @@ from tautolog.client.admin.configs import change_topic
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.outcomes import Outcomes, of_partitions
+from tautolog.client.reading.partitions import OLD_METADATA, has_controller
 
 
 @click.group()
@@ -87,6 +88,10 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as
     with connect(cluster, CHANGE_MS) as link:
         documents = [topics.describe_topic(link, name) for name in names]
         topics.add_sizes(link, documents)
+    if not with_configs:
+        with connect(cluster) as link:  # it has a shorter timeout, which a missing controller uses up
+            if not has_controller(link):
+                cluster.warn(OLD_METADATA)
     if as_json:
         printing.show_json(documents)
         return

@@ -12,9 +12,10 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import Link, NotYet, Unanswered
 from tautolog.client.outcomes import Outcomes, of_partitions
 from tautolog.client.positions import Position
-from tautolog.client.protocol import LATEST, OFFSET_FETCH, Api
+from tautolog.client.protocol import OFFSET_FETCH, Api
 from tautolog.client.reading import groups, partitions
 from tautolog.common.text import count
+from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_share_group_offsets as share
 from tautolog.protocol.messages import api_keys
@@ -47,6 +48,12 @@ def list_groups(link: Link) -> list[tuple[str, str | None, str | None, str]]:
     ]
 
 
+def lacks_coordinator(link: Link) -> bool:
+    """Whether some groups have no coordinator, so that `list_groups` omits them."""
+    metadata = link.metadata([OFFSETS_TOPIC])
+    return groups.lacks_coordinator(partitions.leaders(metadata), [broker.node_id for broker in metadata.brokers])
+
+
 def committed_offsets(link: Link, name: str, wanted: list[TopicPartition]) -> dict[TopicPartition, int]:
     """Return the offsets that a group has committed in these partitions."""
     request = OffsetFetchRequest(name, [OffsetFetchRequestTopic(*item) for item in by_topic_name(wanted).items()])
@@ -61,12 +68,12 @@ def committed_offsets(link: Link, name: str, wanted: list[TopicPartition]) -> di
 
 
 def describe(link: Link, name: str) -> dict[str, Any]:
-    """Return the members of a group, and its offset and lag in each partition."""
+    """Return the members of a group, and its offset and lag in each partition. An unknown lag is None."""
     found = _read(link, name)
     if found is None:
         raise Failed(link.cluster.refusal(f"group {name}", ErrorCode.GROUP_ID_NOT_FOUND, None))
-    leaders = partitions.leaders(link.metadata(sorted({topic for topic, _ in found.offsets})))
-    return found.document(partitions.offsets(link, leaders, LATEST))
+    bounds = positions.available_bounds(link, of_partitions(link.cluster, found.partitions(), "the offsets of"))
+    return found.document(*bounds)
 
 
 class Reset(NamedTuple):
@@ -135,6 +142,11 @@ def _read(link: Link, name: str) -> groups.Group | None:
         listed, error = groups.listed(link, [broker.node_id for broker in link.metadata([]).brokers])
         found = next((groups.read(link, one) for one in listed if one.name == name), None)
         error = error if found is None else found.error
+        if not error and found is None and lacks_coordinator(link):
+            try:
+                link.coordinator(name)
+            except NotYet:
+                error = ErrorCode.COORDINATOR_NOT_AVAILABLE
         if not error:
             return found
         if not is_temporary(error) or time.monotonic() > deadline:

@@ -10,9 +10,9 @@ from uuid import UUID
 
 from tautolog.client import positions
 from tautolog.client.admin.configs import DESCRIBE_CONFIGS, TOPIC
-from tautolog.client.errors import Failed, InvalidInput
+from tautolog.client.errors import InvalidInput
 from tautolog.client.link import Link, Unanswered
-from tautolog.client.outcomes import Outcomes
+from tautolog.client.outcomes import Outcomes, of_partitions
 from tautolog.client.protocol import CREATE_TOPICS, Api
 from tautolog.client.reading.partitions import NOBODY, of_topic, remote_sizes, sizes
 from tautolog.protocol.errors import ErrorCode
@@ -29,7 +29,6 @@ from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
 from tautolog.protocol.messages.metadata import MetadataResponseTopic
-from tautolog.protocol.topic_partition import TopicPartition
 
 DELETE_TOPICS: Final = Api(api_keys.DELETE_TOPICS, 1, 5)
 CREATE_PARTITIONS: Final = Api(api_keys.CREATE_PARTITIONS, 0, 3)
@@ -52,12 +51,13 @@ def describe_topic(link: Link, name: str) -> dict[str, Any]:
     found = of_topic(link, name)
     request = DescribeConfigsRequest([DescribeConfigsResource(TOPIC, name, None)])
     (described,) = link.ask(link.any_broker(), DESCRIBE_CONFIGS, request).results
-    starts: dict[TopicPartition, int] = {}
-    ends: dict[TopicPartition, int] = {}
-    with suppress(Failed):  # a partition without a leader has no known offsets
-        starts, ends = positions.bounds(
-            link, [(name, one.partition_index) for one in found.partitions if one.leader_id != NOBODY]
-        )
+    led = [(name, partition.partition_index) for partition in found.partitions if partition.leader_id != NOBODY]
+    outcomes = of_partitions(link.cluster, led, "the offsets of")
+    starts, ends = positions.available_bounds(link, outcomes)
+    for partition in ends:
+        outcomes.succeed(partition)
+    for failure in outcomes.failures:
+        link.cluster.warn(failure)
     eligible = _eligible(link, name)
     partitions = [
         {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final
 
 import attrs
@@ -10,6 +10,7 @@ import attrs
 from tautolog.client.link import Link
 from tautolog.client.protocol import OFFSET_FETCH, Api
 from tautolog.core.groups.classic.subscription import read_assignment
+from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages import describe_share_group_offsets as share
@@ -48,24 +49,41 @@ class Group:
     members: list[dict[str, Any]] = attrs.Factory(list)
     offsets: dict[TopicPartition, int] = attrs.Factory(dict)
     share_lags: dict[TopicPartition, int] = attrs.Factory(dict)
+    unread: set[TopicPartition] = attrs.Factory(set)
+    """The partitions for which the coordinator could not tell the offset."""
     error: int = 0
 
-    def document(self, ends: dict[TopicPartition, int]) -> dict[str, Any]:
+    def partitions(self) -> list[TopicPartition]:
+        """The partitions that the group reads. A member that is stuck at its first record has committed nothing."""
+        known = {*self.offsets, *self.unread}
+        if self.type != "share":  # its coordinator chooses the start offset at the first fetch
+            for member in self.members:
+                places = (place.rpartition(":") for place in member["partitions"])
+                known.update((topic, int(index)) for topic, _, index in places)
+        return sorted(known)
+
+    def lag(self, partition: TopicPartition, start: int | None, end: int | None) -> int | None:
+        """The number of offsets that the log still has, and that the group has not committed."""
+        if partition in self.share_lags:
+            return self.share_lags[partition]
+        if start is None or end is None or self.error or partition in self.unread:
+            return None
+        return max(0, end - max(start, self.offsets.get(partition, start)))
+
+    def document(self, starts: dict[TopicPartition, int], ends: dict[TopicPartition, int]) -> dict[str, Any]:
         """Describe the group. Read the `ends` of the partitions after the group, so that no lag is too small."""
         owners = {partition: member["member"] for member in self.members for partition in member["partitions"]}
-        partitions = []
-        for partition, offset in sorted(self.offsets.items()):
-            end = ends.get(partition)
-            partitions.append(
-                {
-                    "topic": partition[0],
-                    "partition": partition[1],
-                    "committed": offset,
-                    "end": end,
-                    "lag": self.share_lags.get(partition, None if end is None else max(end - offset, 0)),
-                    "member": owners.get(f"{partition[0]}:{partition[1]}"),
-                }
-            )
+        partitions = [
+            {
+                "topic": partition[0],
+                "partition": partition[1],
+                "committed": self.offsets.get(partition),
+                "end": ends.get(partition),
+                "lag": self.lag(partition, starts.get(partition), ends.get(partition)),
+                "member": owners.get(f"{partition[0]}:{partition[1]}"),
+            }
+            for partition in self.partitions()
+        ]
         about = {"group": self.name, "state": self.state, "type": self.type, "protocol": self.protocol}
         return about | {"members": self.members, "partitions": partitions}
 
@@ -79,6 +97,11 @@ def listed(link: Link, nodes: Iterable[int]) -> tuple[list[Group], int]:
         for one in answer.groups if answer else ():
             found[one.group_id] = Group(one.group_id, node_id, one.group_type.lower() or "classic", one.group_state)
     return [found[name] for name in sorted(found)], error
+
+
+def lacks_coordinator(leaders: Mapping[TopicPartition, int], nodes: Collection[int]) -> bool:
+    """Whether some groups have no coordinator among these brokers. Their lists then omit them in silence."""
+    return any(topic == OFFSETS_TOPIC and leader not in nodes for (topic, _), leader in leaders.items())
 
 
 def read(link: Link, group: Group) -> Group:
@@ -118,7 +141,9 @@ def _read_share_offsets(link: Link, group: Group) -> None:
     if _usable(group, found := answer and answer.groups[0]):
         for topic in found.topics:
             for part in topic.partitions:
-                if not part.error_code and part.start_offset >= 0:
+                if part.error_code:
+                    group.unread.add((topic.topic_name, part.partition_index))
+                elif part.start_offset >= 0:
                     group.offsets[topic.topic_name, part.partition_index] = part.start_offset
                     if part.lag >= 0:
                         group.share_lags[topic.topic_name, part.partition_index] = part.lag

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from enum import StrEnum
 from typing import Any, Final
 
 import attrs
@@ -11,6 +12,7 @@ from tautolog.client.admin.configs import BROKER, DESCRIBE_CONFIGS
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link, NotYet, Unanswered, Unsupported
 from tautolog.client.protocol import LATEST, LIST_OFFSETS, Api
+from tautolog.common.text import count
 from tautolog.core.free_space import FreeSpace, sizes_of
 from tautolog.core.remote import sizes as remote
 from tautolog.protocol.errors import ErrorCode
@@ -32,6 +34,16 @@ CONSUMER, ANY_REPLICA = -1, -2
 """The replica id of a consumer, and that of a tool that asks any replica for its end offset."""
 AT_ONCE: Final = 1000
 """The number of partitions in one request. A larger request would delay the other clients of the broker."""
+OLD_METADATA: Final = "the leaders and in-sync replicas may be out of date, because there is no active controller"
+
+
+class Condition(StrEnum):
+    """What a client can tell about a partition. The worst comes first."""
+
+    OFFLINE = "offline"
+    UNKNOWN = "unknown"
+    UNDER_REPLICATED = "under-replicated"
+    IN_SYNC = "in sync"
 
 
 @attrs.frozen
@@ -72,6 +84,22 @@ class View:
         """The brokers that serve clients."""
         return [node_id for node_id, broker in self.brokers.items() if broker is not None]
 
+    def condition(self, partition: PartitionState) -> Condition:
+        """Only the controller changes the metadata. Without it, or until it notices a failure, the metadata is old."""
+        if partition.leader < 0:
+            return Condition.OFFLINE
+        if self.controller == NOBODY or any(self.brokers.get(node_id) is None for node_id in partition.in_sync):
+            return Condition.UNKNOWN
+        return Condition.IN_SYNC if partition.healthy else Condition.UNDER_REPLICATED
+
+    def gaps(self) -> list[str]:
+        """Say why the condition of some partitions is unknown."""
+        if self.controller == NOBODY:
+            return [OLD_METADATA]
+        if unknown := sum(self.condition(partition) is Condition.UNKNOWN for partition in self.partitions):
+            return [f"the state of {count(unknown, 'partition')} is unknown, because a replica is not responding"]
+        return []
+
     def nodes(self) -> list[dict[str, Any]]:
         """Describe each broker that is registered or has replicas, and the active controller."""
         known = ({*self.brokers, self.controller} - {NOBODY}).union(*(one.replicas for one in self.partitions))
@@ -79,6 +107,7 @@ class View:
         for node_id in sorted(known):
             held = [partition for partition in self.partitions if node_id in partition.replicas]
             broker = self.brokers.get(node_id)
+            lags = [partition.lag.get(node_id, 0) for partition in held]
             found.append(
                 {
                     "broker": node_id,
@@ -88,7 +117,7 @@ class View:
                     "leads": sum(partition.leader == node_id for partition in held),
                     "replicas": len(held),
                     "in_sync": sum(node_id in partition.in_sync for partition in held),
-                    "lag": None if broker is None else sum(partition.lag.get(node_id) or 0 for partition in held),
+                    "lag": None if broker is None or None in lags else sum(filter(None, lags)),
                 }
             )
         return found
@@ -121,6 +150,11 @@ def look(link: Link) -> View:
                 lag[node_id] = None if own is None or end is None else max(0, end - own)
         partitions.append(PartitionState(*partition, state.leader_id, state.replica_nodes, state.isr_nodes, lag))
     return View(metadata.cluster_id, _controller(link, metadata), brokers, partitions, fenced)
+
+
+def has_controller(link: Link) -> bool:
+    """Whether the cluster has an active controller, which keeps its metadata up to date."""
+    return _controller(link, link.metadata([])) != NOBODY
 
 
 def leaders(metadata: MetadataResponse) -> dict[TopicPartition, int]:

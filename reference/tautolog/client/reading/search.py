@@ -2,7 +2,8 @@
 
 A search reads forward from a position, or backward from the end. It joins no group, and sees only committed records. The records of
 several partitions are merged by their time. A page ends when it is full or when its time is over. It returns the ranges of offsets
-that are left, and the next page continues there. So all pages together have each matching record exactly once.
+that are left, and the next page continues there. So all pages together have each matching record exactly once,
+unless a page has `problems`.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from tautolog.client import batches
+from tautolog.client import batches, dead_letter
 from tautolog.client.errors import Failed
 from tautolog.client.fetch import FetchPosition, FetchStep
 from tautolog.client.link import Link
@@ -25,11 +26,13 @@ from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.client.reading import partitions
 from tautolog.client.schemas.decoder import Decoded, Decoder
 from tautolog.client.schemas.registry import RegistryFailed, Undecodable
+from tautolog.common.text import count
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import PartitionData
 from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Record, batch_records
+from tautolog.protocol.topic_partition import TopicPartition
 
 PAGE: Final = 50
 SECONDS: Final = 3.0
@@ -38,15 +41,21 @@ AT_ONCE: Final = 200
 FETCH_BYTES, PARTITION_BYTES = 2 << 20, 256 << 10
 SHOWN_BYTES: Final = 64 << 10
 """A result keeps this much of a key, of a value, and of all headers together."""
+LETTER_BYTES: Final = 8 << 10
+"""A result also keeps this much of each header that describes a dead letter."""
+MAX_PROBLEMS: Final = 5
 
 Ranges = dict[int, tuple[int, int]]
 """For each partition: the first offset, and the offset after the last one."""
 
 
 class Query(NamedTuple):
-    """A search. A record matches if its key contains `key` and its value contains `text`. `left` comes from the last page.
+    """A search. A record must pass each filter that is not empty. `left` comes from the last page.
 
-    With `after`, each partition begins at its offset there.
+    Its key must contain `key`, and be `exact_key`. Its value must contain `text`. It must have the `header`, with any
+    value if that is None. It must be a dead letter whose reason contains `reason`.
+
+    With `after`, each partition begins at its offset there, unless the topic no longer has the id `topic_id`.
     """
 
     topic: str
@@ -56,6 +65,10 @@ class Query(NamedTuple):
     text: bytes = b""
     left: Ranges | None = None
     after: dict[int, int] | None = None
+    topic_id: str = ""
+    exact_key: bytes = b""
+    header: tuple[str, bytes | None] | None = None
+    reason: str = ""
 
 
 class DecodedField(NamedTuple):
@@ -120,10 +133,13 @@ class Search:
     """The search for one page. Raises `Failed` if the topic cannot be read.
 
     With a `decoder`, a query also matches the JSON of a key or a value. `ends` has the end offset of each partition that answered.
+    `after` is that of the query, or empty if the topic was created again.
     """
 
     def __init__(self, link: Link, query: Query, decoder: Decoder | None = None) -> None:
         self.ends: dict[int, int] = {}
+        self.after = query.after
+        self.topic_id = ""
         self._decoder = decoder
         self._link = link
         self._query = query
@@ -148,7 +164,10 @@ class Search:
             if time.monotonic() > deadline and self._left() < before:
                 break
         left = {index: (scan.low, scan.high) for index, scan in self._scans.items() if scan.low < scan.high}
-        return Page([entry[-1] for entry in self._best], before - self._left(), left, list(self._problems)[:5])
+        problems = list(self._problems)[:MAX_PROBLEMS]
+        if more := len(self._problems) - len(problems):
+            problems.append(f"the search has {count(more, 'more gap')}")
+        return Page([entry[-1] for entry in self._best], before - self._left(), left, problems)
 
     def _left(self) -> int:
         return sum(scan.high - scan.low for scan in self._scans.values())
@@ -161,6 +180,14 @@ class Search:
         leaders = {at: node for at, node in partitions.leaders(metadata).items() if query.partition in {None, at[1]}}
         if not leaders:
             raise Failed(f"topic {query.topic} has no partition {query.partition}")
+        self.topic_id = metadata.topics[0].topic_id.hex()
+        if self.after and query.topic_id not in {"", self.topic_id}:
+            self.after = {}
+        written: dict[TopicPartition, int] = {}
+        if query.left is None:  # later pages only continue the ranges of the first one
+            written = partitions.offsets(link, leaders, LATEST)  # before `ends`, so that new records do not look hidden
+        else:
+            leaders = {partition: leader for partition, leader in leaders.items() if partition[1] in query.left}
         starts = partitions.offsets(link, leaders, EARLIEST)
         ends = partitions.offsets(link, leaders, LATEST, committed=True)
         kind, value = query.start
@@ -172,14 +199,17 @@ class Search:
                 self._problems[f"partition {index} was skipped, because its leader is not responding"] = None
                 continue
             end = self.ends[index] = ends[partition]
+            has_advanced = self.after is not None and self.after.get(index, 0) < end  # a tail soon gets the rest
+            if written.get(partition, end) > end and not has_advanced:
+                self._problems[f"an open transaction hides partition {index} from offset {end} on"] = None
             first = {
                 "offset": value,
                 "tail": end - value,
                 "time": end if at_time[partition] < 0 else at_time[partition],
             }
             low, high = (first.get(kind, 0), end) if query.left is None else query.left.get(index, (0, 0))
-            if query.after is not None and query.after.get(index, 0) <= end:  # or the topic was created again
-                low = max(low, query.after.get(index, 0))
+            if self.after is not None and self.after.get(index, 0) <= end:  # or the log has lost its end
+                low = max(low, self.after.get(index, 0))
             low, high = max(low, starts[partition]), min(high, end)
             if low < high:
                 scans[index] = _Scan(index, leader, low, high)
@@ -230,14 +260,20 @@ class Search:
                 return
 
     def _match(self, index: int, record: Record) -> Found | None:
+        query = self._query
+        if not _headers_match(query, record):
+            return None
         decoded = []
-        for part, wanted, data in (("key", self._query.key, record.key), ("value", self._query.text, record.value)):
-            one = None if self._decoder is None else self._decode(getattr(self._decoder, part), data, record)
-            if wanted not in (data or b"") and (one is None or wanted not in one.text.encode()):
+        filters = (("key", record.key, query.key, query.exact_key), ("value", record.value, query.text, b""))
+        for part, data, contained, exact in filters:
+            forms = [data or b""]
+            field = None if self._decoder is None else self._decode(getattr(self._decoder, part), data, record)
+            if field is not None:
+                forms.append(field.text.encode())
+                decoded.append((part, field._replace(text=field.text[:SHOWN_BYTES], cut=len(field.text) > SHOWN_BYTES)))
+            if not any(contained in form for form in forms) or (exact and exact not in forms):
                 return None
-            if one is not None:
-                decoded.append((part, one._replace(text=one.text[:SHOWN_BYTES], cut=len(one.text) > SHOWN_BYTES)))
-        return _found(self._query.topic, index, record)._replace(decoded=tuple(decoded))
+        return _found(query.topic, index, record)._replace(decoded=tuple(decoded))
 
     def _decode(self, decode: Callable[..., Decoded | None], data: bytes | None, record: Record) -> DecodedField | None:
         try:
@@ -299,21 +335,37 @@ def _batches(data: PartitionData) -> Iterator[tuple[Batch, bool]]:
         raise Failed(f"partition {data.partition_index} cannot be read: {error}") from None
 
 
+def _headers_match(query: Query, record: Record) -> bool:
+    if query.header is not None:
+        wanted_name, wanted_value = query.header
+        values = [value or b"" for name, value in record.headers if name == wanted_name]
+        if not values or (wanted_value is not None and wanted_value not in values):
+            return False
+    if query.reason:
+        letter = dead_letter.DeadLetterRecord.of(record)
+        return letter is not None and query.reason in letter.reason
+    return True
+
+
 def _found(topic: str, index: int, record: Record) -> Found:
+    # A dead letter has its own headers after those of the message, which could use up the room.
+    of_letter = {name: at for at, (name, _) in enumerate(record.headers) if name in dead_letter.HEADERS}
     headers: list[Any] = []
     room = SHOWN_BYTES
-    for name, value in record.headers:
+    for at, (name, value) in enumerate(record.headers):
         size = len(name) + len(value or b"") + 64  # empty headers need memory, too
-        if size <= room:
+        if of_letter.get(name) == at:
+            headers.append((name, _start(value, LETTER_BYTES)))
+        elif size <= room:
             room -= size
             headers.append((name, value))
-    kept = _start(record.key), _start(record.value), headers
+    kept = _start(record.key, SHOWN_BYTES), _start(record.value, SHOWN_BYTES), headers
     cut = kept != (record.key, record.value, record.headers)
     return Found(topic, index, record.offset, record.timestamp, *kept, len(record.value or b""), cut)
 
 
-def _start(data: bytes | None) -> bytes | None:
-    """The first `SHOWN_BYTES`. The cut is not inside a character of UTF-8."""
-    if data is None or len(data) <= SHOWN_BYTES:
+def _start(data: bytes | None, size: int) -> bytes | None:
+    """The first `size` bytes. The cut is not inside a character of UTF-8."""
+    if data is None or len(data) <= size:
         return data
-    return data[: next((at for at in range(SHOWN_BYTES, SHOWN_BYTES - 4, -1) if data[at] >> 6 != 2), SHOWN_BYTES)]
+    return data[: next((at for at in range(size, size - 4, -1) if data[at] >> 6 != 2), size)]

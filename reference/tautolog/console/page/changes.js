@@ -1,11 +1,12 @@
 // The dialogs that change the cluster. An address can neither open nor fill them, so a link cannot prepare a change.
 
 import { ask } from "./api.js";
-import { address, count, h, number } from "./parts.js";
+import { address, count, figure, h, number } from "./parts.js";
 
 const field = (title, name, more) => h("label", title, h("input", { name, autocomplete: "off", spellcheck: "false", ...more }));
 const area = (title, name, rows, placeholder) => h("label.wide", title, h("textarea.mono", { name, rows, placeholder, spellcheck: "false" }));
-const choice = (title, name, options) => h("label", title, h("select", { name }, options.map(([value, text]) => h("option", { value }, text))));
+const choice = (title, name, options) => h("label", title, h("select", { name, required: true },
+  options.map(([value, text]) => h("option", { value }, text))));
 const hint = (...text) => h("p.dim.wide", text);
 const optional = (text) => (text ? Number(text) : null);
 const PARTITION = { type: "number", min: 0 };
@@ -48,7 +49,8 @@ function open(title, fields, buttons, submit) {
   };
   form.onkeydown = (event) => { if (event.repeat && event.key === "Enter" && !event.target.matches("textarea")) event.preventDefault(); }; // a held key sends once
   form.onclick = (event) => { if (event.detail > 1 && event.target.matches("button")) event.preventDefault(); }; // so does a double click
-  dialog.oncancel = (event) => busy && event.preventDefault(); // the result must not get lost
+  // The result must not get lost. The braces matter, because a handler that returns false cancels its event, too.
+  dialog.oncancel = (event) => { if (busy) event.preventDefault(); };
   dialog.onclose = () => dialog.remove();
   document.body.append(dialog);
   dialog.showModal();
@@ -88,6 +90,19 @@ export function createTopic() {
   });
 }
 
+/** `row` and `groups` come from the last reading. The console itself checks the typed name. */
+export function deleteTopic(topic, row, groups) {
+  const fields = [
+    h("p.notice.bad.wide", "This deletes the topic, its records, and the offsets of its groups. It cannot be undone."),
+    hint("Records: ", figure(row, "records"), `. Known groups: ${groups.join(", ") || "none"}.`),
+    field("To confirm, type the name of the topic", "confirmation", { required: true }),
+  ];
+  open(`Delete the topic ${topic}`, fields, [h("button.danger", "Delete")], async (given) => {
+    await ask("delete-topic", { topic, confirmation: given.confirmation.trim() });
+    location.hash = "#topics";
+  });
+}
+
 export function editConfig(topic, { name, value, source }, done) {
   const [save, remove] = [h("button.primary", "Save"), h("button", "Use the default")];
   const fields = [
@@ -101,13 +116,15 @@ export function editConfig(topic, { name, value, source }, done) {
   });
 }
 
-/** The first click shows the new offsets, and the second one sets them. */
-export function resetGroup(group, topics) {
+/** The first click shows the new offsets, and the second one sets them. Only an `own` topic is preselected. */
+export function resetGroup(group, own, others) {
+  const topics = [...own, ...others].map((name) => [name, name]);
+  if (!own.length) topics.unshift(["", "Choose a topic"]);
   let previewed = false;
   const targets = [["earliest", "The oldest record"], ["latest", "The end"], ["time", "A time"], ["offset", "An offset"]];
   const extra = { time: field("Local time", "time", { type: "datetime-local", step: 1, required: true }), offset: field("Offset", "offset", { ...PARTITION, required: true }) };
   const fields = [
-    choice("Topic", "topic", topics.map((name) => [name, name])), field("Partition", "partition", { ...PARTITION, placeholder: "all" }),
+    choice("Topic", "topic", topics), field("Partition", "partition", { ...PARTITION, placeholder: "all" }),
     dependent(choice("Move to", "to", targets), extra), hint("The group must have no members."),
   ];
   const button = h("button.primary", "Preview");

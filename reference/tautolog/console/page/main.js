@@ -47,6 +47,7 @@ function show(view, state) {
   }
   const { reading } = view;
   if (!reading) patch(main, [h("p.empty", "Waiting for the cluster…")]);
+  main.classList.toggle("old", Boolean(state.failure));
   const fresh = state.failure ? null : reading;
   const ofSeverity = (wanted) => (fresh?.health ?? []).filter(({ severity }) => severity === wanted).map(({ text }) => text);
   const errors = ofSeverity("error");
@@ -79,7 +80,7 @@ function move(step) {
 
 addEventListener("keydown", (event) => {
   const { key, target } = event;
-  if (event.ctrlKey || event.metaKey || event.altKey || target.closest("dialog")) return;
+  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog")) return;
   if (key === "Escape") main.focus({ preventScroll: true });
   else if (target.matches("input, select")) return;
   else if (key === "/") main.querySelector("input[type=search]:not([hidden])")?.focus();

@@ -5,6 +5,7 @@ import { ask } from "./api.js";
 
 const SVG = new Set(["svg", "path", "line", "text", "circle"]);
 const PAGE = 50;
+const UNKNOWN_ROWS = "This is unknown, because a part of the cluster is not responding.";
 
 /** Create an element: h("a.dim", {href, onclick}, ...children). The attributes are optional. */
 export function h(kind, ...children) {
@@ -45,12 +46,20 @@ export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 export const badge = (text, tone = "dim") => h(`span.badge.${tone}`, text);
 export const address = (view, query) => `#${view}?${new URLSearchParams(query)}`;
 export const link = (view, query, text = query.name || "(no name)") => h("a", { href: address(view, query) }, text);
-export const sum = (rows, field) => rows.reduce((total, row) => (row[field] == null ? total : total + row[field]), null);
 
+/** A size in powers of 1024, as the configs and the commands have it. */
 export function bytes(value) {
   if (value == null) return "–";
-  const power = Math.min(5, Math.floor(Math.log10(Math.max(1, value)) / 3));
-  return `${number(value / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB", "PB"][power]}`;
+  const power = Math.min(5, Math.floor(Math.log2(Math.max(1, value)) / 10));
+  return `${number(value / 1024 ** power)} ${["B", "KB", "MB", "GB", "TB", "PB"][power]}`;
+}
+
+/** A number that the console has read from the cluster. Null is unknown, and `at_least` then has its known part. */
+export function figure(row, field, show = number) {
+  if (row[field] != null) return show(row[field], row);
+  const known = row.at_least?.[field];
+  if (known) return h("span.warn", { title: "A part of this total is unknown" }, `≥ ${show(known, row)}`);
+  return h("span.dim", { title: "Unknown" }, "?");
 }
 
 export function facts(read) {
@@ -61,13 +70,18 @@ export function facts(read) {
 /** Columns of a table. `show(value, row)` makes the content of a cell. */
 export const text = (title, field, show = (value) => value ?? "–") => ({ title, field, show, kind: "" });
 export const amount = (title, field, show = number) => ({ title, field, show, kind: ".number" });
+export const measured = (title, field, show) => amount(title, field, (_, row) => figure(row, field, show));
 
 function compare(a, b) {
   return [a, b].every((value) => value == null || typeof value === "number") ? (a ?? -1) - (b ?? -1) : collator.compare(a ?? "", b ?? "");
 }
 
-/** A table that sorts, filters and has pages. So it draws few rows, however many there are. An `optional` column needs a value. */
-export function table(title, columns, read, { order = null, size = PAGE, empty = "There are none.", filtered = true } = {}) {
+/** A table that sorts, filters and has pages. So it draws few rows, however many there are.
+ * An `optional` column needs a value. `lacksRows(reading)` says that the console may not know all rows. */
+export function table(title, columns, read, options = {}) {
+  let { order = null } = options;
+  const { size = PAGE, empty = "There are none.", filtered = true, lacksRows = () => false } = options;
+  let partial = false;
   let [all, page, sign] = [[], 0, -1];
   const [body, total, nothing, range] = [h("tbody"), h("span.dim"), h("p.empty"), h("span")];
   const turn = (to) => { page = to; draw(); };
@@ -81,7 +95,8 @@ export function table(title, columns, read, { order = null, size = PAGE, empty =
   function draw() {
     const wanted = filter.value.trim().toLowerCase();
     const rows = all.filter((row) => !wanted || searched.some(({ field }) => String(row[field] ?? "").toLowerCase().includes(wanted)));
-    if (order) rows.sort((a, b) => sign * compare(a[order], b[order]));
+    const rank = (row) => row[order] ?? row.at_least?.[order];
+    if (order) rows.sort((a, b) => sign * compare(rank(a), rank(b)));
     page = Math.max(0, Math.min(page, Math.ceil(rows.length / size) - 1));
     const [first, end] = [page * size, Math.min(rows.length, (page + 1) * size)];
     const focused = body.contains(document.activeElement) && document.activeElement.href;
@@ -90,16 +105,16 @@ export function table(title, columns, read, { order = null, size = PAGE, empty =
     patch(body, rows.slice(first, end).map((row) => h("tr", shown.map((one) => cell(one, row)))));
     if (focused && document.activeElement.href !== focused) [...body.querySelectorAll("a")].find((a) => a.href === focused)?.focus({ preventScroll: true });
     heads.forEach((head, index) => { head.ariaSort = !order || columns[index].field !== order ? null : sign > 0 ? "ascending" : "descending"; });
-    total.textContent = number(all.length);
+    total.replaceChildren(figure({ rows: partial ? null : all.length, at_least: { rows: all.length } }, "rows"));
     range.textContent = `${number(first + 1)}–${number(end)} of ${number(rows.length)}`;
-    nothing.textContent = all.length ? "Nothing matches the filter." : empty;
+    nothing.textContent = all.length ? "Nothing matches the filter." : partial ? UNKNOWN_ROWS : empty;
     [nothing.hidden, pager.hidden] = [rows.length > 0, rows.length <= size];
     [back.ariaDisabled, next.ariaDisabled] = [first === 0, end === rows.length];
   }
 
   const drawn = h("div.scroll", h("table", { "aria-label": title }, h("thead", h("tr", heads)), body));
   const node = h("section.card", h("div.bar", h("h2", `${title} `, total), filter), drawn, nothing, pager);
-  return live(node, (reading) => { all = read(reading); draw(); });
+  return live(node, (reading) => { all = read(reading); partial = lacksRows(reading); draw(); });
 }
 
 /** A table whose rows come from their own request, after each reading. `rowsOf(answer)` gives the rows, or a text in their place. */
@@ -163,8 +178,9 @@ export function chart(title, tone, read) {
     ]);
     const dot = height != null && h("circle", { r: 4.5, cx: percent((time - begin) / span), cy: percent(1 - height / top) });
     plot.replaceChildren(h("svg", axes, curve("svg", points.map(([x, y]) => [(x - begin) / span, y && y / top])), dot));
-    value.replaceChildren(h("span.dim", chosen == null ? "" : `${clock(time)} · `), h("b", number(height)));
-    plot.ariaLabel = `${title}: ${number(height)} at ${clock(time)}`;
+    const moment = h("span.dim", chosen == null ? "" : `${clock(time)} · `);
+    value.replaceChildren(moment, h("b", figure({ height }, "height")));
+    plot.ariaLabel = `${title}: ${height == null ? "unknown" : number(height)} at ${clock(time)}`;
   }
 
   const choose = (index) => { if (index !== chosen) { chosen = index; draw(); } };

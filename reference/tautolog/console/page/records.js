@@ -58,6 +58,24 @@ function schemaRow([part, { schema, format, error }]) {
   return [`Schema of the ${part}`, error ? h("span.warn", sentence(error)) : `${FORMATS[format]}, id ${schema}`];
 }
 
+/** Copy the whole value. A page has only the start of a large one, so the console then reads it again. */
+async function copyValue(record) {
+  const { topic, partition, offset, timestamp } = record;
+  const decoded = Boolean(record.decoded.value?.text);
+  const isCut = decoded ? record.decoded.value.cut : record.cut;
+  const whole = isCut
+    ? ask("value", { topic, partition, offset, timestamp, decoded }).then(({ value }) => value)
+    : Promise.resolve(content(record, "value"));
+  // Safari allows a copy only during the click, so the clipboard gets a promise.
+  const blob = whole.then((value) => new Blob([value.base64 ?? value], { type: "text/plain" }));
+  const [read, written] = await Promise.allSettled([
+    whole, navigator.clipboard.write([new ClipboardItem({ "text/plain": blob })]), blob,
+  ]);
+  if (read.reason) return h("span.bad", `Nothing was copied. ${read.reason.message}`);
+  if (written.reason) return h("span.bad", "The browser does not allow the copy.");
+  return h("span.good", read.value.base64 ? "Copied as Base64." : "Copied.");
+}
+
 function details(record, redriveButton) {
   const [{ source }, value] = [record, content(record, "value")];
   const cut = record.cut || Object.values(record.decoded).some((one) => one.cut);
@@ -71,11 +89,12 @@ function details(record, redriveButton) {
     ...(record.omitted ? [["Stub", `without ${record.omitted}: a redrive reads the message from its source`]] : []),
     ...headers.map(([name, data]) => [h("code", name), h("code", inline(data))]),
   ];
-  const copy = ({ target }) => navigator.clipboard.writeText(value.base64 ?? value).then(() => "Copied", () => "Not allowed").then((result) => { target.textContent = result; });
+  const copied = h("span", { role: "status" });
+  const copy = async () => { copied.replaceChildren("Copying…"); copied.replaceChildren(await copyValue(record)); };
   const actions = [source && redriveButton?.("Redrive", () => [record]), !!value && navigator.clipboard && h("button", { onclick: copy }, value.base64 ? "Copy as Base64" : "Copy value")];
   return h("div.record",
     h("pre", !value ? inline(value) : isText(value) ? pretty(value) : dump(raw(value))),
-    h("div", h("dl", rows.map(([name, shown]) => [h("dt", name), h("dd", shown)])), h("div.actions", actions)));
+    h("div", h("dl", rows.map(([name, shown]) => [h("dt", name), h("dd", shown)])), h("div.actions", actions, copied)));
 }
 
 export function row(record, redriveButton) {
@@ -103,9 +122,16 @@ function confirmed(letters) {
 const field = (query, title, name, more) => h("label", title, h("input", { name, value: query[name], autocomplete: "off", ...more }));
 
 export const filters = (query) => [
-  field(query, "Key contains", "key", { type: "search" }), field(query, "Value contains", "text", { type: "search" }),
+  field(query, "Key contains", "key", { type: "search" }), field(query, "Key is", "exact_key", { type: "search" }),
+  field(query, "Value contains", "text", { type: "search" }),
+  field(query, "Header", "header", { type: "search", placeholder: "NAME[=VALUE]" }),
+  field(query, "Reason contains", "reason", { type: "search", placeholder: "of a dead letter" }),
   field(query, "Partition", "partition", { type: "number", min: 0, placeholder: "all" }),
 ];
+
+/** The request for the values of the `filters`. */
+export const filtered = (topic, { key, exact_key, text, header, reason, partition }) => (
+  { topic, key, exact_key, text, header, reason, partition: partition && Number(partition) });
 
 export const titles = () => h("div.columns.titles", h("span", "Local time"), h("span.number", "Partition"), h("span.number", "Offset"), h("span", "Key"), h("span", "Value"));
 
@@ -131,7 +157,7 @@ export function browser(view, query, write) {
     const given = Object.fromEntries([...new FormData(form)].filter(([, value]) => value));
     history.replaceState(null, "", address(view, { name: query.name, ...given }));
     const from = { offset: given.at, time: `@${Math.max(0, new Date(given.time))}` }[given.from] ?? given.from;
-    search = { body: { topic: query.name, key: given.key, text: given.text, start: from, partition: given.partition && Number(given.partition) }, records: [], searched: 0 };
+    search = { body: { ...filtered(query.name, given), start: from }, records: [], searched: 0, gaps: new Set() };
     list.replaceChildren();
     all.hidden = more.hidden = true;
     load(search);
@@ -144,7 +170,8 @@ export function browser(view, query, write) {
       progress.textContent = mine.searched ? `Searching… ${count(mine.searched, "offset")} done` : "Searching…";
       const page = await ask("records", mine.body).catch((error) => ({ error }));
       if (mine !== search || !list.isConnected) return;
-      say("bad", page.error?.message ?? page.problems.map(sentence).join(" "));
+      for (const problem of page.problems ?? []) mine.gaps.add(sentence(problem)); // a later page fills no gap
+      say("bad", [...mine.gaps, page.error?.message ?? ""].join(" ").trim());
       if (page.error) break;
       mine.records.push(...page.records);
       [mine.body.left, mine.searched] = [page.left, mine.searched + page.searched];
@@ -152,7 +179,11 @@ export function browser(view, query, write) {
       if (page.records.length || !page.left.length) break;
     }
     const left = mine.body.left?.reduce((total, [, low, high]) => total + high - low, 0);
-    progress.textContent = left == null ? "The search has failed." : `${count(mine.records.length, "record")} found. ${left ? `${count(left, "offset")} not searched yet.` : "The search is complete."}`;
+    const found = `${count(mine.records.length, "record")} found. `;
+    if (left == null) progress.replaceChildren("The search has failed.");
+    else if (left) progress.replaceChildren(found, `${count(left, "offset")} not searched yet.`);
+    else if (!mine.gaps.size) progress.replaceChildren(found, "The search is complete.");
+    else progress.replaceChildren(found, h("span.warn", "The search is incomplete. ", [...mine.gaps].join(" ")));
     [mine.busy, more.ariaDisabled, more.hidden, all.hidden] = [false, false, !left, !waiting().length];
   }
 

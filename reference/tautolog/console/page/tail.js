@@ -1,11 +1,17 @@
 // The live tail of a topic. It asks for new records while it is visible, and keeps only the newest ones.
 
 import { ask, sentence } from "./api.js";
-import { address, count, h, number } from "./parts.js";
-import { filters, row, titles } from "./records.js";
+import { address, count, h, number, patch } from "./parts.js";
+import { filtered, filters, row, titles } from "./records.js";
 
 const PAUSE_MS = 1000;
 const MOST_ROWS = 300;
+// The states of a tail, with their tones.
+const CONNECTING = ["Connecting…", "dim"];
+const LIVE = ["Live.", "dim"];
+const PAUSED = ["Paused.", "dim"];
+const PARTIAL = ["Incomplete.", "warn"];
+const INTERRUPTED = ["Interrupted, trying again.", "bad"];
 
 export function tail(query) {
   let [current, paused] = [null, false]; // the answers for an earlier filter are dropped
@@ -14,16 +20,19 @@ export function tail(query) {
   const form = h("form.card.fields", { role: "search", onsubmit: (event) => { event.preventDefault(); start(); } }, filters(query), h("button.primary", "Filter"));
 
   function describe() {
-    const { seen, skipped } = current;
+    const { seen, skipped, state } = current;
     pause.textContent = paused ? "Resume" : "Pause";
     const gap = skipped > 0 && h("span.warn", ` ${count(skipped, "offset")} left out, to keep up. “Records” has all.`);
-    progress.replaceChildren(h("span", paused ? "Paused. " : "Live. ", seen ? `${number(seen)} received.` : "Waiting for records…", gap));
+    const waiting = state === LIVE && !paused ? "Waiting for records…" : "";
+    const [text, tone] = paused ? PAUSED : state;
+    const line = h("span", h(`span.${tone}`, `${text} `), seen ? `${number(seen)} received.` : waiting, gap);
+    patch(progress, [line]);
   }
 
   function start() {
     const given = Object.fromEntries([...new FormData(form)].filter(([, value]) => value));
     history.replaceState(null, "", address("tail", { name: query.name, ...given }));
-    current = { body: { topic: query.name, key: given.key, text: given.text, partition: given.partition && Number(given.partition) }, seen: 0, skipped: 0 };
+    current = { body: filtered(query.name, given), seen: 0, skipped: 0, state: CONNECTING };
     paused = false;
     list.replaceChildren();
     describe();
@@ -43,11 +52,13 @@ export function tail(query) {
 
   function show(mine, page) {
     notice.textContent = page.error?.message ?? page.problems.map(sentence).join(" ");
-    if (page.error) return;
+    mine.state = page.error ? INTERRUPTED : page.problems.length ? PARTIAL : LIVE;
+    if (page.error) return describe();
+    mine.body.topic_id = page.topic_id;
     [mine.body.after, mine.seen, mine.skipped] = [page.after, mine.seen + page.records.length, mine.skipped + page.skipped];
     list.prepend(...page.records.map((record) => row(record)));
     for (const old of [...list.children].slice(MOST_ROWS)) if (!old.open) old.remove();
-    if (page.records.length || page.skipped) describe();
+    describe();
   }
 
   start();

@@ -1,28 +1,41 @@
 // The views of the page. Each gets the query of its address and the state of the console, and returns its parts.
 
 import { sentence } from "./api.js";
-import { action, createTopic, resetGroup, sendRecord } from "./changes.js";
-import { address, amount, badge, bytes, chart, facts, h, link, live, number, patch, requested, sum, table, text, trend } from "./parts.js";
+import { action, createTopic, deleteTopic, resetGroup, sendRecord } from "./changes.js";
+import {
+  address, amount, badge, bytes, chart, facts, figure, h, link, live, measured, number, patch, requested, table, text,
+  trend,
+} from "./parts.js";
 import { browser } from "./records.js";
 import { acls, configs } from "./settings.js";
 import { tail } from "./tail.js";
 
 const DEAD_LETTERS = /(^|[._-])(dead|dlq|dlt|deadletters?)($|[._-])/i;
-const TONES = { controller: "accent", up: "good", down: "bad", stable: "good", empty: "dim", dead: "dim", "in sync": "good", offline: "bad", leader: "accent", following: "good", silent: "bad", "new disk": "bad" };
-const state = (name) => badge(name || "unknown", TONES[name.toLowerCase()] ?? "warn");
-const health = (offline, unhealthy) => (offline ? "offline" : unhealthy ? "under-replicated" : "in sync");
+const TONES = {
+  controller: "accent", up: "good", down: "bad", stable: "good", empty: "dim", dead: "dim", unknown: "dim",
+  "in sync": "good", offline: "bad", leader: "accent", following: "good", silent: "bad", "new disk": "bad",
+};
+const state = (name) => h(`span.badge.state.${TONES[name.toLowerCase() || "unknown"] ?? "warn"}`, name || "unknown");
+const lacksGroups = (r) => r.totals.groups == null;
+const sum = (counts) => (Object.keys(counts).length ? Object.values(counts).reduce((a, b) => a + b) : null);
 const internal = (row) => row.topic.startsWith("__");
 const title = (section, parent, name) => h("h1", h("a", { href: `#${section}` }, parent), h("span.dim", " / "), name);
 const heading = (name, button) => h("div.heading", name, button);
-const perSecond = (value) => (value == null ? "–" : `${bytes(value)}/s`);
+const perSecond = (value) => `${bytes(value)}/s`;
 
 const TOPIC = text("Topic", "topic", (name) => link("topic", { name }));
 const GROUP = text("Group", "group", (name) => link("group", { name }));
 const STATE = text("State", "state", state);
-const [RECORDS, SIZE, RATE, LAG] = [amount("Records", "records"), amount("Size", "bytes", bytes), amount("Records/s", "rate"), amount("Lag", "lag")];
+const RECORDS = measured("Records", "records");
+const SIZE = measured("Size", "bytes", bytes);
+const RATE = measured("Records/s", "rate");
+const LAG = measured("Lag", "lag");
 const REMOTE = { ...amount("Remote size", "remote_bytes", bytes), optional: true };
 const [RATES, LAGS] = ["accent", "warn"].map((tone) => text("Trend", "trend", (values) => trend(values, tone)));
-const GROUPS = [GROUP, STATE, text("Type", "type"), text("Topics", "topics", (names) => names.join(", ")), amount("Members", "members"), RATE, LAG, LAGS];
+const GROUPS = [
+  GROUP, STATE, text("Type", "type"), text("Topics", "topics", (names) => names.join(", ")),
+  measured("Members", "members"), RATE, LAG, LAGS,
+];
 const NO_TOPICS = "There are no topics, or the console may not see them.";
 const NO_GROUPS = "There are no groups, or the console may not see them.";
 
@@ -36,26 +49,37 @@ function problems() {
 }
 
 function cluster() {
-  const warning = (value, tone) => h(value ? `span.${tone}` : "span", number(value ?? 0));
-  const brokers = [text("Broker", "broker", (name, row) => (row.address ? link("broker", { name }, String(name)) : name)), STATE, text("Address", "address"), text("Rack", "rack"), amount("Leads", "leads"), amount("Replicas", "replicas"), amount("In sync", "in_sync"), SIZE, RATE];
-  const clients = [text("Client", "client", (name) => name || "(no name)"), amount("Requests/s", "requests"), amount("Sends", "bytes_in", perSecond), amount("Receives", "bytes_out", perSecond), amount("Committed records/s", "rate")];
+  const warning = (tone, totals, field) => h(totals[field] ? `span.${tone}` : "span", figure(totals, field));
+  const brokers = [
+    text("Broker", "broker", (name, row) => (row.address ? link("broker", { name }, String(name)) : name)),
+    STATE, text("Address", "address"), text("Rack", "rack"),
+    measured("Leads", "leads"), amount("Replicas", "replicas"), measured("In sync", "in_sync"), SIZE, RATE,
+  ];
+  const clients = [
+    text("Client", "client", (name) => name || "(no name)"), measured("Requests/s", "requests"),
+    measured("Sends", "bytes_in", perSecond), measured("Receives", "bytes_out", perSecond),
+    measured("Committed records/s", "rate"),
+  ];
   return [
     h("h1", "Cluster"),
     problems(),
     facts((r) => ({
       "Brokers up": `${r.brokers.filter((row) => row.address).length} of ${r.brokers.filter((row) => row.address || row.state === "down").length}`,
       Topics: number(r.topics.length),
-      Partitions: number(sum(r.topics, "partitions") ?? 0),
-      "Under-replicated": warning(sum(r.topics, "unhealthy") - sum(r.topics, "offline"), "warn"),
-      Offline: warning(sum(r.topics, "offline"), "bad"),
-      "Size on disk": bytes(sum(r.brokers, "bytes")),
+      Partitions: number(r.totals.partitions),
+      "Under-replicated": warning("warn", r.totals, "under_replicated"),
+      Offline: warning("bad", r.totals, "offline"),
+      "Size on disk": figure(r.totals, "bytes", bytes),
+      Lag: figure(r.totals, "lag"),
     })),
     h("div.pair", chart("Records written per second", "accent", (r) => r.rates), chart("Lag of all groups", "warn", (r) => r.lags)),
     table("Brokers", brokers, (r) => r.brokers, { filtered: false }),
     h("div.pair",
       table("Busiest topics", [TOPIC, RATE, RATES], (r) => r.topics.filter((row) => !internal(row)), { order: "rate", size: 5, filtered: false, empty: NO_TOPICS }),
-      table("Groups by lag", [GROUP, LAG, LAGS], (r) => r.groups, { order: "lag", size: 5, filtered: false, empty: NO_GROUPS })),
-    table("Clients", clients, (r) => r.clients, { size: 10, empty: "No group has members. With --metrics, all clients appear here." }),
+      table("Groups by lag", [GROUP, LAG, LAGS], (r) => r.groups,
+        { order: "lag", size: 5, filtered: false, empty: NO_GROUPS, lacksRows: lacksGroups })),
+    table("Clients", clients, (r) => r.clients,
+      { size: 10, lacksRows: lacksGroups, empty: "No group has members. With --metrics, all clients appear here." }),
   ];
 }
 
@@ -64,7 +88,10 @@ function broker({ name }) {
     title("cluster", "Cluster", `Broker ${name}`),
     facts((r) => {
       const row = r.brokers.find((one) => String(one.broker) === name) ?? {};
-      return { State: state(row.state ?? ""), Rack: row.rack ?? "–", Leads: number(row.leads), Replicas: number(row.replicas), "In sync": number(row.in_sync), Size: bytes(row.bytes) };
+      return {
+        State: state(row.state ?? ""), Rack: row.rack ?? "–", Leads: figure(row, "leads"),
+        Replicas: figure(row, "replicas"), "In sync": figure(row, "in_sync"), Size: figure(row, "bytes", bytes),
+      };
     }),
     configs({ broker: Number(name) }),
   ];
@@ -93,14 +120,21 @@ function quorum() {
 
 function topics(_query, { write }) {
   const columns = [TOPIC, STATE, amount("Partitions", "partitions"), amount("Replicas", "replicas"), RECORDS, SIZE, REMOTE, RATE, RATES];
-  const read = (r) => r.topics.map((row) => ({ ...row, state: health(row.offline, row.unhealthy) })).sort((a, b) => internal(a) - internal(b));
+  const read = (r) => [...r.topics].sort((a, b) => internal(a) - internal(b));
   return [heading(h("h1", "Topics"), action(write, "Create topic", createTopic)), table("Topics", columns, read, { empty: NO_TOPICS })];
 }
 
 function topicHead(name, current, { write, registry }) {
   const tab = (view, label) => h("a", { href: address(view, { name }), "aria-current": view === current && "page" }, label);
+  let [row, readers] = [{}, []];
+  const buttons = h("div.actions",
+    action(write, "Send record", () => sendRecord(name, registry)),
+    action(write, "Delete topic", () => deleteTopic(name, row, readers)));
   return [
-    heading(title("topics", "Topics", name), action(write, "Send record", () => sendRecord(name, registry))),
+    heading(title("topics", "Topics", name), live(buttons, (r) => {
+      row = r.topics.find(({ topic }) => topic === name) ?? {};
+      readers = r.groups.filter(({ topics }) => topics.includes(name)).map(({ group }) => group);
+    })),
     h("nav", { "aria-label": "Topic" }, tab("topic", "Overview"), tab("records", "Records"), tab("tail", "Live tail"), tab("configs", "Configs")),
   ];
 }
@@ -111,13 +145,14 @@ function missing(what, exists) {
 }
 
 function topic({ name }, about) {
+  const lastKnown = (row, content) => h(row.state === "unknown" ? "span.old" : "span", content);
   const columns = [
     text("Partition", "partition", (partition) => link("records", { name, partition }, String(partition))),
     STATE,
-    text("Leader", "leader", (id) => (id < 0 ? "none" : id)),
+    text("Leader", "leader", (id, row) => lastKnown(row, id < 0 ? "none" : id)),
     text("Replicas", "replicas", (ids, row) => ids.map((id) => badge(id, row.in_sync.includes(id) ? "dim" : "bad"))),
-    text("In sync", "in_sync", (ids) => ids.map((id) => badge(id))),
-    amount("Start", "start"), amount("End", "end"), SIZE, REMOTE, RATE,
+    text("In sync", "in_sync", (ids, row) => lastKnown(row, ids.map((id) => badge(id)))),
+    measured("Start", "start"), measured("End", "end"), SIZE, REMOTE, RATE,
   ];
   return [
     topicHead(name, "topic", about),
@@ -125,34 +160,54 @@ function topic({ name }, about) {
     facts((r) => {
       const row = r.topics.find((one) => one.topic === name) ?? {};
       const remote = row.remote_bytes == null ? {} : { "Remote size": bytes(row.remote_bytes) };
-      return { Partitions: number(row.partitions), Replicas: number(row.replicas), Records: number(row.records), Size: bytes(row.bytes), ...remote };
+      return {
+        Partitions: number(row.partitions), Replicas: number(row.replicas),
+        Records: figure(row, "records"), Size: figure(row, "bytes", bytes), ...remote,
+      };
     }),
     h("div.pair",
       chart("Records written per second", "accent", (r) => r.rates),
-      table("Groups", [GROUP, STATE, amount("Lag in all topics", "lag")], (r) => r.groups.filter((row) => row.topics.includes(name)), { size: 5, filtered: false, empty: "No group has offsets for this topic." })),
-    table("Partitions", columns, (r) => (r.partitions ?? []).map((row) => ({ ...row, state: health(row.leader < 0, !row.healthy) }))),
+      table("Groups", [GROUP, STATE, measured("Lag in all topics", "lag")],
+        (r) => r.groups.filter((row) => row.topics.includes(name)),
+        { size: 5, filtered: false, empty: "No group reads this topic.", lacksRows: lacksGroups })),
+    table("Partitions", columns, (r) => r.partitions ?? []),
   ];
 }
 
+function groups() {
+  return [h("h1", "Groups"), table("Groups", GROUPS, (r) => r.groups, { empty: NO_GROUPS, lacksRows: lacksGroups })];
+}
+
 function group({ name }, { write }) {
-  let names = [];
-  const reset = action(write, "Reset offsets", () => resetGroup(name, names));
+  let [own, others] = [[], []];
+  const reset = action(write, "Reset offsets", () => resetGroup(name, own, others));
   const next = (at, row) => link("records", { name: row.topic, partition: row.partition, from: "offset", at }, number(at));
-  const offsets = [TOPIC, text("Partition", "partition"), text("Member", "member"), amount("Committed", "committed", next), amount("End", "end"), RATE, LAG];
+  const committed = (_, row) => (row.has_no_commit ? h("i.dim", "none") : figure(row, "committed", next));
+  const offsets = [
+    TOPIC, text("Partition", "partition"), text("Member", "member"), amount("Committed", "committed", committed),
+    measured("End", "end"), RATE, LAG,
+  ];
+  const lacksRows = (r) => (r.group ? r.group.is_unread : lacksGroups(r));
   const members = [text("Member", "member"), text("Client", "client"), text("Host", "host"), text("Partitions", "partitions", (places) => places.join(", "))];
   return [
     heading(title("groups", "Groups", name), live(reset, (r) => {
-      names = [...new Set([...(r.group?.partitions ?? []), ...r.topics.filter((row) => !internal(row))].map((row) => row.topic))]; // its own topics first
+      own = r.groups.find((row) => row.group === name)?.topics ?? [];
+      others = r.topics.filter((row) => !internal(row) && !own.includes(row.topic)).map((row) => row.topic);
       reset.hidden = !r.group;
     })),
     missing("group", (r) => r.group),
     facts((r) => {
       const row = r.groups.find((one) => one.group === name) ?? {};
-      return { State: state(row.state ?? ""), Type: row.type ?? "–", Members: number(row.members), "Records/s": number(row.rate), Lag: number(row.lag) };
+      return {
+        State: state(row.state ?? ""), Type: row.type ?? "–", Members: figure(row, "members"),
+        "Records/s": figure(row, "rate"), Lag: figure(row, "lag"),
+      };
     }),
     chart("Lag", "warn", (r) => r.lags),
-    table("Offsets", offsets, (r) => r.group?.partitions ?? [], { size: 25, empty: "The group has committed no offsets." }),
-    table("Members", members, (r) => r.group?.members ?? [], { size: 25, empty: "The group has no members." }),
+    table("Offsets", offsets, (r) => r.group?.partitions ?? [],
+      { size: 25, empty: "The group has committed no offsets, and has no partitions.", lacksRows }),
+    table("Members", members, (r) => r.group?.members ?? [],
+      { size: 25, empty: "The group has no members.", lacksRows }),
   ];
 }
 
@@ -169,9 +224,13 @@ function deadLetters(query, { write }) {
 function workers() {
   const columns = [
     text("Worker", "worker"), GROUP, text("Activity", "doing"), amount("Partitions", "partitions"), amount("Busy", "busy", (share) => `${Math.round(100 * share)}%`),
-    amount("Messages/s", "rate"), LAG, amount("Waiting", "waiting"), amount("Finished", "finished"), amount("Retries", "retries"), amount("Dead letters", "dead_letters"),
+    amount("Messages/s", "rate"), amount("Lag", "lag"),
+    amount("Waiting", "waiting"), amount("Finished", "finished"), amount("Retries", "retries"),
+    amount("Dead letters", "dead_letters"),
   ];
-  const rowsOf = ({ workers: found }) => found?.map((row) => ({ ...row, partitions: Object.keys(row.lag).length, lag: sum(Object.entries(row.lag), 1), waiting: sum(Object.entries(row.waiting), 1) }))
+  const rowsOf = ({ workers: found }) => found?.map((row) => ({
+    ...row, partitions: Object.keys(row.lag).length, lag: sum(row.lag), waiting: sum(row.waiting),
+  }))
     ?? "Workers report to their store. Name it with “console --store URL” or “serve --console-store URL”.";
   return [h("h1", "Workers"), requested("workers", {}, rowsOf, "Workers", columns, { empty: "No worker sends reports to this store." })];
 }
@@ -185,7 +244,7 @@ export const VIEWS = new Map([
   ["records", ["topics", (query, about) => [topicHead(query.name, "records", about), browser("records", query, about.write)]]],
   ["tail", ["topics", (query, about) => [topicHead(query.name, "tail", about), tail(query)]]],
   ["configs", ["topics", ({ name }, about) => [topicHead(name, "configs", about), configs({ topic: name }, about.write)]]],
-  ["groups", ["groups", () => [h("h1", "Groups"), table("Groups", GROUPS, (r) => r.groups, { empty: NO_GROUPS })]]],
+  ["groups", ["groups", groups]],
   ["group", ["groups", group]],
   ["dead-letters", ["dead-letters", deadLetters]],
   ["workers", ["workers", workers]],
