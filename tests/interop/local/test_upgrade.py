@@ -177,6 +177,20 @@ class OldTopics:
         return all(self._start + 2 not in offsets for offsets in read.values())
 
 
+def stop(brokers):
+    """Stop these brokers at the same time, because the last one would wait in vain to hand its partitions over."""
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(Served.stop, brokers))
+
+
+def start_upgraded(brokers):
+    for broker in brokers:
+        broker.program = TAUTOLOG
+        broker.launch()
+    for broker in brokers:
+        broker.await_ready()
+
+
 def send_in_transaction(producer, value):
     """Begin a transaction, and write the value to each partition of `orders`."""
     producer.begin_transaction()
@@ -199,17 +213,8 @@ def test_stopped_cluster_of_each_release_starts_with_all_its_data(brokers):
     producer.abort_transaction(TIMEOUT_S)
     send_in_transaction(producer, "left open")
     assert command("group", "reset", "billing", "--topic", "orders", "--to", 1, *bootstrap)[0] == 0
-
-    for broker in brokers:
-        broker.process.ask_to_end()
-    for broker in brokers:
-        broker.stop()
-    for broker in brokers:
-        broker.program = TAUTOLOG
-        broker.launch()
-    for broker in brokers:
-        broker.await_ready()
-
+    stop(brokers)
+    start_upgraded(brokers)
     producer = Producer(settings)
     producer.init_transactions(TIMEOUT_S)  # aborts the open transaction, if the coordinator still knows it
     send_in_transaction(producer, "new")
@@ -230,6 +235,36 @@ def test_stopped_cluster_of_each_release_starts_with_all_its_data(brokers):
         assert broker.stop() == 0
         code, text = command("fsck", broker.data)
         assert code == 0, text
+
+
+@pytest.mark.parametrize("brokers", COMMITS[7:8], indirect=True)  # 0.8 is the last one with an older data version
+def test_rolling_upgrade_from_an_old_release_is_refused_and_the_advice_works(brokers):
+    bootstrap = "--bootstrap", ",".join(broker.bootstrap for broker in brokers)
+    way_out = "stop all nodes, install the same release on each, and start them"
+    assert command("topic", "create", "orders", *bootstrap)[0] == 0
+    assert command("produce", "orders", *bootstrap, stdin=b"tea\n")[0] == 0
+    first, second, last = brokers
+
+    # The controller is old, so the new broker must refuse.
+    first.stop()
+    wait_for(lambda: command("topic", "create", "more", "--replication-factor", 1, *bootstrap)[0] == 0)
+    first.program = TAUTOLOG
+    first.settings["broker.session.timeout.ms"] = 1000
+    first.launch()
+    wait_for(lambda: f"too old (broker 2, broker 3); {way_out}" in first.log_text())
+
+    # The controller is new, so it refuses the old broker.
+    stop(brokers)
+    del first.settings["broker.session.timeout.ms"]
+    start_upgraded([first, second])
+    last.launch()
+    refusal = f"broker 3 is refused, because its release of Tautolog is too old to run beside this one; {way_out}"
+    wait_for(lambda: refusal in first.log_text() + second.log_text())
+
+    stop(brokers)
+    start_upgraded(brokers)
+    assert command("cluster", "health", "--wait", TIMEOUT_S, *bootstrap)[0] == 0
+    assert command("consume", "orders", "--from", "earliest", *bootstrap) == (0, "tea\n")
 
 
 @pytest.mark.parametrize("brokers", COMMITS[-1:], indirect=True)
