@@ -80,8 +80,9 @@ INTERNAL = {
 HEAD = """\
 # Python modules
 
-Only the packages in this table are public. Their public API consists of the names on this page, the names that other pages import, and the names that a module
-exports with `__all__`. They [keep working](../how-to/upgrade-a-cluster.md#what-keeps-working) in the next release, unless its changelog has an upgrade step. All other modules, such as
+Only the packages in this table are public. Their public API consists of the names on this page, and the names that
+other pages import. They [keep working](../how-to/upgrade-a-cluster.md#what-keeps-working) in the next release, unless
+its changelog has an upgrade step. All other modules, such as
 `tautolog.core`, `tautolog.sim` and `tautolog_checkers.report`, can change in any release. The page is generated from the docstrings by
 `python -m tools`. A class without a constructor here takes its attributes as arguments, as in
 `SimulatedKafka(brokers=1)`, or Tautolog creates it for you. Long signatures omit the types, which your editor shows.

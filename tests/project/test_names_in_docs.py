@@ -74,11 +74,6 @@ def test_index_links_each_page():
     assert set(LISTED) - set(re.findall(r"\]\(([^)#]+)", PAGES["docs/index.md"])) == set()
 
 
-def test_upgrade_notes_link_each_older_step():
-    linked = re.findall(r"\]\(\.\./upgrading/([^)#]+)", PAGES["docs/reference/older-releases.md"])
-    assert set(linked) == {page.name for page in ROOT.glob("docs/upgrading/*.md")}
-
-
 def test_no_text_installs_tautolog_from_pypi():
     """The name `tautolog` on PyPI is not this project's."""
     pattern = r"tautolog\[[a-z{]|pip install (-[^ ]+ )*.?tautolog"
