@@ -11,7 +11,7 @@ from tautolog.campaign.profiles import Profile
 from tautolog.campaign.runs.base import BaseRun, RunOptions
 from tautolog.campaign.runs.fixed import FixedRun
 from tautolog.campaign.runs.healing import HealingRun
-from tautolog.campaign.runs.result import Result as Result  # noqa: PLC0414  # programs import it from here
+from tautolog.campaign.runs.result import Result as Result  # noqa: PLC0414  # the docs show it here
 from tautolog.campaign.runs.swarm import SwarmRun, mix_of
 from tautolog.campaign.swarm.features import Focus, Mix
 from tautolog.invariants.choice import Checks

@@ -1,6 +1,6 @@
 """Lists the records that the brokers of a cluster have set aside, saves them as backup files, and discards them.
 
-Only a broker that reports such records as a problem is asked for them. So no other Kafka gets these requests, and no older release.
+Only a broker that reports such records as a problem is asked for them. So no other Kafka gets these requests.
 """
 
 from __future__ import annotations

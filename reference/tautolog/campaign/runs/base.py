@@ -98,7 +98,7 @@ class RunOptions:
     checks: Checks | None = None
     """Replaces the usual choice, unless the faults lose records on purpose: only the inner checks know which ones."""
     linearizable: bool = True
-    """Without it, the run has the rules of release 0.9, which do not forbid `log-nonlinearizable`."""
+    """Whether the rules forbid `log-nonlinearizable`. They do not for a plan that 0.9 or older has stored."""
 
 
 class BaseRun(ABC):

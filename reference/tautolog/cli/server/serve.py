@@ -166,7 +166,7 @@ def serve(
     settings |= development.defaults(settings, brokers or 1)
     topic_texts = topics.of_variables(os.environ) if from_env or development.dev else []
     optional_topics: set[str] = set()
-    if not development.dev:  # Kafka's images start whatever the variable has, and so did release 0.5
+    if not development.dev:  # Kafka's images start whatever the variable has
         topic_texts = topics.readable(topic_texts, printing.problem)
         optional_topics = {topic.name for topic in topics.read(topic_texts)}
         optional_topics -= {topic.name for topic in topics.read(development.topics)}

@@ -19,7 +19,7 @@ _PAUSE_S: Final = 0.2
 def adopt(link: Link) -> bool:
     """Order the adoption, and wait for it. Return False if the store is not read-only.
 
-    Then nothing is sent, because another Kafka or an older release would store the order as an unknown config.
+    Then nothing is sent, because another Kafka would store the order as an unknown config.
     """
     if not _is_read_only(link):
         return False

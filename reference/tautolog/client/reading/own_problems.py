@@ -1,4 +1,7 @@
-"""Asks brokers for the problems that only they can see (`tautolog.core.runtime.problems`). Other Kafkas and older releases report none."""
+"""Asks brokers for the problems that only they can see (`tautolog.core.runtime.problems`).
+
+Other Kafkas report none.
+"""
 
 from __future__ import annotations
 

@@ -110,7 +110,8 @@ def ends_as_stated(records: Buffer, batch: Batch) -> bool:
 def has_doubtful_timestamp(batch: Batch) -> bool:
     """Whether the max timestamp of a stored batch is before its first record, or more than a day after it.
 
-    Earlier versions have stored the header of a client unchecked. A batch that the cleaner or the broker has stamped is right.
+    A stored batch can have the unchecked header of a client, because early releases stored it so. A batch that the
+    cleaner or the broker has stamped is right.
     """
     return (
         not 0 <= batch.max_timestamp - batch.base_timestamp <= DAY_MS

@@ -187,7 +187,6 @@ class Findings:
         notes: dict[str, Any] = {"left-out": self._left_out} if self._left_out else {}
         if (cause := self.verdict.cause) is not None:
             notes["finding"] = {"name": cause.name, "text": cause.text, "guarantee": guarantee_of_anomaly(cause)}
-            notes["incomplete"] = f"the run has found {cause.name}"  # for the releases that ignore `finding`
         return self._checked_history + self.session.history.appendix(notes)
 
     def _cause(self) -> tuple[Anomaly | None, Sighting | None]:
