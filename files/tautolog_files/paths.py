@@ -9,7 +9,7 @@ from typing import IO, TypeAlias
 Source: TypeAlias = str | os.PathLike[str] | IO[bytes]
 """A path, or a binary stream such as standard input. A stream is never closed or rewound."""
 
-_PACKED = (".gz", ".gzip", ".bz2", ".xz")
+_PACKED = (".gz", ".gzip", ".bz2", ".xz", ".zst")
 
 
 def expand(path: str | os.PathLike[str]) -> Path:

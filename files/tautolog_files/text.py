@@ -112,7 +112,7 @@ def read_text(source: Source, *, limit: int = MAX_FILE, latin1: bool = False) ->
             if len(data) > limit:
                 raise UnreadableError(name_of(source), f"it is larger than the limit of {size_text(limit)}")
     if b"\0" in data:
-        raise UnreadableError(name_of(source), "it is not a text file: it has a zero byte")
+        raise UnreadableError(name_of(source), "it has a zero byte, so it is not text in UTF-8: save it as UTF-8")
     data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
     try:
         return decode(data, name_of(source))

@@ -4,6 +4,8 @@ import bz2
 import gzip
 import lzma
 
+import zstandard
+
 WAYS = {
     "plain": str.encode,
     "bom": lambda text: text.encode("utf-8-sig"),
@@ -13,14 +15,10 @@ WAYS = {
     "blank-lines": lambda text: ("\n" + text.replace("\n", "\n\n \t\n")).encode(),
     "powershell": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
     "utf-16-be": lambda text: f"\ufeff{text}".encode("utf-16-be"),
-    "utf-16-le-without-bom": lambda text: text.encode("utf-16-le"),
-    "utf-16-be-without-bom": lambda text: text.encode("utf-16-be"),
-    "utf-32": lambda text: text.encode("utf-32"),
-    "utf-32-be-without-bom": lambda text: text.encode("utf-32-be"),
     "gzip": lambda text: gzip.compress(text.encode()),
-    "gzip-twice": lambda text: gzip.compress(gzip.compress(text.encode())),
     "gzip-in-parts": lambda text: gzip.compress(text[:1].encode()) + gzip.compress(text[1:].encode()),
     "gzip-of-utf-16": lambda text: gzip.compress(text.encode("utf-16")),
     "bzip2": lambda text: bz2.compress(text.encode()),
     "xz": lambda text: lzma.compress(text.encode(), preset=0),
+    "zstd": lambda text: zstandard.compress(text.encode()),
 }

@@ -18,7 +18,7 @@ from tautolog_files import MAX_LINE, UnreadableError, byte_lines, lines
 
 _MARKS: Final = {
     codecs.BOM_UTF8: "utf-8",
-    codecs.BOM_UTF32_LE: "utf-32",
+    codecs.BOM_UTF32_LE: "utf-32",  # such a text is refused, and not sent as binary records
     codecs.BOM_UTF32_BE: "utf-32",
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",

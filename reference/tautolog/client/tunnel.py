@@ -1,6 +1,7 @@
 """Connects to a broker through the proxy of `-X proxy.url=…`: with HTTP's CONNECT, or with SOCKS 5 (RFC 1928 and RFC 1929).
 
 kafka-python knows the same addresses, so the config has the same effect on all connections of a command.
+This is not python-socks, which takes the first packet for the whole response to CONNECT.
 """
 
 from __future__ import annotations

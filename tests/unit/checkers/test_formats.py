@@ -420,7 +420,7 @@ def test_damaged_gzip_history_is_refused(tmp_path, spoil, cause):
     (tmp_path / "h.jsonl.gz").write_bytes(gzip.compress(lines.encode()))
     assert len(read_history(tmp_path / "h.jsonl.gz")) == 99
     (tmp_path / "h.jsonl.gz").write_bytes(spoil(gzip.compress(lines.encode())))
-    with pytest.raises(HistoryError, match=rf"h.jsonl.gz: the gzip file is {cause}"):
+    with pytest.raises(HistoryError, match=rf"h.jsonl.gz: the compressed file is {cause}"):
         read_history(tmp_path / "h.jsonl.gz", lenient=True)
 
 

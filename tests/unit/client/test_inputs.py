@@ -189,7 +189,7 @@ def read(data, **options):
     return [line for _, line in lines.of_data(io.BytesIO(data), lambda _: None, **options)]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_lines_of_text(encoding, end):
     assert read(f"ä{end}{end}b{end}".encode(encoding)) == ["ä".encode(), b"", b"b"]
@@ -208,6 +208,11 @@ def test_lines_of_text(encoding, end):
 )
 def test_binary_data_passes_unchanged(data):
     assert b"\n".join(read(data)) == data
+
+
+def test_utf_32_is_refused_by_name():
+    with pytest.raises(InvalidInput, match="it is UTF-32: save it as UTF-8"):
+        read("ä\n".encode("utf-32"))
 
 
 def test_raw_input_keeps_the_marks_of_text():

@@ -2,7 +2,9 @@
 
 import gzip
 import io
+import itertools
 import pickle
+import tarfile
 
 import pytest
 
@@ -41,13 +43,24 @@ def test_saved_text_has_the_same_lines(way, kind):
 
 
 def test_line_of_a_pipe_does_not_wait_for_the_next():
-    pipe = Pipe(b"a\nb\n")
-    assert (next(byte_lines(pipe)), pipe.tell()) == ((1, b"a"), 2)
+    pipe = Pipe(b"{}\n[]\n")
+    assert (next(byte_lines(pipe)), pipe.tell()) == ((1, b"{}"), 3)
 
 
-@pytest.mark.parametrize("data", [b"\0\0\0\0\1\2", b"a\0", b"\xff\0\x80\0", b"BZh9 is a word", b"key\0value\rmore"])
+@pytest.mark.parametrize("data", [b"\0\0\0\0\1\2", b"a\0", b"\xff\0\x80\0", b"key\0value\rmore"])
 def test_bytes_that_are_no_text_stay(data):
     assert list(byte_lines(io.BytesIO(data + b"\n\n"), keep_cr=True)) == [(1, data), (2, b"")]
+
+
+def test_bytes_after_a_bom_of_utf_8_stay():
+    assert list(byte_lines(io.BytesIO(b"\xef\xbb\xbfa\n\xff\xc3"))) == [(1, b"a"), (2, b"\xff\xc3")]
+
+
+@pytest.mark.parametrize(("name", "way"), [("a.gz", "plain"), ("a.gz", "xz"), ("a.txt", "gzip")])
+def test_suffix_does_not_count(tmp_path, name, way):
+    (tmp_path / name).write_bytes(WAYS[way](TEXT))
+    with (tmp_path / name).open("rb") as file:
+        assert read_text(tmp_path / name) == read_text(file) == TEXT
 
 
 def test_home_folder(tmp_path, monkeypatch):
@@ -64,15 +77,20 @@ def test_home_folder(tmp_path, monkeypatch):
     ("data", "words"),
     [
         (b"a\nf\xfcr", "line 2: the byte 0xfc is not UTF-8"),
-        ("abc".encode("utf-16")[:-1], "not valid UTF-16-LE"),
-        (b"\x28\xb5\x2f\xfd\0\0", "zstd file: unpack it"),
-        (b"PK\3\4\0\0", "zip file: unpack it"),
-        (WAYS["gzip"](TEXT)[:-3], "gzip file is cut off"),
-        (WAYS["gzip"](TEXT)[:-8] + bytes(8), "gzip file is damaged"),
-        (WAYS["xz"](TEXT)[:30] + bytes(60), "xz file is damaged"),
-        (gzip.compress(WAYS["gzip-twice"](TEXT)), "compressed more than 2 times"),
+        (b"\xef\xbb\xbfa\nf\xfcr", "line 2: the byte 0xfc is not UTF-8"),
+        ("abc".encode("utf-16")[:-1], "not valid UTF-16"),
+        (b"\xff\xfea\0\x80\xdcb\0", "not valid UTF-16"),
+        *[(TEXT.encode(encoding), "UTF-16 without a BOM: save") for encoding in ("utf-16-le", "utf-16-be")],
+        *[(TEXT.encode(encoding), "UTF-32: save") for encoding in ("utf-32", "utf-32-le", "utf-32-be")],
+        (gzip.compress("ä".encode("utf-32")), "UTF-32: save"),
+        (b"PK\3\4\0\0", "an archive"),
+        (gzip.compress(tarfile.TarInfo("a").tobuf()), "an archive"),
+        (gzip.compress(WAYS["gzip"](TEXT)), "compressed twice"),
+        *[(WAYS[way](TEXT)[:-3], "compressed file is cut off") for way in ("gzip", "bzip2", "xz", "zstd")],
+        (WAYS["gzip"](TEXT)[:-8] + bytes(8), "compressed file is damaged"),
+        *[(WAYS[way](TEXT)[:10] + b"\xff" * 60, "file is damaged") for way in ("gzip", "bzip2", "xz")],
     ],
-    ids=range(8),
+    ids=itertools.count(),
 )
 @pytest.mark.parametrize("read", [read_text, lambda source: list(lines(source))], ids=["whole", "lines"])
 def test_error_names_the_cause(read, data, words):

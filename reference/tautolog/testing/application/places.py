@@ -20,7 +20,7 @@ Places = Mapping[str, Callable[[], Any]]
 
 
 def lines_of(source: Source) -> list[bytes]:
-    r"""Return the lines that are not blank, in any encoding. A program that opens its file again may write another BOM.
+    r"""Return the lines that are not blank, as UTF-8. A program that opens its file again may write another BOM.
 
     >>> from io import BytesIO
     >>> lines_of(BytesIO("1\r\n\r\n\ufeff2\r\n".encode("utf-16")))

@@ -33,6 +33,7 @@ _WITHOUT_STATE: Final = (
     "redis hiredis httpx httpcore h11 anyio sniffio requests urllib3 certifi idna charset_normalizer "
     "aiohttp aiohappyeyeballs aiosignal frozenlist multidict propcache yarl async_timeout "
     "attr attrs typing_extensions typing_inspection annotated_types pydantic_core packaging sortedcontainers "
+    "xopen isal zlib_ng backports.zstd webencodings "
     "cramjam crc32c google_crc32c lz4 snappy zstandard re2 authlib joserfc fastapi.openapi.models"
 )
 """An application keeps its state in their objects, and their own variables are constants and caches.
