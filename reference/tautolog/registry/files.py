@@ -18,8 +18,8 @@ from tautolog.net.disk.directory import SCHEMAS
 from tautolog.registry.levels import Levels
 from tautolog.registry.store import Content, Reference, Store, Version
 
-FORMAT, WITH_METADATA = 1, 2
-"""Release 0.6 reads only the first format, so a file keeps it until a schema has metadata."""
+FORMAT = 2
+"""Format 1 is the same without the metadata of schemas."""
 _log = logging.getLogger("tautolog.registry")
 
 
@@ -36,7 +36,7 @@ class SchemaFiles:
         for path in self._paths:
             try:
                 document = json.loads(path.read_bytes())
-                if document["format"] not in (FORMAT, WITH_METADATA):
+                if document["format"] not in (1, FORMAT):
                     raise ValueError("it was written by a newer Tautolog")  # noqa: TRY301  # it gets the same prefix as the others
                 versions = [_version(**fields) for fields in document["versions"]]
                 if document["revision"] > self._revision:
@@ -55,7 +55,7 @@ class SchemaFiles:
         """Replace all copies durably. Raises `OSError` if none was written; a broker with a failed disk does not stop the registry."""
         self._revision += 1
         document = {
-            "format": WITH_METADATA if any(version.content.metadata for version in store.versions) else FORMAT,
+            "format": FORMAT,
             "revision": self._revision,
             "levels": store.levels.reported,
             "chosen": store.levels.chosen,
@@ -90,8 +90,6 @@ def _replace(path: Path, data: bytes) -> None:
 def _fields(version: Version) -> dict[str, Any]:
     """The file has the results of protoc, so that a start need not run it for each schema."""
     content = version.content._asdict() | {"fingerprint": version.content.fingerprint.hex}
-    if content["metadata"] is None:
-        del content["metadata"]
     return version._asdict() | {"content": content}
 
 

@@ -121,12 +121,6 @@ async def stay_in_group(
 async def relaying(options: Options, store: Store, stopping: asyncio.Event) -> AsyncIterator[None]:
     """Relay the outbox of the store during the block. This needs no partition, and no rebalance interrupts it."""
     if store.outbox is None or not store.outbox.writable:
-        if options.guarantee.in_store:
-            log.warning(
-                "the store has no outbox that this user may write, so handlers send their records before they commit: "
-                "let an administrator run %s",
-                Path(__file__).with_name("store") / "postgresql.sql",
-            )
         yield
         return
     all_settings = settings.of(options, name_of())

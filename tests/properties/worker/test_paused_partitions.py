@@ -26,7 +26,7 @@ from support.worker_world.scenario import SOURCE, named
 from tautolog.worker.connections import kafka as clients
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.group.assigned import Assigned
-from tautolog.worker.group.fencing import Fencing
+from tautolog.worker.group.fencing import start_producer
 from tautolog.worker.group.pauses import PauseChecks
 from tautolog.worker.message import checked_record
 from tautolog.worker.sending.transactions import Transactions
@@ -62,10 +62,10 @@ class Pauses(PartScenario):
             Assigned(one, Partition(*one), worker.subscriptions[SOURCE], 0, Known(), {}) for one in names
         ]
         self.cluster.commit(dict.fromkeys(names, OffsetAndMetadata(0, "")))
-        admin, fencing = Admin(bootstrap, settings), self._join()
+        admin = Admin(bootstrap, settings)
         self._transactions = Transactions(
             _GROUP,
-            partial(fencing.start, partial(clients.producer, bootstrap, {})),
+            partial(start_producer, _GROUP, partial(clients.producer, bootstrap, {})),
             RetryingStore(self.model.database.memory),
             self._fail,
             self._fail,
@@ -77,23 +77,14 @@ class Pauses(PartScenario):
         earlier = list(map(self.cluster.fence, ids))
         await self._transactions.open(names)
         self.expect("whether the earlier owners are fenced", [one.is_fenced for one in earlier], [True, True])
-        self.cluster.fence(ids[not fencing.agreed])  # another group has this id
+        self.cluster.fence(ids[0])  # another group has this id
         for seconds in (19, 1):
             await self._pause(seconds)
         self.expect("the number of the failed partitions", len(self._failed), 0)
-        await self._end(ids[fencing.agreed])
+        await self._end(ids[1])
         await self._transactions.close()
         self.expect("the pauses after a rebalance", self._transactions.paused, {})
         admin.close()
-
-    def _join(self) -> Fencing:
-        fencing, settings = Fencing(_GROUP), self.client_settings()
-        old, new = (one["partition_assignment_strategy"][0] for one in (settings, fencing.announced(settings)))
-        for other in self.draws.pick([(old, new), (new, old)]):
-            members = {"own": new.metadata([SOURCE]), "other": other.metadata([SOURCE])}
-            new.on_assignment(new.assign(SimpleNamespace(partitions_for_topic=lambda _: {0, 1}), members)["own"])
-            self.expect("whether the group takes the new transactional ids", fencing.agreed, other is new)
-        return fencing
 
     def _fail(self, partition: Assigned, _reason: str = "") -> None:
         partition.lose()

@@ -22,7 +22,7 @@ from aiokafka.errors import KafkaError
 
 from support.draws import drawn
 from support.sizes import size
-from support.worker_world.kafka import GROUP, PARTITIONS
+from support.worker_world.kafka import PARTITIONS
 from support.worker_world.model_cluster import SIZE
 from support.worker_world.part import PartScenario, cancel
 from support.worker_world.scenario import DELIVER_AT, DUE, SOURCE, WAIT, named
@@ -35,7 +35,6 @@ from tautolog.worker.delay.delays import Delays
 from tautolog.worker.delay.schedule import TICK_MS
 from tautolog.worker.errors import CutOff, WorkerError
 from tautolog.worker.group.assigned import Assigned
-from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.store import DeadLetter, Known, Partition
 from tautolog.worker.worker import options_of
@@ -126,14 +125,14 @@ class WaitTopic(PartScenario):
         return partition
 
     def _move(self, delays: Delays) -> asyncio.Task[None]:
-        return self._tasks.create_task(delays.move([TopicPartition(DUE, 0)], Fencing(GROUP)))
+        return self._tasks.create_task(delays.move([TopicPartition(DUE, 0)]))
 
     async def _restart(self) -> None:
         """For a moment this worker has only other partitions, so it must not fence the mover."""
         self.draws.step("the mover starts again")
         await cancel(self._moving)
         others = [TopicPartition(SOURCE, 0), TopicPartition(DUE, 1)]
-        idle = self._tasks.create_task(self._delays.move(others, Fencing(GROUP)))
+        idle = self._tasks.create_task(self._delays.move(others))
         await asyncio.sleep(0.03)
         self.expect("the waiting messages of a worker that is no mover", self._delays.waiting(), {})
         await cancel(idle)

@@ -21,7 +21,6 @@ from tautolog.worker import UsageError, Worker, WorkerError
 from tautolog.worker.connections import admin as requests
 from tautolog.worker.connections import kafka
 from tautolog.worker.delay import mover
-from tautolog.worker.group import fencing
 
 KAFKA = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 1000}
 pytestmark = pytest.mark.slow
@@ -146,47 +145,29 @@ async def test_groups_whose_joined_names_are_equal_do_not_fence_each_other(world
     assert (await read(cluster, "out"), logged) == (list(range(6)), [])
 
 
+@pytest.mark.parametrize("transactional_id", ["shop-eu-orders-0", "shop-eu-orders-0:4"], ids=["0.13", "own"])
 @calm
-async def test_group_keeps_the_old_ids_while_it_has_an_old_member_and_then_fences_them(world):
-    patches, used = pytest.MonkeyPatch(), []
-    start = fencing.Fencing.start
-
-    async def noted(self, new_producer, partition):
-        names = []
-        producer = await start(self, lambda name: (names.append(name), new_producer(name))[1], partition)
-        used.append(names[0])
-        return producer
-
-    patches.setattr(fencing.Fencing, "start", noted)
-    cluster = await world.kafka(1, {"eu-orders": 2, "out": 1})
-    connect = {"bootstrap_servers": cluster.bootstrap}
-    for host in ("first", "second"):  # an old worker is a consumer without the mark; it may be the leader or not
-        async with AIOKafkaConsumer("eu-orders", group_id="shop", enable_auto_commit=False, **connect, **KAFKA):
-            await asyncio.sleep(5)
-            if host == "first":
-                world.host(host).run(lambda: copier(cluster, "shop", {"eu-orders": ["out"]}).run())
-            await asyncio.sleep(10)
-            assert used[-1] in {"shop-eu-orders-0", "shop-eu-orders-1"}
-            zombie = AIOKafkaProducer(transactional_id=used[-1], **connect)
-            await zombie.start()
-            await zombie.begin_transaction()
-            await zombie.send_and_wait("out", b"-1")
-        await asyncio.sleep(10)
-        assert sorted(used[-2:]) == ["shop-eu-orders-0:4", "shop-eu-orders-1:4"]
-        with pytest.raises((ProducerFenced, KafkaError)):
-            await zombie.commit_transaction()
-        await zombie.stop()
+async def test_new_owner_fences_both_ids(world, transactional_id):
+    cluster = await world.kafka(1, {"eu-orders": 1, "out": 1})
+    zombie = AIOKafkaProducer(transactional_id=transactional_id, bootstrap_servers=cluster.bootstrap)
+    await zombie.start()
+    await zombie.begin_transaction()
+    await zombie.send_and_wait("out", b"-1")
+    world.host("worker").run(lambda: copier(cluster, "shop", {"eu-orders": ["out"]}).run())
     await send(cluster, "eu-orders", range(4))
-    await asyncio.sleep(2)
+    await asyncio.sleep(5)
+    with pytest.raises((ProducerFenced, KafkaError)):
+        await zombie.commit_transaction()
+    await zombie.stop()
     assert await read(cluster, "out") == list(range(4))
 
 
 @calm
-async def test_permission_for_only_the_old_id_is_enough(world):
+async def test_permission_for_only_the_own_id_is_enough(world):
     logged, started = warnings(), kafka.started
 
     async def denying(producer):
-        if ":" in producer._txn_manager.transactional_id:
+        if ":" not in producer._txn_manager.transactional_id:
             await producer.stop()
             raise TransactionalIdAuthorizationFailed
         return await started(producer)
@@ -196,8 +177,7 @@ async def test_permission_for_only_the_old_id_is_enough(world):
     world.host("worker").run(lambda: copier(cluster, "shop", {"eu-orders": ["out"]}).run())
     await send(cluster, "eu-orders", [1])
     await asyncio.sleep(3)
-    assert await read(cluster, "out") == [1]
-    assert ["with the prefix shop-" in text for text in logged] == [True]
+    assert (await read(cluster, "out"), logged) == ([1], [])
 
 
 def with_policy(refused):
@@ -252,7 +232,7 @@ async def wait_topics(cluster):
 @pytest.mark.parametrize("head_start", [0, 5])
 @calm
 async def test_groups_whose_names_collide_in_a_topic_keep_their_own_delayed_messages(world, head_start):
-    """For Kafka, `.` and `_` in the name of a topic are the same. The group that comes first has the names of earlier releases."""
+    """For Kafka, `.` and `_` in the name of a topic are the same. The group that comes first has the plain names."""
     cluster, hosts, failures = await world.kafka(1, {"orders": 1, "out-0": 1, "out-1": 1}), [], []
 
     async def run(group, target):

@@ -1,4 +1,4 @@
-"""The settings of aiokafka that programs of an earlier release use."""
+"""aiokafka's deserializers, in the settings of a worker."""
 
 import json
 

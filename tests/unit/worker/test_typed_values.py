@@ -195,17 +195,13 @@ class IncompleteModel(pydantic.BaseModel):
         ("Message[IncompleteModel]", {}, "cannot be decoded: name 'Sequence' is not defined"),
         ("Message[DataOrder]", {"batch": 5}, r"write list\[Message\[DataOrder\]\]"),
         ("list[Message[DataOrder]]", {}, "is a list: add batch="),
+        ("ModelOrder", {}, r"write Message\[ModelOrder\] and use its .data"),
         ("Message", {"decode": "avro"}, "decode= of topic orders is not a function but str"),
     ],
 )
 def test_mistake_is_an_error_at_the_start(annotation, settings, text):
     with pytest.raises(UsageError, match=text):
         run(annotation, **settings)
-
-
-def test_model_in_place_of_the_message_is_a_warning_because_a_release_has_run_such_handlers(caplog):
-    run("ModelOrder")
-    assert caplog.text.count("write Message[ModelOrder] and use its .data") == 1
 
 
 def test_decode_takes_any_function():

@@ -21,7 +21,7 @@ from tautolog.worker.delay.intake import Intake
 from tautolog.worker.delay.mover import Mover
 from tautolog.worker.errors import CutOff, WorkerError, first_of
 from tautolog.worker.group.assigned import Assigned
-from tautolog.worker.group.fencing import Fencing
+from tautolog.worker.group.fencing import start_producer
 from tautolog.worker.handling.steps import Proceed
 from tautolog.worker.message import Message
 from tautolog.worker.monitoring.counters import Counters
@@ -109,11 +109,12 @@ class Delays:
         if self._all:
             await self._run_all([self._watch_topics(), *(intake.run() for intake in self._intakes.values())])
 
-    async def move(self, assigned: Collection[TopicPartition], fencing: Fencing) -> None:
+    async def move(self, assigned: Collection[TopicPartition]) -> None:
         """Do the work that belongs to the assigned partitions of due topics, until this is cancelled."""
         for names in self._all:
             if TopicPartition(names.due, 0) in assigned:
-                start = partial(fencing.start, self._new_transactional_producer, TopicPartition(names.wait, 0))
+                partition = TopicPartition(names.wait, 0)
+                start = partial(start_producer, self._options.group, self._new_transactional_producer, partition)
                 self._movers[names.source] = Mover(
                     names, self._cluster, start, self._counters, self._leave, self._refresh
                 )

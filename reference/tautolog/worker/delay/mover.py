@@ -279,7 +279,7 @@ class Mover:
 
 
 def _stored(positions: Mapping[int, LevelOffsets], topic_id: str) -> bytes:
-    """The epochs have a key of their own, because movers before 0.8 expect three numbers for each level."""
+    """The positions as JSON: three numbers for each level, and the epochs under a key of their own."""
     levels = {number: position[:3] for number, position in positions.items()}
     epochs = {number: position.epoch for number, position in positions.items() if position.tail}
     stored = {"version": VERSION, "topic": topic_id, "levels": levels, "epochs": epochs}

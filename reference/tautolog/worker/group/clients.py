@@ -17,7 +17,6 @@ from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay.delays import Delays
 from tautolog.worker.delay.topics import Names
 from tautolog.worker.errors import CutOff, WorkerError
-from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.group.handovers import Handovers
 from tautolog.worker.group.lifetime import Leaving
 from tautolog.worker.group.member import Member, MemberIdentity
@@ -57,11 +56,8 @@ class Clients:
         self.cluster = KnownCluster(options.bootstrap, self.settings, subscriptions)
         unique = uuid.uuid4().hex[:8]
         self.owner = f"{self.name}-{unique}"
-        self.fencing = Fencing(options.group)
         self.handovers = Handovers(int(unique, 16), needs_leases=options.guarantee.excludes_by_lease)
         announced = self.handovers.announced(self.settings)
-        if options.guarantee.in_kafka or any(subscription.delayed for subscription in subscriptions.values()):
-            announced = self.fencing.announced(announced)
         self.member = Member(options.bootstrap, options.group, subscriptions, announced, identity)
         self.topics = Topics(subscriptions, self.cluster, self.member)
         self.producer = Producer(options.bootstrap, settings.of_producer(options, self.name))

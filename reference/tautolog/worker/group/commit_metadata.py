@@ -6,9 +6,8 @@ reach a new topic with the same name. A commit with another id counts as no offs
 The last word has the leader epoch, because aiokafka's transactions cannot send Kafka's own field for it. It names its offset and its cluster, because
 tools that move or mirror an offset may keep the metadata.
 
-With the guarantee "inbox", the metadata is only `tautolog`, and the store has the id and the epoch. A worker of an earlier release takes
-any other metadata for the reset of an operator, so it would repeat effects during a rolling upgrade. All workers of such a group share
-one store anyway.
+With the guarantee "inbox", the metadata is only `tautolog`, and the store has the id and the epoch. All workers of
+such a group share that store.
 """
 
 from __future__ import annotations

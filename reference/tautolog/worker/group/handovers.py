@@ -1,6 +1,6 @@
 """Finds out whether the next owner of a partition would wait for a handler that still runs (`owned.py`).
 
-It would not if it has another store, or is of a release before 0.5. So each member says when it joins which store it has, and on
+It would not if it has another store, or is no worker. So each member says when it joins which store it has, and on
 which partitions it still works. If all have the same store, the leader says so with the assignment. Otherwise it leaves these
 partitions where they are, because their owners could not know of a new member when they joined. They then end their work, and join
 again. From then on they end it before each rebalance.
@@ -17,6 +17,7 @@ from typing import Any
 
 from aiokafka import TopicPartition
 
+from tautolog import __version__
 from tautolog.worker.store import Partition, Progress, StoreError
 from tautolog.worker.store.retrying import RetryingStore
 
@@ -68,7 +69,7 @@ class Handovers:
         if not agreed and not self._warned:
             log.log(
                 logging.ERROR if self._needs_leases else logging.WARNING,
-                "the workers of this group have different stores, or one is older than Tautolog 0.5; with different stores, %s: "
+                "the workers of this group have different stores, or a member is no worker; with different stores, %s: "
                 "give all of them the same store=, in PostgreSQL or Redis if they run on several machines",
                 "their leases do not exclude each other, and two workers can run a message at once with the same token"
                 if self._needs_leases
@@ -77,8 +78,8 @@ class Handovers:
         self.agreed, self._warned = agreed, not agreed
 
     def announcement(self) -> bytes:
-        """What this worker says when it joins."""
-        return json.dumps({"store": self._store_ids, "busy": list(self.busy)}).encode()
+        """What this worker says when it joins. With its version, a later release can refuse to run beside it."""
+        return json.dumps({"store": self._store_ids, "busy": list(self.busy), "version": __version__}).encode()
 
 
 class _Assignor:

@@ -104,7 +104,7 @@ class PartitionIntake:
         routines = (
             self._open(),
             self.reader.run(),
-            self._clients.delays.move(self._assignment.partitions, self._clients.fencing),
+            self._clients.delays.move(self._assignment.partitions),
         )
         self._reading = [self._routines.tasks.create_task(routine) for routine in routines]
 

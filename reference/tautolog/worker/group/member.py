@@ -1,7 +1,7 @@
 """A member of a consumer group in Kafka's classic protocol, on the worker's own connections. It joins, sends heartbeats and commits.
 
 It stops waiting for a coordinator that the cluster has fenced, and continues at the next one in the same generation. aiokafka's consumer
-cannot be told to do that, so its session would expire. The assignors are those of aiokafka, and so workers of all releases form one group.
+cannot be told to do that, so its session would expire. The assignors are those of aiokafka.
 """
 
 from __future__ import annotations

@@ -95,7 +95,6 @@ class Membership:
         )
         self._of_group: list[asyncio.Task[None]] = []
         self._reassigned = False  # after it has begun to leave
-        self._had_new_ids = False
         self._handing_over = asyncio.Lock()
 
     async def run(self) -> None:
@@ -126,13 +125,8 @@ class Membership:
 
     def assigned(self, assigned: Collection[TopicPartition]) -> None:
         """Start reading."""
-        fencing = self._clients.fencing
         handovers = self._clients.handovers
         self._assignment.reported = sorted(assigned)
-        if self._work.transactions and self._had_new_ids and not fencing.agreed:
-            for partition in self._work.owned.all:  # a worker has joined that would not fence their producers
-                partition.lose()
-        self._had_new_ids = fencing.agreed
         if handovers.busy and not handovers.agreed and self._routines:
             for partition in self._work.owned.all:
                 partition.commit.allowed = partition.topic_partition in assigned

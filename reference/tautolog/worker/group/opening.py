@@ -32,7 +32,6 @@ from tautolog.worker.group.leases import Leases, handover_of
 from tautolog.worker.group.member import Member
 from tautolog.worker.group.validation import validate, validate_stored
 from tautolog.worker.guarantees import Guarantee
-from tautolog.worker.handling.django_connections import is_set_up
 from tautolog.worker.sending.transactions import Transactions
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress
 from tautolog.worker.store.resume import MARK, start
@@ -316,18 +315,14 @@ class Opener:
                 )
             await self._count_restart(partition)
         if is_cut or epoch < known.epoch:
-            await self._rewrite(kept.replacing(partition), partition, known.inline, lease)
+            await self._rewrite(kept.replacing(partition), lease)
             known = kept
         elif known.inline:
-            await self._rewrite(known.moving(partition), partition, known.inline, lease)
+            await self._rewrite(known.moving(partition), lease)
         return Resumed(offset, known, epoch, begin.forget or commit is None or offset != begin.offset)
 
-    async def _rewrite(
-        self, progress: Progress, partition: Partition, inline: Collection[int], lease: Mapping[str, int]
-    ) -> None:
+    async def _rewrite(self, progress: Progress, lease: Mapping[str, int]) -> None:
         """Save again what was loaded."""
-        if self._guarantee.in_store and is_set_up():  # these attempts may be those of `handling/undone_cleanups.py`
-            progress.inline[partition] = sorted(inline)
         with contextlib.suppress(LeaseLost):  # the next owner does the same, and this worker's next save is refused
             await self._store.save(progress, lease)
 

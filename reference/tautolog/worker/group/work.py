@@ -19,6 +19,7 @@ from tautolog.worker.connections import kafka
 from tautolog.worker.errors import CutOff
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.clients import Clients
+from tautolog.worker.group.fencing import start_producer
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
 from tautolog.worker.group.lifetime import Leaving, Routines
 from tautolog.worker.group.owned import Occupied, Owned
@@ -97,7 +98,7 @@ class Work:
         options = self._options
         return Transactions(
             options.group,
-            partial(clients.fencing.start, partial(kafka.producer, options.bootstrap, options.kafka)),
+            partial(start_producer, options.group, partial(kafka.producer, options.bootstrap, options.kafka)),
             self.store,
             self._fail,
             self.reopen,

@@ -240,7 +240,7 @@ class EffectsInStore(Effects):
                     skipped = leave_out(partition, restored(claim.messages), lost, progress)
                 if journal.entries:
                     await transaction.settle_journal()
-                    await self._add_records(job, progress, journal, claim.messages)
+                    self._add_records(progress, journal, claim.messages)
                 called = True
         except StoreUnavailable as error:  # the transaction may have been committed: check that
             is_outage = not called or not await self._store.takes_writes()
@@ -289,12 +289,10 @@ class EffectsInStore(Effects):
         finally:
             runner.attempt = None
 
-    async def _add_records(self, job: Job, progress: Progress, journal: Journal, messages: list[Message]) -> None:
+    def _add_records(self, progress: Progress, journal: Journal, messages: list[Message]) -> None:
         """Put the records of an attempt into its transaction."""
         records = [one for one in journal.entries if isinstance(one, Record)]
-        if self._store.outbox is None:  # then the records go first, because a crash after the commit would lose them
-            await self.deliver(job, records, messages)
-        elif records:
+        if records:
             add_ids(records, self._group, restored(messages))
             progress.sent = list(map(entry_of, records))
 

@@ -50,7 +50,7 @@ _ADDRESS = re.compile(r"<.* at 0x[0-9a-fA-F]+>")
 
 
 class TimestampKeys(NamedTuple):
-    """Further keys of a delayed message. Workers before 0.8 neither read nor write them, so they cannot replace its plain key.
+    """Further keys of a delayed message. Its plain key still counts, because a store may have only that.
 
     `exact` contains the timestamp. `marker` does not, and says that the plain key was saved together with an exact one.
     """

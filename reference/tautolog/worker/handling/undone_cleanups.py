@@ -11,8 +11,8 @@ counts as a claim.
 In a batch, a block may stand for its own message or for all of them. If the retry enters other blocks, they are committed, because a
 rollback would undo their clean-ups, too. If it enters none, each message of the batch must enter a block when it runs alone.
 
-The retry may run in another worker, so the store keeps the fact, as an id. Workers of earlier releases could not read a longer `Note`.
-They look that id up only for a retry, so the failed attempt stays where they read it (`store/layout.py`).
+The retry may run in another worker, so the store keeps the fact, as an id. Only a retry looks that id up, so the failed
+attempt is saved with it.
 """
 
 from __future__ import annotations
@@ -53,7 +53,6 @@ class UndoneCleanups:
         self._messages.update(messages)
         attempts = {message.offset: message.attempt for message in messages}
         progress = partition.with_epoch(Progress(ids=list(map(_id_of, affected)), attempts={partition.log: attempts}))
-        progress.inline[partition.log] = list(attempts)
         await self._store.save_joined(progress, partition.held)
 
     def may_concern(self, messages: Sequence[Message]) -> bool:

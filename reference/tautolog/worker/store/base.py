@@ -30,6 +30,7 @@ from tautolog.worker.store.ranges import contains, insert, union, without
 KEEP_IDS_SECONDS = 14 * 86_400
 """The minimum time for which ids are kept. A message or a dead letter should not be sent again later."""
 WAITING, WAITS = "waiting for ", " waits for "
+"""A report of 0.13 has `waiting` and `waits` among its `ends`, under names with these words."""
 REVOKED = "this transaction is revoked: the attempt of its handler has ended, or the worker has lost the partition"
 OF_ANOTHER_ATTEMPT = (
     "this is the transaction of another message, which a pool or a variable has kept: "
@@ -179,10 +180,6 @@ class DeadLetter(NamedTuple):
         """Return this dead letter in the next smaller form, if there is one."""
         return self._replace(form=Form(min(self.form + 1, Form.PLACE_ONLY)))
 
-    def stored(self) -> tuple[Any, ...]:
-        """The fields for JSON. Workers of an earlier version may share the store, and they know only the first three."""
-        return tuple(self) if self.form else self[:3]
-
 
 @define
 class Progress:
@@ -204,7 +201,6 @@ class Progress:
         replaced: for `Store.save`, the partitions whose state is deleted before the changes are added.
         unfenced: for `Store.save`, no lease protects these changes, so they may come from an expelled worker that has read lost
             records. The store ignores `finished` for a partition if it has a later epoch.
-        inline: the offsets in `attempts` whose count workers up to 0.11 must see, too (`layout.py`).
         moved: for `Store.save`, the partitions whose inline attempts and notes these changes replace.
 
     """
@@ -221,7 +217,6 @@ class Progress:
     epochs: dict[Partition, int] = Factory(dict)
     replaced: list[Partition] = Factory(list)
     unfenced: bool = False
-    inline: dict[Partition, list[int]] = Factory(dict)
     moved: list[Partition] = Factory(list)
 
     def partitions(self) -> set[Partition]:
@@ -234,10 +229,9 @@ class Progress:
 class Known:
     """The stored state of one partition. `finished` is sorted; the dictionaries are only for unfinished offsets.
 
-    `epoch` is the leader epoch in which these offsets are valid, or -1. Releases before 0.8 store no epoch, and may have read a later
-    one. So a store must not return an epoch that was saved before their progress.
+    `epoch` is the leader epoch in which these offsets are valid, or -1 for progress that was stored without one.
 
-    `inline` has the offsets whose attempts or notes are where workers up to 0.11 keep them (`layout.py`).
+    `inline` has the offsets whose attempts or notes are still to be moved into rows (`layout.py`).
     """
 
     finished: list[range] = Factory(list)
@@ -349,11 +343,8 @@ class WorkerStatus:
     waits: dict[str, str] = Factory(dict)
 
     def stored(self) -> str:
-        """The report as JSON. Workers of an earlier version refuse a field that they do not know, so `ends` carries the new ones."""
-        fields = asdict(self)
-        fields["ends"] |= {f"{WAITING}{topic}": count for topic, count in fields.pop("waiting").items()}
-        fields["ends"] |= {f"{partition}{WAITS}{what}": 0 for partition, what in fields.pop("waits").items()}
-        return json.dumps(fields)
+        """The report as JSON."""
+        return json.dumps(asdict(self))
 
     @classmethod
     def from_stored(cls, text: str | bytes) -> WorkerStatus:

@@ -5,9 +5,8 @@
 | the failed attempts and the note of a message | a *row* of its own; in Redis, fields of the partition's hash |
 | finished ranges, dead letters, and the attempts of offset 0 (`resume.py`) | *inline*, in the partition's row |
 
-Workers up to 0.11 may share the store. They read only what is inline, and write their attempts and notes there, too.
-So the second line has all that keeps a message from being lost or repeated. The next owner moves what such a worker
-has left into rows (`Known.moving`). Until then an inline note wins, because it was written after the row.
+A store may have further attempts and notes inline: workers up to 0.11 kept all of them there, and 0.13 keeps some. The
+next owner moves them into rows (`Known.moving`). Until then an inline note wins, because it was written after the row.
 
 Each store applies a save in this order:
 
@@ -16,8 +15,7 @@ Each store applies a save in this order:
 3. Drop what is known of the offsets that the save finishes.
 
 Step 2 does not look at the finished ranges, and the transaction of a handler may leave step 3 to the next save. So
-entries of finished offsets can remain for a while, and `load` leaves them out. Deleting a partition deletes its rows,
-also if an earlier worker does it.
+entries of finished offsets can remain for a while, and `load` leaves them out. Deleting a partition deletes its rows.
 """
 
 from __future__ import annotations
@@ -47,14 +45,14 @@ def rows_of(progress: Progress, partition: Partition) -> list[AttemptRow]:
 def inline_attempts(progress: Progress, partition: Partition) -> dict[int, int]:
     """The attempts that a save writes inline."""
     attempts = progress.attempts.get(partition, {})
-    return {offset: attempts[offset] for offset in (0, *progress.inline.get(partition, ())) if offset in attempts}
+    return {0: attempts[0]} if 0 in attempts else {}
 
 
 def with_rows(known: Known, rows: Iterable[AttemptRow]) -> Known:
     """Complete the inline state of a partition, and return it."""
     known.inline = {*known.notes, *filter(None, known.attempts)}
     for offset, attempts, note in rows:
-        if attempts is not None:  # an earlier worker has not seen the row, and has counted from 0
+        if attempts is not None:  # an inline count may have begun at 0 again
             known.attempts[offset] = max(attempts, known.attempts.get(offset, 0))
         if note is not None:
             known.notes.setdefault(offset, Note(*json.loads(note)))

@@ -4,7 +4,7 @@ Each topic is a queue of its own, so a topic that Kafka refuses holds back no ot
 transaction commits. A record can become visible after one with a higher place, so a reader begins at the lowest place, unless
 the store tells it that none can come below a certain one.
 
-The partition and the timestamp of a record are stored as its last headers, because workers of 0.4 may share the tables.
+The partition and the timestamp of a record are stored as its last headers.
 """
 
 from __future__ import annotations

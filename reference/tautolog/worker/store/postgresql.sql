@@ -1,6 +1,6 @@
 -- The tables and functions of Tautolog's workers, for PostgreSQL 14 and newer. They go into the first schema of the search_path.
 -- The first worker runs this file. If its user may not create them: psql --single-transaction --file postgresql.sql
--- It may run again at any time: it adds what is missing, also while workers of an earlier release use the tables.
+-- It may run again at any time: it adds what is missing, also while workers of the last release use the tables.
 --
 -- Each call of a worker is one statement, so a worker that stands still holds no lock of the store.
 
@@ -9,9 +9,9 @@ SELECT pg_advisory_xact_lock(hashtextextended('tautolog schema', 0));
 SELECT set_config('search_path', pronamespace::regnamespace::text, true) FROM pg_proc
 WHERE proname = 'tautolog_version' AND pg_function_is_visible(oid);
 
--- A worker refuses a version that it does not know. The revision counts additions, which earlier workers ignore.
+-- A worker refuses a version that it does not know. The revision counts additions, which the last release ignores.
 CREATE OR REPLACE FUNCTION tautolog_version() RETURNS integer LANGUAGE sql AS 'SELECT 1';
-CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 6';
+CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 7';
 
 -- | table | one row for each | deleted |
 -- |---|---|---|
@@ -242,19 +242,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION tautolog_add_ids(_grp text, _ids bigint[], _seconds float8) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    taken bigint[];
 BEGIN
-    -- A worker of revision 1 adds the ids of a handler at its commit, and relies on leases, which later workers do not take for ids.
-    -- After this error it looks the ids up again.
-    IF starts_with(current_query(), 'CLOSE tautolog;') THEN
-        _ids := ARRAY(SELECT DISTINCT id FROM unnest(_ids) id ORDER BY id);
-        CALL tautolog_claim(_grp, _ids, _seconds, false, taken);
-        IF taken IS NOT NULL THEN
-            RAISE 'another worker has finished a message with this id' USING ERRCODE = 'TL001';
-        END IF;
-        RETURN;
-    END IF;
     INSERT INTO tautolog_ids
     SELECT DISTINCT _grp, id, clock + make_interval(secs => _seconds) FROM unnest(_ids) id, clock_timestamp() clock ORDER BY id
     ON CONFLICT (grp, hash) DO UPDATE SET expires = excluded.expires;
@@ -295,10 +283,8 @@ BEGIN
 END $$;
 
 -- Merges changes into the rows of partitions. `expected` has the offsets whose commit the worker has seen.
--- Workers before 0.8 send no `leader_epoch`, so their save makes it unknown. They always save before their first handler runs.
---
--- Workers after 0.11 send `rows` for tautolog_attempts. Their saves leave only the first ranges in the row of the
--- partition, because PostgreSQL rewrites it whole. The others go to tautolog_commits, which each release reads.
+-- `rows` are for tautolog_attempts; a worker of 0.13 sends none if its user may not write that table. Only the first
+-- ranges stay in the row of the partition, because PostgreSQL rewrites it whole. The others go to tautolog_commits.
 CREATE OR REPLACE FUNCTION tautolog_save(_grp text, _lock bigint, _names text[], _tokens bigint[], _changes jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -318,12 +304,16 @@ BEGIN
             unfinished jsonb, open boolean, leader_epoch integer, unfenced boolean, rows jsonb, is_moved boolean
         ) ORDER BY topic_id, number
     LOOP
+        IF change.is_moved IS NULL THEN -- revision 7; a worker saves before its first handler runs
+            RAISE 'this worker is older than Tautolog 0.12, and a newer release uses its store: %',
+                'stop all workers, install the new release, and start them';
+        END IF;
         SELECT * INTO known FROM tautolog_partitions
         WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number FOR UPDATE;
         IF NOT FOUND THEN
             INSERT INTO tautolog_partitions AS old VALUES (_grp, change.topic_id, change.number)
             ON CONFLICT (grp, topic_id, number) DO UPDATE SET open = old.open RETURNING * INTO known;
-            -- A worker of 0.11 deletes a partition without its attempts. Its user may lack the right for them.
+            -- A worker without the right for tautolog_attempts has deleted a partition without them.
             IF has_table_privilege(to_regclass('tautolog_attempts'), 'SELECT')
                 AND has_table_privilege(to_regclass('tautolog_attempts'), 'DELETE')
             THEN
@@ -379,18 +369,18 @@ BEGIN
             PERFORM tautolog_drop_attempts(_grp, change.topic_id, change.number, change.finished - change.reopened);
         END IF;
         UPDATE tautolog_partitions SET finished = kept, open = coalesce(change.open, open), unfinished = CASE
-            WHEN change.unfinished = '{}' AND isempty(change.finished + change.reopened) AND change.is_moved IS FALSE
+            WHEN change.unfinished = '{}' AND isempty(change.finished + change.reopened) AND NOT change.is_moved
             THEN unfinished
             ELSE (
                 SELECT coalesce(jsonb_object_agg(key, value), '{}')
                 FROM jsonb_each(known.unfinished || change.unfinished), CAST(split_part(key, ':', 2) AS bigint) place
                 WHERE value <> 'null' AND NOT merged @> place AND (
                     change.unfinished ? key
-                    OR NOT stored @> place AND (change.is_moved IS NOT TRUE OR starts_with(key, 'dead:'))
+                    OR NOT stored @> place AND (NOT change.is_moved OR starts_with(key, 'dead:'))
                 )
             )
         END,
-        leader_epoch = CASE WHEN change.leader_epoch IS NULL THEN -1 ELSE greatest(leader_epoch, change.leader_epoch) END
+        leader_epoch = greatest(leader_epoch, change.leader_epoch)
         WHERE grp = _grp AND topic_id = change.topic_id AND number = change.number;
     END LOOP;
 END $$;

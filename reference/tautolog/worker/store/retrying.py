@@ -138,8 +138,6 @@ class RetryingStore:
                 progress.attempts.setdefault(partition, {}).update(attempts)
             for partition, notes in part.notes.items():
                 progress.notes.setdefault(partition, {}).update(notes)
-            for partition, offsets in part.inline.items():
-                progress.inline.setdefault(partition, []).extend(offsets)
             progress.open |= part.open
             for partition, epoch in part.epochs.items():
                 progress.epochs[partition] = max(epoch, progress.epochs.get(partition, -1))

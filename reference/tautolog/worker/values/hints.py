@@ -57,8 +57,8 @@ def type_of_values(handler: Any, local: Mapping[str, Any], topic: str, *, batch:
             raise UsageError(f"{what} is a list: add batch=, or write Message[{name_of(listed)}]")
         if listed is not Any:
             return listed
-        if not decorated and _is_model(hint):  # no error, because such a handler works if it treats it as a message
-            warn(f"{what}: a handler gets a message, so write Message[{name_of(hint)}] and use its .data")
+        if not decorated and _is_model(hint):
+            raise UsageError(f"{what}: a handler gets a message, so write Message[{name_of(hint)}] and use its .data")
     return Any
 
 

@@ -15,7 +15,7 @@ def _complete(_apps: object, editor: Any) -> None:
 
 
 class Migration(migrations.Migration):  # type: ignore[misc]  # Django has no types
-    """The way back changes nothing, because earlier releases can use the new tables."""
+    """The way back changes nothing, because the tables may have state that workers need."""
 
     dependencies = (("tautolog", "0002_leader_epochs"),)
     operations = (migrations.RunPython(_complete, migrations.RunPython.noop),)

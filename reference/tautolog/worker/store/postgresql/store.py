@@ -68,17 +68,19 @@ from tautolog.worker.store.ranges import singles
 log = logging.getLogger("tautolog.worker")
 
 SCHEMA = Path(__file__).parent.with_name("postgresql.sql")
-VERSION, REVISION = 1, 6
-"""The results of `tautolog_version()` and `tautolog_revision()` in `SCHEMA`. A worker refuses another version.
+VERSION, REVISION = 1, 7
+"""The results of `tautolog_version()` and `tautolog_revision()` in `SCHEMA`. A worker refuses a later version.
 
-A revision only adds to the tables, so workers of earlier releases can still run and start.
+A revision only adds to the tables, so workers of the last release can still run and start.
 """
-OUTBOX_REVISION = 2
-"""The revision that has added the outbox and the claims of ids."""
-EPOCH_REVISION = 4
-ADDED_TABLES = {"tautolog_outbox": OUTBOX_REVISION, "tautolog_attempts": 6}
-"""The revision that has added each table. A worker can do without them."""
-FIRST_TABLES = {f"tautolog_{name}" for name in ("partitions", "commits", "ids", "leases", "workers")}
+MIN_REVISION = 6
+"""The first revision with all tables and functions that a worker needs. Its user may lack the right to add a later one."""
+TABLES = {
+    **{f"tautolog_{name}": 1 for name in ("partitions", "commits", "ids", "leases", "workers")},
+    "tautolog_outbox": 2,
+    "tautolog_attempts": 6,
+}
+"""The revision that has added each table."""
 OLDEST_SERVER = 14
 OWN_CONNECTIONS = 3
 """The most connections for the store's own calls. Handlers have others, so these calls never wait for a handler."""
@@ -140,6 +142,7 @@ class PostgresqlStore(Store):
     """A store in the primary server of a PostgreSQL database."""
 
     connections = OWN_CONNECTIONS
+    claims_ids = True
 
     outbox: PostgresqlOutbox | None = None
 
@@ -151,7 +154,6 @@ class PostgresqlStore(Store):
         self._schema = ""
         self._fenced = ""  # the first arguments of the functions that lock the group
         self._commit_timeout = ""  # the statement that sets it, unless the sessions have a shorter one
-        self._has_attempts = False  # whether this user can use `tautolog_attempts`; otherwise everything is inline
         self._own: ConnectionPool
         self._handlers: ConnectionPool
         self._spares: Spares
@@ -196,27 +198,20 @@ class PostgresqlStore(Store):
         """Read all tables in one statement, because a save moves offsets from one to another."""
         wanted = list(partitions)
         topics, places = texts(one.topic_id for one in wanted), numbers(one.number for one in wanted)
-        attempts = "NULL"
-        if self._has_attempts:  # a worker of 0.11 deletes only the row of the partition
-            attempts = f"""(
+        rows = await self._rows(f"""
+            SELECT (
                 SELECT json_agg(json_build_array(place, attempts, note)) FROM {self._schema}.tautolog_attempts
                 WHERE grp = known.grp AND topic_id = known.topic_id AND number = known.number
-            )"""
-        rows = await self._rows(f"""
-            SELECT {attempts}, coalesce(finished, '{{}}') + coalesce((
+            ), coalesce(finished, '{{}}') + coalesce((
                 SELECT range_agg(int8range(start, stop)) FROM {self._schema}.tautolog_commits
                 WHERE grp = {self._group} AND topic_id = wanted.topic_id AND number = wanted.number
-            ), '{{}}'), unfinished, open, to_jsonb(known) ->> 'leader_epoch' -- earlier revisions lack this column
+            ), '{{}}'), unfinished, open, leader_epoch
             FROM unnest({topics}::text[], {places}::integer[]) WITH ORDINALITY AS wanted (topic_id, number, place)
             LEFT JOIN {self._schema}.tautolog_partitions AS known
                 ON grp = {self._group} AND known.topic_id = wanted.topic_id AND known.number = wanted.number
             ORDER BY place
         """)
-        loaded = {partition: _known(*row) for partition, row in zip(wanted, rows, strict=True)}
-        if not self._has_attempts:
-            for known in loaded.values():
-                known.inline.clear()  # there is no place to which they could move
-        return loaded
+        return {partition: _known(*row) for partition, row in zip(wanted, rows, strict=True)}
 
     async def is_finished(self, partition: Partition, offset: int) -> bool:
         where = self._of_partition(partition)
@@ -285,7 +280,7 @@ class PostgresqlStore(Store):
         """Run a transaction on a connection of its own. It is durable when the block has ended.
 
         Raises `RolledBack` after a deadlock, a serialisation failure or a broken connection, whatever the block has made of it.
-        With `claims_ids`, the transaction begins by adding its ids, so their index keeps all other attempts from having them.
+        The transaction begins by adding its ids, so their index keeps all other attempts from having them.
         """
         await self._save_new_epochs(progress, held)
         spare = await self._spares.take()
@@ -308,7 +303,7 @@ class PostgresqlStore(Store):
             comparing = self._saving(Progress(), held)
             return f"BEGIN ISOLATION LEVEL READ COMMITTED;{comparing};COMMIT;{statements}"
 
-        ids = {_hash(one): one for one in progress.ids} if self.claims_ids else {}
+        ids = {_hash(one): one for one in progress.ids}
         link = await self._begin(beginning, spare, progress.ready, ids)
         if committed:
             committed.opened = opened
@@ -462,16 +457,16 @@ class PostgresqlStore(Store):
         if (major := int(server) // 10_000) < OLDEST_SERVER:
             raise StoreError(f"{self._name} is PostgreSQL {major}: the worker needs {OLDEST_SERVER} or newer")
         revision, tables = await self._look()
-        missing = {*FIRST_TABLES, *ADDED_TABLES} - tables.keys()
+        missing = TABLES.keys() - tables.keys()
         reason: BaseException | None = None
         if revision < REVISION or (missing and revision == REVISION):
-            dropped = sorted(table for table in missing if revision >= ADDED_TABLES.get(table, 1))
+            dropped = sorted(table for table in missing if revision >= TABLES[table])
             try:
                 await self._rows(SCHEMA.read_text(encoding="utf-8"))
             except StoreUnavailable as error:
-                # A standby, or a long transaction that has sent a record: a later start adds the revision.
-                later = {READ_ONLY, *(TIMED_OUT if revision >= OUTBOX_REVISION else ())}
-                if not revision or dropped or getattr(error.__cause__, "sqlstate", None) not in later:
+                # A standby, or a long transaction that holds a lock: a later start adds the revision.
+                is_postponed = getattr(error.__cause__, "sqlstate", None) in {READ_ONLY, *TIMED_OUT}
+                if revision < MIN_REVISION or dropped or not is_postponed:
                     raise
             except StoreError as error:
                 reason = error.__cause__
@@ -482,35 +477,31 @@ class PostgresqlStore(Store):
                     self._name,
                     ", ".join(dropped),
                 )
-        if FIRST_TABLES - tables.keys():
+        if revision < MIN_REVISION or TABLES.keys() - tables.keys():
+            lack = "lacks tables of this release" if tables else "has no tables for workers"
             raise StoreError(
-                f"{self._name} has no tables for workers, and cannot create them ({reason and described(reason)}): "
+                f"{self._name} {lack}, and cannot create them ({reason and described(reason)}): "
                 f"let an administrator run {SCHEMA}"
             )
         self._fenced = f"{self._group},'{_lock(self._schema, self._group, '')}'"
-        if revision < EPOCH_REVISION:
-            log.warning(
-                "%s has the tables of an earlier release, so workers may skip new messages after Kafka has lost records: "
-                "let an administrator run %s",
-                *(self._name, SCHEMA),
-            )
-        self._has_attempts = revision >= ADDED_TABLES["tautolog_attempts"] and tables.get("tautolog_attempts") == "rw"
-        self._has_attempts = self._has_attempts and await self._may_drop_attempts()
-        if not self._has_attempts and revision >= EPOCH_REVISION and tables["tautolog_partitions"] == "rw":
-            log.warning(
-                "%s has no table tautolog_attempts that this user may write, so waiting retries slow each save down: "
-                "let an administrator run %s, and grant that table and the function tautolog_drop_attempts",
-                *(self._name, SCHEMA),
-            )
-        self.claims_ids = revision >= OUTBOX_REVISION
-        if (rights := tables.get("tautolog_outbox", "")).startswith("r"):
+        if tables["tautolog_partitions"] == "rw":  # other users only read the state, or only relay the outbox
+            await self._check_rights(tables)
+        if (rights := tables["tautolog_outbox"]).startswith("r"):
             self.outbox = PostgresqlOutbox(self._rows, self._schema, self._group, writable=rights == "rw")
 
-    async def _may_drop_attempts(self) -> bool:
-        """A database that revokes EXECUTE from PUBLIC may have granted only the functions of an earlier release."""
+    async def _check_rights(self, tables: Mapping[str, str]) -> None:
+        """A missing right must stop the worker at its start, because in a handler's commit it would make dead letters."""
+        if denied := [table for table in TABLES if tables[table] != "rw"]:
+            raise StoreError(
+                f"{self._name} refuses writes of this user (permission denied): "
+                f"grant it SELECT, INSERT, UPDATE and DELETE on {', '.join(denied)}"
+            )
         function = literal(f"{self._schema}.tautolog_drop_attempts(text,text,integer,int8multirange)")
         ((is_allowed,),) = await self._rows(f"SELECT has_function_privilege(to_regprocedure({function}), 'EXECUTE')")
-        return is_allowed == "t"
+        if is_allowed != "t":
+            raise StoreError(
+                f"{self._name} does not let this user call tautolog_drop_attempts: let an administrator run {SCHEMA}"
+            )
 
     async def _look(self) -> tuple[int, dict[str, str]]:
         """Find the schema. Return its revision or 0, and its tables with the rights of this user: "r", "rw" or none."""
@@ -694,15 +685,13 @@ class PostgresqlStore(Store):
         return f"grp = {self._group} AND topic_id = {topic_id} AND number = {partition.number:d}"
 
     def _deleting(self, partition: Partition) -> str:
-        tables = ["tautolog_partitions", "tautolog_commits"]
-        if self._has_attempts:
-            tables.append("tautolog_attempts")
+        tables = "tautolog_partitions", "tautolog_commits", "tautolog_attempts"
         return ";".join(f"DELETE FROM {self._schema}.{table} WHERE {self._of_partition(partition)}" for table in tables)
 
     def _saving(self, progress: Progress, held: Mapping[str, int]) -> str:
         expected = {partition: offsets.ranges() for partition, offsets in self._expected(progress, held).items()}
         changes = [
-            _change(progress, partition, expected.get(partition, []), has_rows=self._has_attempts)
+            _change(progress, partition, expected.get(partition, []))
             for partition in progress.partitions().union(expected)
         ]
         saving = self._call("save", self._fenced, texts(held), numbers(held.values()), literal(json.dumps(changes)))
@@ -718,9 +707,8 @@ class PostgresqlStore(Store):
             adding = f"CALL {self._schema}.tautolog_finish({arguments})"
         else:
             adding = self._saving(progress, held)
-        if not self.claims_ids:
-            adding += f";{self._adding_ids(progress.ids)}"
-        if progress.sent and self.outbox:
+        if progress.sent:
+            assert self.outbox is not None  # `_check_rights`
             adding += f";{self.outbox.adding(progress.sent)}"
         return f"{self._commit_timeout}CLOSE tautolog;SET CONSTRAINTS ALL IMMEDIATE;{RESTORE_ROLE};{adding};COMMIT"
 
@@ -785,15 +773,12 @@ def _hash(one: str) -> int:
     return hash_of(one) - (1 << 63)
 
 
-def _change(progress: Progress, partition: Partition, expected: list[range], *, has_rows: bool) -> dict[str, Any]:
-    """An entry for `tautolog_save`. Dead letters and notes are JSON in a text, because `jsonb` refuses NUL and infinity."""
-    attempts = inline_attempts(progress, partition) if has_rows else progress.attempts.get(partition, {})
+def _change(progress: Progress, partition: Partition, expected: list[range]) -> dict[str, Any]:
+    """An entry for `tautolog_save`. Dead letters are JSON in a text, because `jsonb` refuses NUL and infinity."""
+    attempts = inline_attempts(progress, partition)
     unfinished: dict[str, object] = {f"attempts:{offset}": count for offset, count in attempts.items()}
     for offset, letter in progress.dead.get(partition, {}).items():
         unfinished[f"dead:{offset}"] = json.dumps(letter)
-    if not has_rows:
-        for offset, note in progress.notes.get(partition, {}).items():
-            unfinished[f"notes:{offset}"] = json.dumps(note) if any(note) else None
     return {
         "topic_id": stored(partition.topic_id),
         "number": partition.number,
@@ -804,8 +789,8 @@ def _change(progress: Progress, partition: Partition, expected: list[range], *, 
         "open": progress.open.get(partition),
         "leader_epoch": progress.epochs.get(partition, -1),
         "unfenced": progress.unfenced,
-        "rows": rows_of(progress, partition) if has_rows else None,
-        "is_moved": has_rows and partition in progress.moved,
+        "rows": rows_of(progress, partition),
+        "is_moved": partition in progress.moved,
     }
 
 

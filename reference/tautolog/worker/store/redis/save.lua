@@ -170,7 +170,8 @@ end
 -- Change the finished ranges and their epoch. Return the ranges that count, and the reopened ones that were finished.
 local function change_ranges(key, new, stored_epoch)
   local stored = redis.call('HGET', key, 'finished')
-  -- Workers before 0.8 store no epoch. So it has a copy of the finished offsets, and counts only while they are equal.
+  -- An epoch counts only while its copy of the finished offsets is equal to them. 0.13 reads that copy, and a store
+  -- may have offsets that a worker before 0.8 has saved later, without an epoch.
   local function has_copy() return stored and redis.call('HGET', key, 'finished_with_epoch') == stored end
   local epoch = new.epoch < stored_epoch and has_copy() and stored_epoch or new.epoch
   local finished = without(union({}, new.finished), new.reopened)

@@ -53,7 +53,7 @@ from tautolog.worker.store.redis.writes import EMPTIED, Writes
 log = logging.getLogger("tautolog.worker")
 
 VERSION = 1
-"""The value of the key `version`. It changes only if workers of an earlier version must not use the keys."""
+"""The value of the key `version`. A worker refuses a later version."""
 RETRY_SECONDS = 0.5
 """The delay between attempts to find the result of a transaction after its connection broke."""
 IDLE_SECONDS = 0.9
@@ -519,7 +519,7 @@ def _arguments(
         str(partition): {
             "finished": sorted((offsets.start, offsets.stop) for offsets in progress.finished.get(partition, ())),
             "attempts": inline_attempts(progress, partition),
-            "dead": {offset: letter.stored() for offset, letter in progress.dead.get(partition, {}).items()},
+            "dead": progress.dead.get(partition, {}),
             "rows": [["" if value is None else str(value) for value in row] for row in rows_of(progress, partition)],
             "reopened": sorted(progress.reopened.get(partition, ())),
             "epoch": progress.epochs.get(partition, -1),

@@ -10,8 +10,7 @@ acknowledged. `save.lua` compares the two before each save, before each transact
 That needs one number, however many gaps the finished offsets have. A lower count stays low until the worker opens the
 partition again.
 
-Opening a partition counts as a write, so the comparison also covers what earlier owners wrote. That includes workers
-before 0.11, which count nothing.
+Opening a partition counts as a write, so the comparison also covers what earlier owners wrote.
 """
 
 from __future__ import annotations

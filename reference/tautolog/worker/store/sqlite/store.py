@@ -58,7 +58,7 @@ CREATE TABLE IF NOT EXISTS tautolog_notes (
     grp TEXT, topic_id TEXT, number INTEGER, notes TEXT, open INTEGER, PRIMARY KEY (grp, topic_id, number)
 ) WITHOUT ROWID
 """
-"""A table of its own, because workers of an earlier version may share the file, and they replace the rows of the partitions."""
+"""Whether a partition is open, and the inline notes of `layout.py`."""
 EPOCHS = """
 CREATE TABLE IF NOT EXISTS tautolog_epochs (
     grp TEXT, topic_id TEXT, number INTEGER, leader_epoch INTEGER, PRIMARY KEY (grp, topic_id, number)
@@ -67,7 +67,7 @@ CREATE TRIGGER IF NOT EXISTS tautolog_epoch_unknown AFTER INSERT ON tautolog_par
     DELETE FROM tautolog_epochs WHERE grp = new.grp AND topic_id = new.topic_id AND number = new.number;
 END;
 """
-"""Workers before 0.8 store no epoch. They save with `REPLACE`, which fires the trigger, whereas later workers update the row."""
+"""The leader epochs. The trigger is part of the stored format: a new row of a partition has no epoch."""
 ATTEMPTS = """
 CREATE TABLE IF NOT EXISTS tautolog_attempts (
     grp TEXT, topic_id TEXT, number INTEGER, place INTEGER, attempts INTEGER, note TEXT,
@@ -80,7 +80,7 @@ END;
 """The rows of `layout.py`. `place` is the offset."""
 OF_PARTITION = "grp = ?1 AND topic_id = ?2 AND number = ?3"
 VERSION = 1
-"""The row of `tautolog_version`. It changes only if workers of an earlier version must not use the tables.
+"""The row of `tautolog_version`. A worker refuses a later version.
 
 It is not SQLite's `user_version`, because that belongs to the application whose tables are in the file.
 """
@@ -300,7 +300,7 @@ class SqliteStore(Store):
         self._write_rows(partition, rows_of(progress, partition))
         self._drop_rows(partition, finished)
         attempts = inline_attempts(progress, partition)
-        dead = {offset: letter.stored() for offset, letter in progress.dead.get(partition, {}).items()}
+        dead = progress.dead.get(partition, {})
         if attempts or dead or (tidies and finished):
             self._change_inline(partition, attempts, dead, finished)
         if partition in progress.open:

@@ -1,4 +1,4 @@
-"""Release 0.11 keeps attempts and notes in the row of their partition. Its workers and those of today share a store."""
+"""Workers of the last release and those of today share a store."""
 
 from __future__ import annotations
 
@@ -13,28 +13,30 @@ import sys
 from pathlib import Path
 
 import pytest
+from tools.releases import COMMITS
 
 from support.released import released_code
 from support.sizes import sweep
 from support.workers import QUICK, Environment, running, until
 from tautolog.local.process import ChildProcess
 from tautolog.worker import Retry
-from tautolog.worker.group import opening
-from tautolog.worker.store import DeadLetter, Known, Note, Partition, Progress, open_store
+from tautolog.worker.store import DeadLetter, Known, Note, Partition, Progress, WorkerStatus, open_store
 from tautolog.worker.store.postgresql.store import SCHEMA
 
-RELEASE = "48a32a90"
 KINDS = ["sqlite", "redis", "postgresql"]
 ORDERS = Partition("orders", 0)
 LETTER = DeadLetter("dead", 1, "why")
 SHELL = """
 import asyncio, sys
-from tautolog.worker.store import DeadLetter, Note, Partition, Progress, open_store
+from tautolog.worker.store import DeadLetter, Note, Partition, Progress, WorkerStatus, open_store
 
 async def main(ORDERS=Partition("orders", 0)):
     async with open_store(sys.argv[1], sys.argv[2]) as store:
         for line in sys.stdin:
-            if loaded := await eval(line):
+            loaded = await eval(line)
+            if isinstance(loaded, list):
+                loaded = [(report.ends, report.waiting, report.waits) for report in loaded]
+            elif loaded:
                 (known,) = loaded.values()
                 finished = [(part.start, part.stop) for part in known.finished]
                 loaded = finished, known.attempts, [*known.dead], known.epoch
@@ -47,7 +49,7 @@ import os
 from tautolog.worker import Retry, Worker
 worker = Worker({group!r}, bootstrap={bootstrap!r}, store={store!r}, guarantee="inbox", kafka={kafka!r})
 
-@worker.on({topic!r}, first_delay=600, longest_delay=600)
+@worker.on({topic!r}, retries=1000, first_delay=3, longest_delay=3)
 def book(payment):
     if payment.offset % 2 == 0 and os.environ["AGE"] == "new":
         raise Retry()
@@ -60,7 +62,7 @@ def book(payment):
 
 @pytest.fixture(scope="module")
 def variables(tmp_path_factory):
-    return released_code(RELEASE, tmp_path_factory.mktemp("release"))
+    return released_code(COMMITS[-1], tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture
@@ -77,7 +79,7 @@ def url(server, tmp_path):
 
 @contextlib.contextmanager
 def released_store(variables, url, group="shop"):
-    """Yield a function that lets the release await an expression. Of a loaded state, it returns the main parts."""
+    """Yield a function that lets the release await an expression. Of states and reports, it returns the main parts."""
     command = [sys.executable, "-c", SHELL, url, group]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen(command, env=os.environ | variables, **pipes) as release:
@@ -94,7 +96,7 @@ def odd(count):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_each_release_reads_what_the_other_must_not_lose(url, variables, run):
+def test_each_release_reads_what_the_other_has_saved(url, variables, run):
     async def scenario(release):
         entries = "{ORDERS: {0: 0, 2: 3}}, {ORDERS: {4: DeadLetter('dead', 1, 'why')}}, {ORDERS: {2: Note(9.5)}}"
         release(f"store.save(Progress({{ORDERS: {odd(150)}}}, [], {entries}, epochs={{ORDERS: 2}}))")
@@ -103,42 +105,47 @@ def test_each_release_reads_what_the_other_must_not_lose(url, variables, run):
             async def load():
                 return (await store.load([ORDERS]))[ORDERS]
 
-            known = await load()
-            assert known == Known(odd(150), {0: 0, 2: 3}, {4: LETTER}, {2: Note(9.5)}, epoch=2)
-            await store.save(known.moving(ORDERS))
-            assert (await load(), (await load()).inline) == (known, set())
+            assert await load() == Known(odd(150), {0: 0, 2: 3}, {4: LETTER}, {2: Note(9.5)}, epoch=2)
 
-            failures = {"attempts": {ORDERS: {6: 2, 8: 1}}, "notes": {ORDERS: {6: Note(7.5)}}, "inline": {ORDERS: [8]}}
+            failures = {"attempts": {ORDERS: {6: 2}}, "notes": {ORDERS: {6: Note(7.5)}}}
             await store.save(Progress(dead={ORDERS: {10: LETTER}}, epochs={ORDERS: 2}, **failures))
             async with store.transaction(Progress({ORDERS: [range(301, 302)]}, epochs={ORDERS: 2}), {}):
                 pass
             finished = [(part.start, part.stop) for part in odd(151)]
             ranges, attempts, dead, epoch = release("store.load([ORDERS])")
-            assert (ranges, attempts, sorted(dead), epoch) == (finished, {0: 0, 8: 1}, [4, 10], 2)
+            assert (ranges, attempts, sorted(dead), epoch) == (finished, {0: 0, 2: 3, 6: 2}, [4, 10], 2)
 
-            changes = "{ORDERS: [range(2, 3)]}, attempts={ORDERS: {6: 1}}, notes={ORDERS: {6: Note(8.5)}}"
+            changes = "{ORDERS: [range(2, 3)]}, attempts={ORDERS: {6: 3}}, notes={ORDERS: {6: Note(8.5)}}"
             release(f"store.save(Progress({changes}))")
             known = await load()
-            assert (known.attempts, known.notes) == ({0: 0, 6: 2, 8: 1}, {6: Note(8.5)})
+            assert (known.attempts, known.notes) == ({0: 0, 6: 3}, {6: Note(8.5)})
             assert known.finished == [range(1, 4), *odd(151)[2:]]
 
             release("store.forget(ORDERS)")
             assert await load() == Known()
-            release("store.save(Progress({ORDERS: [range(1)]}))")
-            assert await load() == Known([range(1)])
 
     with released_store(variables, url) as release:
         run(scenario(release))
 
 
-@pytest.mark.parametrize("has_django", [False, True])
-def test_next_owner_keeps_the_attempts_of_the_release_and_moves_them(
-    broker, tmp_path, variables, monkeypatch, has_django
-):
-    """With Django, they stay where the release reads them, because it needs them to find an undone clean-up."""
+@pytest.mark.parametrize("kind", ["sqlite"])
+def test_each_release_reads_the_reports_of_the_other(url, variables, run):
+    fields = {"ends": {"orders-0": 9}, "waiting": {"orders": 5}, "waits": {"orders-0": "a lease"}}
+
+    async def scenario(release):
+        release(f"store.report(WorkerStatus('release', **{fields}), 600)")
+        async with open_store(url, "shop") as store:
+            await store.report(WorkerStatus("today", **fields), 600)
+            assert await store.workers() == [WorkerStatus(name, **fields) for name in ("release", "today")]
+        assert release("store.workers()") == [tuple(fields.values())] * 2
+
+    with released_store(variables, url) as release:
+        run(scenario(release))
+
+
+def test_next_owner_keeps_the_inline_attempts_of_0_13_and_moves_them(broker, tmp_path):
     env, url, runs = Environment(broker.bootstrap), f"sqlite:///{tmp_path}/db", []
     worker = env.worker(store=url, guarantee="inbox")
-    monkeypatch.setattr(opening, "is_set_up", lambda: has_django)
 
     @worker.on(env.topic, first_delay=600, longest_delay=600)
     async def book(order):
@@ -157,15 +164,15 @@ def test_next_owner_keeps_the_attempts_of_the_release_and_moves_them(
         with contextlib.closing(sqlite3.connect(tmp_path / "db")) as database:
             ((topic_id,),) = database.execute("SELECT topic_id FROM tautolog_notes")
         log = Partition(topic_id, 0)
-        release(f"store.save(Progress(attempts={{{log!r}: {{1: 2, 2: 1}}}}, notes={{{log!r}: {{2: Note(4e9)}}}}))")
+        changes = {"attempts": {log: {1: 2, 2: 1}}, "notes": {log: {2: Note(4e9, 0, 0)}}, "inline": {log: [1, 2]}}
+        release(f"store.save(Progress(**{changes}))")
         await env.send(*[(None, b"")] * 3)
         await work_until(3)
         async with open_store(url, env.group) as store:
             known = (await store.load([log]))[log]
-        assert (known.attempts, known.notes[2]) == ({1: 3, 2: 1, 3: 1}, Note(4e9))
-        assert release(f"store.load([{log!r}])")[1] == ({1: 2, 2: 1} if has_django else {})
+        assert (known.attempts, known.notes[2], known.inline) == ({1: 3, 2: 1, 3: 1}, Note(4e9), set())
 
-    with released_store(variables, url, env.group) as release:
+    with released_store(released_code("f9755ddc", tmp_path), url, env.group) as release:
         asyncio.run(scenario(release))
     assert runs == [(0, 1), (1, 3), (3, 1)]
 
@@ -213,7 +220,7 @@ def test_release_takes_over_from_a_killed_worker_and_books_each_payment_once(bro
 
 
 @pytest.mark.parametrize("kind", ["postgresql"])
-def test_user_who_may_not_change_tables_loses_no_attempt_before_or_after_the_upgrade(server, variables, run, caplog):
+def test_user_who_may_not_change_tables_works_with_those_of_the_release(server, variables, run):
     user = f"user_{server.name}"
     code = Path(next(path for path in variables["PYTHONPATH"].split(os.pathsep) if path.endswith("reference")))
     server.ask((code / "tautolog/worker/store/postgresql.sql").read_text(encoding="utf-8"))
@@ -223,37 +230,10 @@ def test_user_who_may_not_change_tables_loses_no_attempt_before_or_after_the_upg
     """)
 
     async def fail(offset):
-        caplog.clear()
         async with open_store(server.url.replace("postgres@", f"{user}:secret@"), "shop") as store:
-            await store.save(Progress(attempts={ORDERS: {offset: 1}}, notes={ORDERS: {offset: Note(1.5)}}))
-            known = (await store.load([ORDERS]))[ORDERS]
-        assert known.notes.keys() == known.attempts.keys()
-        return sorted(known.attempts), known.inline, "tautolog_attempts" in caplog.text
+            await store.save(Progress(attempts={ORDERS: {offset: 1}}))
+            return (await store.load([ORDERS]))[ORDERS].attempts
 
-    assert run(fail(1)) == ([1], set(), True)
+    assert run(fail(1)) == {1: 1}
     server.ask(SCHEMA.read_text(encoding="utf-8"))
-    assert run(fail(2)) == ([1, 2], {1}, False)
-
-
-@pytest.mark.parametrize("kind", ["postgresql"])
-def test_user_who_may_execute_only_the_functions_of_the_release_keeps_working(server, variables, run, caplog):
-    user = f"caller_{server.name}"
-    code = Path(next(path for path in variables["PYTHONPATH"].split(os.pathsep) if path.endswith("reference")))
-    server.ask((code / "tautolog/worker/store/postgresql.sql").read_text(encoding="utf-8"))
-    server.ask(f"""
-        CREATE ROLE {user} LOGIN PASSWORD 'secret'; GRANT USAGE ON SCHEMA {server.name} TO {user};
-        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {server.name} TO {user};
-        GRANT EXECUTE ON ALL ROUTINES IN SCHEMA {server.name} TO {user}
-    """)
-
-    async def fail(offset):
-        caplog.clear()
-        async with open_store(server.url.replace("postgres@", f"{user}:secret@"), "shop") as store:
-            await store.save(Progress({ORDERS: [range(offset)]}, attempts={ORDERS: {offset: 1}}))
-            return (await store.load([ORDERS]))[ORDERS].attempts, "tautolog_drop_attempts" in caplog.text
-
-    server.ask(SCHEMA.read_text(encoding="utf-8"))
-    server.ask(f"REVOKE EXECUTE ON ALL ROUTINES IN SCHEMA {server.name} FROM PUBLIC")
-    assert run(fail(1)) == ({1: 1}, False)
-    server.ask(f"REVOKE EXECUTE ON FUNCTION tautolog_drop_attempts FROM {user}")  # as the file of 0.12 leaves it
-    assert run(fail(2)) == ({2: 1}, True)
+    assert run(fail(2)) == {1: 1, 2: 1}
