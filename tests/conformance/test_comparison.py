@@ -45,4 +45,4 @@ def test_fresh_requests_show_no_unlisted_difference(version, brokers, tmp_path):
         options = ["--compare", "--no-tests", "--minutes", 5, "--out", tmp_path / "out", "--json"]
         code, text = command("test-broker", kafka.bootstrap, *options)
     assert code == 0, text
-    assert json.loads(text)["counts"]["requests"] > 1000
+    assert json.loads(text)["comparison"]["counts"]["requests"] > 1000

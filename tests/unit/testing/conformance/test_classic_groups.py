@@ -160,6 +160,15 @@ def test_refused_commit_may_create_a_group_that_can_be_deleted(is_deleted, entry
     assert verdicts([commit(metadata="m" * 4097), *deletions, OFFER.request("list_groups", {})], listed) == {entry}
 
 
+def test_group_of_a_refused_commit_may_appear_after_a_commit_that_has_not_reached_it():
+    unknown = commit()
+    unknown.values["topics"][0]["partitions"][0]["partition_index"] = 4
+    read = OFFER.request("describe_groups", {"groups": ["~g"]})
+    listed = {"groups": [{"group_id": "~g", "protocol_type": "", "group_state": "Empty"}]}
+    requests = [commit(metadata="m" * 4097), read, unknown]
+    assert verdicts([*requests, OFFER.request("list_groups", {})], listed) == {"group-of-a-refused-commit"}
+
+
 @pytest.mark.parametrize(("joins", "entry"), [([rejoin(1)], "refused-join-hides-a-consumer-group"), ([], None)])
 def test_offsets_of_a_consumer_group_are_hidden_only_after_a_refused_join(joins, entry):
     member = {"member_id": "consumer-1#1", "rebalance_timeout_ms": 120_000, "topic_partitions": []}

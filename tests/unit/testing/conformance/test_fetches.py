@@ -53,6 +53,14 @@ def test_waiting_fetch_may_fail_early_or_late_only_for_a_deleted_offset(index, i
     assert is_excused(fetch(), expected, actual, deletion) == is_allowed
 
 
+@pytest.mark.parametrize(("stable_offset", "is_allowed"), [(2, True), (3, False), (4, False)])
+def test_fetch_may_go_on_waiting_only_above_the_stable_offset(stable_offset, is_allowed):
+    request = read(3, isolation_level=1, max_wait_ms=60_000)
+    expected = response(partition(0) | {"last_stable_offset": stable_offset})
+    later = ScriptedExchange(write(), 1, {})
+    assert is_excused(request, expected, {"failure": "does not respond"}, later) == is_allowed
+
+
 FULL = [create(), *[write(value=100, index=index) for index in (0, 0, 1, 1)]]
 WHOLE = as_after(*FULL, read(0, 0))
 

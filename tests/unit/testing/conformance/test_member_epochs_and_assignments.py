@@ -150,6 +150,17 @@ def test_returning_member_loses_its_partitions_only_with_another_instance_id(ins
 
 
 @pytest.mark.parametrize(
+    ("epoch", "owned", "is_allowed"), [(3, [], True), (3, [0, 1], False), (3, None, False), (2, [], False)]
+)
+def test_previous_epoch_may_count_after_the_member_has_got_the_rest_of_its_partitions(epoch, owned, is_allowed):
+    waits = [join(1), join(2), join(3, ["~b"]), beat(2, 3, [])]
+    gets = [beat(1, 2, [0, 1]), beat(1, 2, [0]), beat(2, 4, [])]
+    accepted = {"error_code": "NONE", "error_message": None, "member_id": "consumer-2#1", "member_epoch": 4}
+    entry = "previous-epoch-after-a-later-heartbeat" if is_allowed else None
+    assert entries([*waits, *gets, beat(2, epoch, owned)], accepted) == {entry}
+
+
+@pytest.mark.parametrize(
     ("between", "epoch", "entry"),
     [([], 2, "epoch-of-a-join"), ([], 4, "epoch-of-a-join"), ([], 1, None), ([commit(0, 2), beat(1, -1)], 2, None)],
 )

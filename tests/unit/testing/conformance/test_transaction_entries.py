@@ -138,6 +138,12 @@ def test_right_batch_may_be_refused_only_after_a_verification_in_vain(before, is
     assert entry == ("late-batch-blocks-the-next-one" if is_allowed else None)
 
 
+@pytest.mark.parametrize(("refused", "sent"), [(0, 1), (2**31 - 2, 0)])
+def test_batch_may_overtake_a_refused_one_also_where_the_sequence_numbers_wrap(refused, sent):
+    first, second = (produce(sequence, transactional=False) for sequence in (refused, sent))
+    assert entry_if([init(), first, create(), second], error_code="NONE") == "batch-overtakes-a-refused-one"
+
+
 @pytest.mark.parametrize(
     ("key", "error", "is_allowed"),
     [(None, "INVALID_RECORD", True), ("k", "INVALID_RECORD", False), (None, "CORRUPT_MESSAGE", False)],

@@ -133,6 +133,18 @@ def _minimum_behind_a_transaction(case: Case) -> bool:
 
 
 @allow(Status.LEGAL, f"Fetch: {SILENT}", ends_example=True)
+def _waiting_above_the_stable_offset(case: Case) -> bool:
+    """A `read_committed` fetch may go on waiting while its offsets are above the last stable offsets."""
+    values = case.request.values
+    if values["isolation_level"] != 1 or not values["min_bytes"] or not case.later_requests:
+        return False
+    results = by_partition(case.expected)
+    return not errors_of(case.expected) and all(
+        results[place]["last_stable_offset"] < entry["fetch_offset"] for place, entry in by_partition(values).items()
+    )
+
+
+@allow(Status.LEGAL, f"Fetch: {SILENT}", ends_example=True)
 def _minimum_of_compressed_records(case: Case) -> bool:
     """Whether the batches that a broker has compressed reach `min_bytes` depends on its compressor."""
     batches = sum(len(set(find(records, "batch"))) for records in find(case.expected, "records"))

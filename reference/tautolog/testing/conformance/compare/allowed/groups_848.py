@@ -7,7 +7,9 @@ from typing import Final
 from tautolog.testing.conformance.compare.allowed.consumer_state import (
     description,
     gives_only_free_partitions,
+    member_of,
     memberships,
+    partitions_in,
 )
 from tautolog.testing.conformance.compare.allowed.entries import OTHER_ITEMS, Case, Status, allow, position_of
 from tautolog.testing.conformance.compare.allowed.group_history import differing_groups
@@ -40,6 +42,20 @@ def _epoch_of_a_join(case: Case) -> bool:
         return any(exchange.request.api == "join_group" for exchange in earlier)
     own_ids = {values["member_id"], values["instance_id"]} - {None}
     return not own_ids.isdisjoint(find(group, "member_id", "instance_id"))
+
+
+@allow(Status.LEGAL, "ConsumerGroupHeartbeat error_code: NONE instead of FENCED_MEMBER_EPOCH", ends_example=True)
+def _previous_epoch_after_a_later_heartbeat(case: Case) -> bool:
+    """A member that owns only its assigned partitions may use its previous epoch, also after it has used the new one."""
+    # The reference forgets that epoch when the member gets partitions that it has waited for. The assignor decides that.
+    values = case.request.values
+    member = member_of(description(case, values["group_id"]), values["member_id"])
+    responses = [exchange.expected or {} for exchange in memberships(case, values["group_id"])]
+    epochs = {response["member_epoch"] for response in responses if response["member_id"] == values["member_id"]}
+    previous = max(epochs - {member["member_epoch"]})
+    if values["member_epoch"] != previous or case.actual["member_epoch"] < member["member_epoch"]:
+        return False
+    return set(partitions_in([values])) <= set(partitions_in([member["assignment"]]))
 
 
 @allow(Status.BEHAVIOUR, "ConsumerGroupHeartbeat assignment", *_OF_A_REBALANCE, ends_example=True)

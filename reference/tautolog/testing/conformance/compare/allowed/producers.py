@@ -18,6 +18,8 @@ _TEMPORARY: Final = frozenset(["UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID",
 _ERROR: Final = "Produce .*error_code: "
 _OF_RECORDS: Final = "(INVALID_RECORD|INVALID_TIMESTAMP|MESSAGE_TOO_LARGE|CORRUPT_MESSAGE)"
 _OF_PRODUCERS: Final = "(OUT_OF_ORDER_SEQUENCE_NUMBER|INVALID_PRODUCER_(EPOCH|ID_MAPPING)|TRANSACTION_ABORTABLE)"
+_SEQUENCES: Final = 2**31
+"""After the highest sequence number comes 0."""
 _SPREAD_OF_COMPRESSORS: Final = 0.1
 """By this share, two libraries may differ in the size of a compressed batch."""
 
@@ -53,7 +55,8 @@ def _batch_overtakes_a_refused_one(case: Case) -> bool:
         if error == "NONE":
             is_overtaken = False
         elif error in _TEMPORARY:
-            is_overtaken |= earlier["base_sequence"] < batch["base_sequence"]
+            distance = (batch["base_sequence"] - earlier["base_sequence"]) % _SEQUENCES
+            is_overtaken |= 0 < distance < _SEQUENCES // 2
     return is_overtaken
 
 

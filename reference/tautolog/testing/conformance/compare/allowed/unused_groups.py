@@ -61,8 +61,14 @@ def _creations(case: Case, group: str) -> Iterator[Replacements]:
         yield {index: [creation(group), case.history[index].request]}
         # Reads show the group only after the coordinator's next write, so the earlier ones may have missed it.
         last = len(case.history) - 1
-        if not any(index < other < last and case.history[other].request.is_change for other in naming):
+        if not any(index < other < last and _may_write(case.history[other]) for other in naming):
             yield {last: [creation(group), case.history[last].request]}
+
+
+def _may_write(exchange: ScriptedExchange) -> bool:
+    """A commit for unknown partitions alone is refused before it reaches the coordinator."""
+    is_unknown = set(find(exchange.expected, "error_code")) == {"UNKNOWN_TOPIC_OR_PARTITION"}
+    return exchange.request.is_change and not is_unknown
 
 
 def _unused_before(case: Case, group: str, indexes: list[int]) -> list[int]:
