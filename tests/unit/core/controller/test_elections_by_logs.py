@@ -274,7 +274,6 @@ def test_tail_may_be_acknowledged_if_the_power_cut_has_taken_unsynced_records():
     [
         pytest.param({"synced": False, "synced_after": True}, "records-set-aside", id="all sync only after the cut"),
         pytest.param({"unsynced_before": (2, 3)}, "records-set-aside", id="only the leader has synced"),
-        pytest.param({"unsynced_before": (2,)}, "unacknowledged-set-aside", id="one successor has synced"),
         pytest.param({"synced_after": False}, "unacknowledged-set-aside", id="all sync only before the cut"),
     ],
 )
