@@ -37,6 +37,8 @@ async function main() {
     await producer.disconnect();
     process.exit(0);
   });
+  // After an error that it does not retry, KafkaJS stops the consumer, and the producer would keep the process alive.
+  consumer.on(consumer.events.CRASH, () => process.exit(1));
   await producer.connect();
   await consumer.connect();
   await consumer.subscribe({ topics: ["orders"], fromBeginning: true });

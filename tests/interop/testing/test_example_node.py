@@ -51,8 +51,11 @@ def test_bug_is_found(bug, tmp_path):
 @needs_minutes(15)
 @pytest.mark.kafka(partitions=3)
 def test_correct_service_passes(kafka, tmp_path, monkeypatch):
-    """Each start of Node.js is costly, so the small size has only a fault at which both bugs lose a record."""
-    options = size({"seeds": 1, "faults": "kill", "moments": "before_produce"}, {"seeds": 20})
+    """Each start of Node.js is costly, so the small size has only two faults.
+
+    Both bugs lose a record at the kill, and KafkaJS stops its consumer after the rejected produce.
+    """
+    options = size({"seeds": 1, "faults": ["kill", "reject-produce"], "moments": "before_produce"}, {"seeds": 20})
     monkeypatch.setattr(Program, "assert_survives", partialmethod(Program.assert_survives, **options))
     monkeypatch.delenv("BUG", raising=False)
     runpy.run_path(str(EXAMPLE / "test_shipping.py"))["test_each_order_is_shipped"](kafka, tmp_path)
