@@ -68,9 +68,8 @@ def test_service_with_replicas_and_a_server_gets_from_its_command_to_a_verdict(t
         assert (code, "Fill in a sample record" in said) == (0, True), said + warned
         assert "would reach your real servers" in warned
         seen = options(tmp_path)
-        expected = {"command", "env", "topic", "start-timeout", "dependency", "require", "seeds"}
+        expected = {"command", "env", "topic", "start-timeout", "dependency", "seeds"}
         assert (seen.keys(), seen["seeds"]) == (expected, 1), said + warned
-        assert "recovery" in seen["require"]
         assert (seen["topic"], seen["dependency"]) == ("orders", {"cache": address})
         answer(tmp_path, "value", "allow")
         assert options(tmp_path)["allow"] == ["duplicates", "late-start"]
@@ -120,6 +119,26 @@ def test_verdict_names_a_server_from_a_config_file_and_its_advice_finds_the_loss
     (tmp_path / "hook.conf").write_text(f"http://{advice[3]}/")
     code, said, warned = tautolog_test(*HOOKED, *RESET, "--json", "--dependency", advice[2], *PICKY, "hook")
     assert (code, json.loads(said)["servers_without_faults"]) == (1, []), said + warned
+
+
+@traces
+def test_undeclared_server_leaves_no_verdict_unless_its_errors_are_left_out(tautolog_test, tmp_path, hook):
+    """Of the errors of dependencies, the test keeps `reset`. Of the other faults, it keeps only a quick one."""
+    (tmp_path / "hook.conf").write_text(f"http://{hook}/")
+    others = "kill,stop,pause,cut-off,refuse-produce,reject-produce,restart-broker"
+    given = ["--env", "TAUTOLOG_TRACE_CONNECTS=1", "--seeds", "1", "--allow", "duplicates", "--exclude-faults", others]
+    code, said, warned = tautolog_test(*HOOKED, *given, *PICKY, "hook")
+    doubt = rf"(?m)^unknown: the program uses {hook} without faults.*--allow untested-servers"
+    assert (code, bool(re.search(doubt, said))) == (2, True), said + warned
+
+
+def test_password_in_a_variable_is_not_saved(tautolog_test, tmp_path):
+    command = ["--", "sh", "-c", "echo $DB_PASSWORD > seen; exit 1"]
+    _, said, warned = tautolog_test("--init", "--env", "DB_PASSWORD=s3cret", *command)
+    assert options(tmp_path)["env"] == {"DB_PASSWORD": "$DB_PASSWORD"}
+    assert ("export it" in said, "seems to have a password" in warned) == (True, False), said + warned
+    tautolog_test("--init", DB_PASSWORD="from-the-shell")
+    assert (tmp_path / "seen").read_text() == "from-the-shell\n"
 
 
 def test_fields_that_vary_are_ignored_and_only_a_written_reset_runs(tautolog_test, tmp_path):

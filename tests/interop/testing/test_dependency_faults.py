@@ -72,13 +72,13 @@ def test_dead_letter_that_kafka_rejects_must_not_be_committed(billing, check):
 @pytest.mark.parametrize("check", size([{}], [{}, COMPARE]))
 def test_partition_that_is_never_resumed_hangs(billing, check):
     with pytest.raises(NotRecovered, match=r"hung after fail-request.*stopped working on partition \d of orders"):
-        billing("pauses", faults="fail-request", require="recovery", **check)
+        billing("pauses", faults="fail-request", **check)
 
 
 def test_backoff_after_an_outage_or_shorter_errors_does_not_count_against_the_timeout(billing, kafka, monkeypatch):
     """The service stays silent for 5 s after the outage, and for 10 s after the errors. The timeout is 4 s."""
     monkeypatch.setattr("tautolog.testing.application.schedule.ERRORS_S", 5)
-    billing("backs-off", faults=["fail-request", "outage"], outage=10, require="recovery")
+    billing("backs-off", faults=["fail-request", "outage"], outage=10)
     assert "gets error responses from ledger for 5 s" in kafka.programs[0].output
     assert "cannot reach ledger for 10 s" in kafka.programs[0].output
     assert "after an error" not in kafka.programs[0].output
@@ -107,7 +107,7 @@ def test_record_that_is_skipped_at_sigterm_or_at_the_next_start_is_lost(billing,
 def test_consumer_whose_retries_run_out_at_its_start_hangs(billing, check):
     options = {"faults": "stop-during-outage", "moments": "after_fetch", "outage": 6, "start_timeout": 10}
     with pytest.raises(NotRecovered, match=r"(?s)hung after stop-during-outage.*has not fetched.*--start-timeout"):
-        billing("dies-at-start", require="recovery", **options, **check)
+        billing("dies-at-start", **options, **check)
 
 
 @pytest.mark.parametrize("mode", size(["crashes"], ["crashes", "stoppable"]))

@@ -73,8 +73,7 @@ def test_commit_after_a_flush_that_has_timed_out_is_a_loss(shipping):
         shipping("flush-times-out", faults="stop-during-outage", outage=6, dead_letters="none", **SHORT)
 
 
-def test_kill_of_an_idle_consumer_is_named_without_a_warning(kafka, tmp_path, recwarn):
-    """A warning would fail a correct service in each project that turns warnings into errors, as this one does."""
+def test_kill_of_an_idle_consumer_is_named_without_a_doubt(kafka, tmp_path):
     for topic in ("orders", "parcels", "refunds"):
         kafka.topic(topic, partitions=1, exact=True)
     program = kafka.run({"shipping": [*SHIPPING, "forwards"], "refunds": [sys.executable, "-c", IDLE]}, cwd=tmp_path)
@@ -87,10 +86,7 @@ def test_kill_of_an_idle_consumer_is_named_without_a_warning(kafka, tmp_path, re
         time.sleep(1)
         return kafka.records("parcels")[: next(shown)]
 
-    program.assert_survives(
-        "orders", results, faults="restart-broker", allow="duplicates", require="recovery", seeds=1, **SHORT
-    )
-    assert [str(warning.message) for warning in recwarn if "killed" in str(warning.message)] == []
+    program.assert_survives("orders", results, faults="restart-broker", allow="duplicates", seeds=1, **SHORT)
     assert any(text.startswith("whether refunds #1 recovers") for text in program.not_tried), program.not_tried
 
 
@@ -99,13 +95,11 @@ def test_quick_handler_is_frozen_when_its_timer_commits(shipping, tmp_path):
         shipping("timer-quick", *TIMER, results=tmp_path / "parcels", faults="kill", moments="after_commit", seeds=7)
 
 
-def test_correct_test_of_0_4_passes_and_says_that_the_errors_have_no_verdict(shipping, kafka, monkeypatch):
-    """It has the default faults, without the time for the kills."""
+def test_record_that_only_a_file_has_leaves_no_verdict_with_the_default_faults(shipping, monkeypatch):
+    """The file may be only a log. The test has the default faults, without the time for the kills."""
     monkeypatch.setattr("tautolog.testing.application.schedule._of_processes", lambda *_: [])
-    with pytest.warns(UserWarning, match=r"have no verdict.*unless there are dead letters in \S+/dead\."):
-        struck = shipping("dead-file", exclude_faults="stop-during-outage")
-    assert {kind for kind, _ in struck} == {"refuse_produce", "reject_produce", "fail_commit", "restart_broker"}
-    assert "whether the errors of Kafka lose records: --dead-letters" in kafka.programs[0].not_tried
+    with pytest.raises(Unfinished, match=r"(?s)no result after an error.*unless there are dead letters in \S+/dead\."):
+        shipping("dead-file", exclude_faults="stop-during-outage", **SHORT)
 
 
 def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
@@ -116,15 +110,17 @@ def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
         shipping("drops-rare", results=results, faults="reject_produce", **SHORT)
 
 
-def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping, kafka):
-    with pytest.warns(UserWarning, match="taken for dead letters, because the topic dead has them"):
-        shipping("dead-topic", faults="reject_produce")
-    assert kafka.programs[0]._state().rejected_topics == ["dead"]
+def test_dead_letter_in_a_topic_leaves_no_verdict_until_the_topic_is_named(shipping, kafka):
+    with pytest.raises(Unfinished, match=r"may be only a log of errors.*--dead-letters dead"):
+        shipping("dead-topic", faults="reject_produce", **SHORT)
+    kafka.programs[0].close()
+    shipping("dead-topic", faults="reject_produce", dead_letters="dead", value="second-{n}")
+    assert kafka.programs[1]._state().rejected_topics == ["dead"]
 
 
-def test_program_that_leaves_its_group_after_an_error_fails_if_recovery_is_required(shipping, kafka):
+def test_program_that_leaves_its_group_after_an_error_fails_by_default(shipping, kafka):
     with pytest.raises(NotRecovered, match=r"(?s)hung after reject-produce.*rejected for good.*Usual fix"):
-        shipping("gives-up", faults="reject_produce", timeout=8, require="recovery")
+        shipping("gives-up", faults="reject_produce", timeout=8)
     [sentence] = kafka.programs[0].not_recovered
     assert sentence.startswith("the service hung after reject-produce at before_produce: the test had to kill")
 

@@ -173,12 +173,12 @@ def test_lazy_results_that_fail_are_read_again(kafka):
     kafka.assert_processed("orders", rows, allow="duplicates")
 
 
-def test_instance_that_cannot_start_causes_a_warning(kafka, tmp_path):
+def test_instance_that_cannot_start_leaves_no_verdict(kafka, tmp_path):
     kafka.topic("orders", exact=True)
     second_waits = ["sh", "-c", 'test $TAUTOLOG_INSTANCE = 1 && exec "$@"; sleep 600', "sh"]
     program = kafka.run([*second_waits, *BILLING, "commit-last"], cwd=tmp_path, instances=2)
     arguments = {"faults": "kill", "moments": "after_commit", "allow": "duplicates", "seeds": 1}
-    with pytest.warns(UserWarning, match="1 of the instances"):
+    with pytest.raises(Unfinished, match=r"1 of the instances.*--allow idle-instances"):
         program.assert_survives("orders", tmp_path / "charged", **arguments)
 
 

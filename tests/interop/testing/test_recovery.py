@@ -29,7 +29,7 @@ OUTAGE = {"faults": "stop-during-outage", "outage": 5}
 def survive(kafka, tmp_path):
     def run(*words, **options):
         kafka.topic("orders", exact=True)
-        usual = {"allow": "duplicates", "dead_letters": "none", "seeds": 1, "timeout": 3, "require": "recovery"}
+        usual = {"allow": "duplicates", "dead_letters": "none", "seeds": 1, "timeout": 3}
         program = kafka.run([*FRAGILE, *words], cwd=tmp_path)
         return program.assert_survives("orders", tmp_path / "charged", reset="rm -f charged", **usual | options)
 

@@ -95,7 +95,6 @@ def test_worker_loses_nothing_when_it_is_stopped_during_an_outage(kafka, request
             results_topics="invoices",
             dead_letters="none",
             allow=() if guarantee == "transactional" else "duplicates",
-            require="recovery",
             faults=faults,
             moments=["before_produce", *(["from_request"] if dependencies else [])],
             seeds=1,

@@ -82,6 +82,7 @@ def test_default_file_is_read_only_without_a_program(tmp_path, monkeypatch, argu
     ("arguments", "message"),
     [
         (["--json"], "leave out --json"),
+        (["--env", "NO_SUCH_VARIABLE=$NO_SUCH_VARIABLE"], "NO_SUCH_VARIABLE is not set in your shell"),
         (["--login", "shop"], "write USER:PASSWORD"),
         (["--login", "shop:$NO_SUCH_VARIABLE"], "NO_SUCH_VARIABLE is not set"),
         (["--value", "1", "--load", "a"], "only one kind of input"),

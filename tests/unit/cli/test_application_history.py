@@ -10,7 +10,7 @@ from support.application_histories import TIMEOUT, ById, Compared, stored
 from support.command import command
 from tautolog.testing.application import history_file
 from tautolog.testing.application.check import Different, Lost
-from tautolog.testing.application.history import GaveUp, Sent
+from tautolog.testing.application.history import GaveUp, PartBegan, Searched, Sent
 from tautolog.testing.application.passwords import Passwords
 
 KILL = "kill@after_commit"
@@ -39,6 +39,15 @@ def test_check_gives_the_verdict_of_the_test_again(tmp_path):
     assert (code, [file["verdict"] for file in json.loads(text)["files"]]) == (1, ["violated", "unknown", "holds"])
     assert command("check", tmp_path)[1].count("\n") == 4
     assert command("check", tmp_path / "lost.jsonl", "--rules", "at-least-once")[0] == 64
+
+
+def test_history_that_has_tolerated_doubts_opens_and_does_not_hold(tmp_path):
+    script = ById(knows_dead_letters=False).add(PartBegan, "kafka")
+    script.fault("reject_produce@before_produce", lambda: script.process(1, skip=[3])).process(5)
+    path = saved(script.add(Searched, "3", possible=["service.log"]).wait(TIMEOUT + 5), tmp_path / "old.jsonl")
+    path.write_text(path.read_text().replace('"version": 1,', '"version": 1, "tolerates_doubts": true,', 1))
+    code, text = command("check", path)
+    assert (code, "unless there are dead letters in service.log" in text) == (2, True), text
 
 
 @pytest.mark.parametrize(

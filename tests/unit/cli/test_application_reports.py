@@ -48,14 +48,10 @@ def test_parts_of_a_password_are_hidden_where_pytest_has_shortened_a_value():
     assert hide("'login s3cret-a...nd-long fails' waits...") == "'login ***...*** fails' waits..."
 
 
-def test_verdicts_line_and_the_report_say_that_recovery_was_not_tested(capsys, tmp_path):
-    untested = "recovery was not tested"
-    verdict = Verdict("billing", moments=["after_commit"], untested_recovery=untested, not_tried=[untested, "more"])
-    verdict.show()
-    line = f"holds, with faults at these moments: after_commit; but {untested}"
-    assert capsys.readouterr().out.splitlines() == [line, "not tried:", "  more"]
-    verdict.write_junit(tmp_path / "junit.xml")
-    assert [case.get("message") for case in ET.parse(tmp_path / "junit.xml").iter("skipped")] == [untested]
+def test_what_was_not_tried_follows_the_verdicts_line(capsys):
+    Verdict("billing", moments=["after_commit"], not_tried=["recovery was not tested"]).show()
+    line = "holds, with faults at these moments: after_commit"
+    assert capsys.readouterr().out.splitlines() == [line, "not tried:", "  recovery was not tested"]
 
 
 def test_password_of_the_environment_is_hidden():

@@ -10,7 +10,7 @@ A test has three parts:
   the wait for a service that does not start. `evidence` says what "holds" needs. `story` tells a timeline, `causes`
   finds the advice for a loss, and `verdicts` gives the verdict on a stored history.
 * The *schedule* chooses the faults: `schedule` plans a seed, `repeats` adds the faults for dead letters, and
-  `coverage` has the warnings about what no fault has reached.
+  `coverage` decides whether a gap makes the verdict unknown, or is only listed as not tried.
 
 `program` is what `kafka.run()` returns, and `checks` builds the check that its `arguments` ask for. `load` and `placeholders` make the
 records, and `shell` runs the user's lines. `setup` starts a service for the command, and has `--init`.

@@ -9,15 +9,24 @@ from typing import Any, Final
 import attrs
 
 from tautolog.local.programs.faults import Fault, choose
-from tautolog.local.programs.names import DEPENDENCY_ERRORS, ERRORS_S, KINDS, NAMES, OUTAGE_S, PAIR, PAIRED
+from tautolog.local.programs.names import (
+    DEPENDENCY_ERRORS,
+    DEPENDENCY_MOMENTS,
+    ERRORS_S,
+    KINDS,
+    NAMES,
+    OUTAGE_S,
+    PAIR,
+    PAIRED,
+)
 from tautolog.testing.application import check
-from tautolog.testing.application.check import LATE_START, RECOVERY, chosen, require_seconds
+from tautolog.testing.application.check import EXCUSES, LATE_START, NO_RECOVERY, RECOVERY, chosen, require_seconds
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.places import Places, Results
 from tautolog.testing.application.schedule import pairs
 
 VALUE: Final = "{n}"
-ALLOWED: Final = (*check.ALLOWED, LATE_START)
+ALLOWED: Final = (*check.ALLOWED, LATE_START, NO_RECOVERY, *EXCUSES)
 LATEST: Final = (
     "a crash before the first commit, which loses records if the program has auto.offset.reset=latest, as it seems to: "
     "set that to earliest"
@@ -93,10 +102,31 @@ class Arguments:
                 "the comparison with a run without faults needs no id: leave it out",
             ),
             (self.records is not None and self.records < 1, f"records={self.records}: expected a number from 1 on"),
+            (
+                RECOVERY in self.require and NO_RECOVERY in self.allow,
+                f"`require` has {RECOVERY}, and `allow` has {NO_RECOVERY}: leave out one of them",
+            ),
             (not self.compares and self.records, "records is for the comparison: the check by ids sends what it needs"),
         ):
             if is_wrong:
                 raise ValueError(words)
+
+    @property
+    def required(self) -> list[str]:
+        """The guarantees besides those about the results. `require` only says aloud what is the default."""
+        return [] if NO_RECOVERY in self.allow else [RECOVERY]
+
+    @property
+    def named_moments(self) -> list[str]:
+        """The moments that the user has asked for."""
+        return _listed(self.moments)
+
+    @property
+    def wants_dependency_errors(self) -> bool:
+        """Whether a dependency would get errors. Otherwise the user has left them out."""
+        kinds, moments = choose(self.faults, self.moments, self.exclude_faults)
+        errors = [kind for kind in kinds if kind in DEPENDENCY_ERRORS]
+        return bool(errors) and any(moment in DEPENDENCY_MOMENTS for moment in moments)
 
     @property
     def start_s(self) -> float:
@@ -154,6 +184,7 @@ class Arguments:
         longer = f"--outage {ERRORS_S}" if errors_s < ERRORS_S else "only the outage lasts longer"
         has_kafka_pair = any(fault.is_pair and not fault.dependency for fault in struck)
         has_other_letters = any(not isinstance(place, str) for place in self.dead_letters)
+        anomalies = [word for word in self.allow if word not in EXCUSES]  # each accepted doubt has an entry of its own
         found = {
             "a second instance that takes over while the first still works: --instances 2": instances == 1,
             "faults at a database or another server: --dependency db=HOST:PORT": not dependencies,
@@ -173,7 +204,7 @@ class Arguments:
             ),
             "the other moments: leave out --moments": self.moments is not None,
             f"{NAMES.listed(never)}: no moment has come at which they can strike": never,
-            f"{' and '.join(self.allow)}: leave out --allow": self.allow,
+            f"{' and '.join(anomalies)}: leave out --allow": anomalies,
             LATEST: starts_at_end and not {LATE_START, "loss"} & set(self.allow),
             "the content of the results, beyond their ids: --compare": not self.compares,
             "the order of the results: --last-value, or the check by ids": self.compares and not self.last_value,

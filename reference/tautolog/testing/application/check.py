@@ -12,6 +12,12 @@ from tautolog.testing.application.story import Story
 ALLOWED: Final = ("loss", "duplicates", "reordering")
 LATE_START: Final = "late-start"
 RECOVERY: Final = "recovery"
+NO_RECOVERY: Final = "no-recovery"
+BLIND_SPOTS: Final = "blind-spots"
+IDLE_INSTANCES: Final = "idle-instances"
+UNTESTED_SERVERS: Final = "untested-servers"
+EXCUSES: Final = (BLIND_SPOTS, IDLE_INSTANCES, UNTESTED_SERVERS)
+"""The entries of `allow` that accept a doubt of `coverage`."""
 MISTAKES: Final = (NameError, TypeError, AttributeError, ImportError)
 """The errors of the function for the results that waiting cannot mend. After others, a table may be locked or not yet there."""
 ROUNDS: Final = 5

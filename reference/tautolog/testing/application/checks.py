@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from tautolog.client.errors import InvalidInput
 from tautolog.history.consumption import actor_prefix
-from tautolog.local.programs.faults import Fault, Route
+from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application import schedule
 from tautolog.testing.application.arguments import Arguments
@@ -49,7 +49,6 @@ class Restartable(Protocol):
     """A program of the test."""
 
     _commands: dict[str, list[str]]
-    _dependencies: dict[str, Route]
 
     @property
     def is_open(self) -> bool:
@@ -92,9 +91,6 @@ class Seeds(Protocol):
     def run(self, seed: int, faults: Sequence[str], moments: Sequence[str], /) -> None:
         """Run one seed, or raise `NotProcessed`."""
 
-    def conclude(self) -> None:
-        """Add the warnings about all seeds to the coverage."""
-
 
 class Setting(NamedTuple):
     """A program, and the Kafka around it. `registry` is the address of the test's schema registry.
@@ -125,19 +121,17 @@ class Setting(NamedTuple):
     def settings(self, topics: Sequence[str], view: View | None = None) -> CheckSettings:
         """Return the settings of the history, for an input in these topics."""
         arguments = self.arguments
-        has_dependencies = bool(self.program._dependencies)  # noqa: SLF001  # users need not see it
         return CheckSettings(
             topics=topics,
             timeout_s=arguments.timeout_s,
             start_timeout_s=arguments.start_s,
             settle_s=min(SETTLE_S, arguments.timeout_s),
             allow=arguments.allow,
-            require=arguments.require,
+            require=arguments.required,
             places=[*arguments.places, *arguments.results_topics],
             view=view,
             injects_faults=True,
             knows_dead_letters=bool(arguments.dead_letters),
-            tolerates_doubts=arguments.faults is None and not has_dependencies,
             seeds=self.forecast.seeds,
             results_topics=list(map(self.kafka.real_name, arguments.deciding_topics)),
             outage_s=arguments.outage_length_s,
@@ -302,7 +296,7 @@ def _experiment(setup: Setup, setting: Setting, announce: Callable[[ProgramState
         return outcome
 
     runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run())
-    check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow, arguments.require)
+    check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow, arguments.required)
     last_outage = partial(_last_outage, setup.driver, arguments)
     experiment = Experiment(
         check, arguments.records, setup.driver.deadline, setting.forecast.outages, setup.driver.repeats, last_outage

@@ -1,38 +1,57 @@
-"""What the seeds of a test have reached, and the warnings of both checks about what they have not."""
+"""What the seeds of a test have reached, and what follows from the rest. Both checks use it.
+
+A test prints no warning, because CI reads only the exit code. Each gap is one of two things:
+
+* A *doubt* means that the service may have a bug which the test was asked to find. It makes the verdict unknown, and
+  names the option that settles it. A doubt that `allow` accepts is only listed as not tried.
+* What the user has left out, or a limit of the test, is *not tried*. That never changes the verdict.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import MOST_REQUESTS, NAMES, PAIR
 from tautolog.local.programs.state import ProgramState
-from tautolog.testing.application.check import Interrupted
+from tautolog.testing.application.check import IDLE_INSTANCES, UNTESTED_SERVERS, Interrupted
+from tautolog.testing.application.servers import AS_OPTION, UsedServer
 
 
 class Coverage:
-    """The faults and the records of all seeds."""
+    """The faults, the records and the gaps of all seeds."""
 
-    def __init__(self) -> None:
+    def __init__(self, allow: Collection[str] = ()) -> None:
         self.records = 0
         self.faults: list[Fault] = []
         """The faults that were injected."""
-        self.undecided: list[str] = []
-        """The parts of the test that have got no verdict although the seeds have passed, each with advice on how to get
-        a verdict."""
+        self.not_tried: list[str] = []
+        self._allow = allow
+        self._doubts: dict[str, str] = {}
+        """The first doubt for each entry of `allow` that would accept it. Later ones usually have the same cause."""
         self._missed: dict[Fault, str] = {}
         self._requests: dict[str, int] = {}
-        self._warnings: dict[str, None] = {}
 
     @property
     def struck(self) -> Counter[tuple[str, str]]:
         """How often each kind was injected at each moment."""
         return Counter((fault.kind, fault.moment) for fault in self.faults)
 
-    def warn(self, text: str) -> None:
-        """Add a warning, unless it is known."""
-        self._warnings[text] = None
+    def doubt(self, text: str, excuse: str = "") -> None:
+        """Note a doubt. `excuse` is the entry of `allow` that accepts it. Without one, `text` must name the option."""
+        if not excuse:
+            self._doubts.setdefault(excuse, text)
+        elif excuse not in self._allow:
+            self._doubts.setdefault(excuse, f"{text} To accept that, give --allow {excuse}.")
+        elif text not in self.not_tried:
+            self.not_tried.append(text)
+
+    def require_no_doubts(self) -> None:
+        """Raise `Interrupted` if there is a doubt."""
+        __tracebackhide__ = True
+        if self._doubts:
+            raise Interrupted("\n".join(self._doubts.values()))
 
     def miss(self, fault: Fault, wait: str) -> None:
         """Note that a fault has waited in vain. `wait` says for how long."""
@@ -42,11 +61,6 @@ class Coverage:
     def note_requests(self, dependency: str, count: int) -> None:
         """Note how many requests a record has caused."""
         self._requests[dependency] = max(count, self._requests.get(dependency, 0))
-
-    def note_dead_letters(self, topics: Iterable[str]) -> None:
-        """Note topics that have excused a missing result, although the test does not name them."""
-        for topic in topics:
-            self.warn(f"records without a result were taken for dead letters, because the topic {topic} has them")
 
     def require_faults(self, since: int, kinds: Sequence[str], moments: Sequence[str]) -> None:
         """Raise `Interrupted` if no fault was injected since the seed began."""
@@ -61,29 +75,56 @@ class Coverage:
                 f"({', '.join(moments)}). Choose other --moments or --faults."
             )
 
-    def warnings(self, state: ProgramState) -> list[str]:
-        """Say in which ways the seeds that have passed prove less than the user expects."""
-        found = []
+    # after the last seed
+
+    def review_moments(self, named: Sequence[str]) -> None:
+        """A moment that the user has `named` must have had a fault. Any other may not occur in this program."""
+        struck = {fault.moment for fault in self.faults}
+        if absent := [moment for moment in named if moment not in struck]:
+            self.doubt(
+                f"no fault was injected at {', '.join(absent)}. If that is only rare in this program, raise --timeout "
+                "or --records. If it never comes, or none of the chosen faults strikes there, take it out of --moments."
+            )
         reached = {_place(fault) for fault in self.faults} | {_place(fault._replace(topic="")) for fault in self.faults}
         if missed := {_place(fault): wait for fault, wait in self._missed.items() if _place(fault) not in reached}:
-            found.append(
-                f"{', '.join(sorted(missed))} did not come {next(iter(missed.values()))}, so no fault was injected there. If that is "
-                "rare in this program, choose a longer timeout or more records. If it never happens, choose the other moments."
+            self.not_tried.append(
+                f"faults at {', '.join(sorted(missed))}, which did not come {next(iter(missed.values()))}: if that is "
+                "only rare in this program, raise --timeout or --records"
             )
-        for dependency, count in self._requests.items():
-            if not count:
-                found.append(f"no record has caused a request to {dependency}, so no fault was injected there")
-            elif count >= MOST_REQUESTS:
-                found.append(f"only the first {MOST_REQUESTS} requests of a record to {dependency} have had faults")
+
+    def review_commands(self, state: ProgramState) -> None:
+        """The instances that the user has asked for must have met."""
         for name, command in state.commands.items():
             if not any(fault.is_for(name) for fault in self.faults):
-                found.append(f"no fault was injected into {name}, because it never reached any of the chosen --moments")
+                self.not_tried.append(f"faults in {name}: it never reached any of the chosen --moments")
             if command.unused:
-                found.append(
-                    f"{command.unused} of the instances of {name} were never connected to Kafka at the same time as the others. "
-                    "Do the instances need the same port or file?"
+                self.doubt(
+                    f"{command.unused} of the instances of {name} were never connected to Kafka at the same time as "
+                    "the others, so their races were not tested. Do the instances need the same port or file?",
+                    IDLE_INSTANCES,
                 )
-        return found + list(self._warnings)
+
+    def review_servers(self, undeclared: Sequence[UsedServer], *, wants_errors: bool) -> None:
+        """If the test `wants_errors` of dependencies, each server of the program must have had a fault."""
+        reached = {fault.dependency for fault in self.faults}
+        for dependency, count in self._requests.items():
+            if count >= MOST_REQUESTS:
+                self.not_tried.append(f"faults after the first {MOST_REQUESTS} requests of a record to {dependency}")
+            elif not count and wants_errors and dependency not in reached:
+                self.doubt(
+                    f"no fault was injected at {dependency}, because no record has caused a request to it.",
+                    UNTESTED_SERVERS,
+                )
+            elif not count:
+                self.not_tried.append(f"faults at the requests of a record to {dependency}: no record has caused one")
+        self.not_tried += [server.not_tried for server in undeclared]
+        used = [server for server in undeclared if server.is_seen]
+        if used and wants_errors and UNTESTED_SERVERS not in self._allow:  # otherwise they are listed already
+            self.doubt(
+                f"the program uses {' and '.join(server.address for server in used)} without faults, so it may swallow "
+                f"the errors there. To inject some, {'; '.join(server.advice(AS_OPTION) for server in used)}.",
+                UNTESTED_SERVERS,
+            )
 
 
 def _place(fault: Fault) -> str:

@@ -4,8 +4,8 @@ A dead letter has the value of its record: as it is, or inside of a JSON documen
 An object may have got more fields, such as the error.
 
 A test may not name the place of the dead letters. Then each place that the program writes after an error could have them, but most
-such places are logs. So only a topic that has the record shows that it is not lost. A file that has it, and a place that cannot be read,
-show nothing either way, and the verdict is unknown.
+such places are logs. So an unnamed place never excuses a missing result: if it has the record, or cannot be read, the
+verdict is unknown.
 """
 
 from __future__ import annotations
@@ -108,6 +108,14 @@ def doubt_about(places: Sequence[str]) -> str:
     return (
         f"That is a loss, unless there are dead letters in {' or '.join(places[:3])}. To get a verdict, name them with "
         "--dead-letters or --dead-letters-command, or give --dead-letters none."
+    )
+
+
+def doubt_about_topics(topics: Sequence[str]) -> str:
+    """Do the same for topics that have the input whose results are missing."""
+    return (
+        f"The topic {' or '.join(topics)} has that input, but it may be only a log of errors. If it has the dead "
+        f"letters, give --dead-letters {','.join(topics)}. Otherwise give --dead-letters none."
     )
 
 

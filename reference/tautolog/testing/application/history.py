@@ -46,9 +46,6 @@ class CheckSettings:
     """Whether the test sends the input and injects the faults itself. Then no record is aborted, and the history has each fault."""
     knows_dead_letters: bool = True
     """False if the service may have dead letters in a place that the test does not name."""
-    tolerates_doubts: bool = False
-    """Whether the test goes on without a record that such a place may have. A test that has neither chosen faults nor
-    dependencies may have been written for 0.4, which had no errors, and it must still pass for a correct program."""
     seeds: Sequence[int] = ()
     """The seeds that must end. A history of 0.8 does not name them."""
     results_topics: Sequence[str] = ()

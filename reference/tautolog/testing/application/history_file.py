@@ -157,6 +157,7 @@ def read(path: Path) -> History:
 def _settings(data: dict[str, Any]) -> CheckSettings:
     if (data.pop("format", None), data.pop("version", None)) != (FORMAT, VERSION):
         raise ValueError(f"this release reads only version {VERSION} of the histories of `{FORMAT}`")
+    data.pop("tolerates_doubts", None)  # older histories have it, but a record without a result never holds
     settings: CheckSettings = _object(data, CheckSettings)
     if settings.view is None and len(settings.topics) != 1:
         raise ValueError("the check by ids needs one topic")

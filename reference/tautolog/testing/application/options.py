@@ -46,7 +46,7 @@ def note_passed(not_recovered: list[str], not_tried: list[str]) -> None:
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Say what the tests that have passed do not prove."""
     if _not_recovered:
-        terminalreporter.section("passed without recovery, which require='recovery' would refuse")
+        terminalreporter.section("passed without recovery, because of allow='no-recovery'")
         terminalreporter.line("\n".join(_not_recovered))
     _not_recovered.clear()
     if _not_tried and terminalreporter.verbosity >= 0:

@@ -15,6 +15,8 @@ from typing import Final
 from urllib.parse import unquote
 
 HIDDEN: Final = "***"
+VARIABLE: Final = r"\$[A-Z_][A-Z0-9_]*"
+"""The password of a login may name a variable of the shell instead."""
 _NAME: Final = (
     r"(?:(?:password|passwd|passphrase|secret)[\w.-]{0,20}|pass|(?<=\w)(?<!old)pwd|(?<=;)pwd|token|auth|credentials?"
     r"|(?:api|access|private)[_.-]?key|user[_.-]info)"

@@ -6,7 +6,6 @@ import logging
 import os
 import re
 import time
-import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.util import find_spec
@@ -119,8 +118,6 @@ class Program:
         self._folder = folder
         self._dependencies = read_dependencies(dependencies or {})
         self._is_open = False
-        self._untested_recovery = ""
-        """The entry of `not_tried` that says what `require="recovery"` has not tested."""
         self._times: list[str] = []
         """Where the time of the last `assert_survives` went."""
         self.report_to(lambda *_: None, options.repeat)
@@ -259,7 +256,8 @@ class Program:
             key: the record key, specified like `value`. By default, each partition gets two keys.
             headers: the record headers by name, each specified like `value`.
             id: as for `Kafka.assert_processed`.
-            allow: as for `Kafka.assert_processed`, plus `late-start`.
+            allow: as for `Kafka.assert_processed`, plus `late-start`, `no-recovery`, and the
+                [doubts](testing.md#doubts) `blind-spots`, `idle-instances` and `untested-servers`.
             seeds: the number of seeds, or the specific seeds to run. A seed chooses the faults, their order and their moments.
             faults: the faults to inject, such as `kill` or `fail-commit`. By default all. If `moments` is given, the default has
                 no error but `reset`.
@@ -282,8 +280,8 @@ class Program:
             exclude_faults: the faults to leave out, such as `outage` or `stop-during-outage`.
             outage: how long Kafka and each dependency are down in an outage, in seconds. By default 30. The error
                 responses of a dependency last as long, but at most 10 s.
-            require: `recovery` fails the test if the program hangs after an error or a refused commit, or gives up
-                healthy inputs. Otherwise that is only named, in `not_recovered`.
+            require: `recovery`, which is the default: the test fails if the program hangs after an error or a refused
+                commit, or gives up healthy inputs. With `allow="no-recovery"`, that is only named, in `not_recovered`.
 
         """
         __tracebackhide__ = True
@@ -368,18 +366,19 @@ class Program:
                     self._passed(seed, coverage.records, len(coverage.faults))
                 self._record_bypasses(driver)
                 driver.require(evidence.lacking)
+                coverage.review_moments(arguments.named_moments)
+                coverage.review_commands(driver.state)
+                coverage.review_servers(self._servers_without_faults(), wants_errors=arguments.wants_dependency_errors)
+                coverage.require_no_doubts()
         except NotProcessed as error:
             history_file.add_files(error, driver.check.history, self._passwords, self._folder, *again)
             raise
         finally:
             self._times = list(map(hide, limit.stopwatch.lines()))
             self.not_recovered = list(map(hide, sentences(driver.check.setbacks)))
-        check.conclude()
-        for text in coverage.warnings(driver.state):
-            warnings.warn(hide(text), stacklevel=2)
-        self._untested_recovery = evidence.untested_recovery(driver.check.history)
-        self.not_tried = [self._untested_recovery] if self._untested_recovery else []
-        self.not_tried += [server.not_tried for server in self._servers_without_faults()]
+        self.not_tried = list(map(hide, coverage.not_tried))
+        if untested := evidence.untested_recovery(driver.check.history):
+            self.not_tried.append(untested)
         self.not_tried += map(hide, driver.check.idle_kills)
         self.not_tried += arguments.not_tried(
             coverage.faults,
@@ -388,7 +387,7 @@ class Program:
             starts_at_end=driver.state.starts_at_end,
             rejected=driver.repeats.topics,
         )
-        self.not_tried += [SHORT_CONNECTIONS] * (not self._control("servers")[1]) + coverage.undecided
+        self.not_tried += [SHORT_CONNECTIONS] * (not self._control("servers")[1])
         options.note_passed(self.not_recovered, self.not_tried)
         return dict(coverage.struck)
 

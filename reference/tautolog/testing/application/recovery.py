@@ -1,8 +1,8 @@
 """Decides from a history whether a service has recovered from each fault by itself: a new input must get a real result.
 
-Two things show that it has not. The test had to kill the service because it hung, or healthy inputs became dead letters. Both are
-named beside the verdict, and are violations only if the test requires recovery, because such a service need not lose anything. So is a
-service that is stuck and repeats a refused commit; without that requirement, its verdict is unknown.
+Three things show that it has not. The test had to kill the service because it hung, healthy inputs became dead letters,
+or it is stuck and repeats a refused commit. Each is a violation. With `--allow no-recovery`, the first two are only
+named beside the verdict, because such a service need not lose anything, and the third makes the verdict unknown.
 
 `Hangs` has the rules for a hang. A crash at the next fault would end one, so a test that requires recovery first waits
 for the records that were sent after an error. The comparison waits only for their commit, and not for that of a timer.
@@ -21,7 +21,7 @@ from tautolog.history.consumption import Event
 from tautolog.local.programs.names import ERRORS
 from tautolog.local.programs.state import Consumer
 from tautolog.testing.application import blocked, fixes
-from tautolog.testing.application.check import RECOVERY, ROUNDS, NotRecovered
+from tautolog.testing.application.check import NO_RECOVERY, RECOVERY, ROUNDS, NotRecovered
 from tautolog.testing.application.history import Entry, FaultEnded, Position, SeedEnded
 from tautolog.testing.application.progress import Progress, Struck
 from tautolog.testing.application.story import named, tell_run
@@ -30,6 +30,7 @@ SLACK_SHARE: Final = 0.25
 """The share of the timeout after an error within which input must have begun to wait, if a later kill is to count as a hang."""
 SEE_OUTPUT: Final = "Look in the program's output for an error before that kill: often only its consumer has crashed."
 ONLY_SLOW: Final = "If the service is only slow, or backs off for so long, raise --timeout."
+ACCEPT: Final = f"If something else restarts such a service, as a health check does, give --allow {NO_RECOVERY}."
 STARTS_SLOWLY: Final = "If the service only starts slowly, raise --start-timeout."
 
 
@@ -47,7 +48,7 @@ class Setback(NamedTuple):
         """Return it as a violation."""
         events = [event for event in self.events if event.seconds >= self.struck.armed_at]
         story = tell_run(self.text, "the test requires recovery", events)
-        return NotRecovered(f"{story}\n{self.advice}", story, self.killed)
+        return NotRecovered(f"{story}\n{self.advice}\n{ACCEPT}", story, self.killed)
 
 
 def sentences(setbacks: Sequence[Setback]) -> list[str]:
@@ -138,7 +139,7 @@ class Hangs:
     since the error, or has left its group. Often only the thread of its consumer has ended. But such a process may also
     have nothing to do. So a kill counts only if records have waited for three quarters of the timeout, or wait in a
     partition that no process has read for the start timeout. Each other kill is listed as not tried.
-    It is no warning, because a correct service with an idle consumer would then fail under `-W error`.
+    It is no doubt, because a correct service with an idle consumer would then never hold.
 
     `finished` returns the partitions whose records are known to need no more work.
     """

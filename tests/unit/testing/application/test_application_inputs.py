@@ -35,6 +35,7 @@ def arguments(**given):
         ({"load": "orders.jsonl", "key": "k"}, "are for generated records"),
         ({"ignore": "at", "how": "id"}, "needs no id"),
         ({"records": 5}, "is for the comparison"),
+        ({"require": "recovery", "allow": "no-recovery"}, "leave out one of them"),
         ({"deadline_s": 0}, "deadline=0"),
         ({"outage_s": 0}, "outage=0"),
     ],
@@ -42,6 +43,25 @@ def arguments(**given):
 def test_no_argument_is_dropped(given, message):
     with pytest.raises(ValueError, match=message):
         arguments(**given)
+
+
+def test_recovery_is_required_unless_the_test_allows_its_lack():
+    assert arguments().required == arguments(require="recovery").required == ["recovery"]
+    assert arguments(allow="no-recovery").required == []
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({}, True),
+        ({"faults": "outage"}, True),
+        ({"faults": "kill"}, False),
+        ({"moments": "after_commit"}, False),
+        ({"exclude_faults": ["reset", "fail-request", "outage"]}, False),
+    ],
+)
+def test_errors_of_dependencies_are_wanted_unless_they_are_left_out(given, expected):
+    assert arguments(**given).wants_dependency_errors == expected
 
 
 def test_what_was_not_tried_comes_with_the_way_to_try_it():

@@ -196,7 +196,9 @@ def test_start_at_the_end_is_named(has_group, allow, kind, words):
 def after_an_error(found, **settings):
     script = ById(**{"knows_dead_letters": False} | settings).add(PartBegan, "kafka")
     script.fault(REJECT, lambda: script.process(1, skip=[3])).process(5)
-    return script.add(Searched, "3", **found).wait(TIMEOUT + SETTLE)
+    if found:
+        script.add(Searched, "3", **found)
+    return script.wait(TIMEOUT + SETTLE)
 
 
 def test_record_that_a_file_may_have_is_unknown_until_the_test_decides():
@@ -205,14 +207,12 @@ def test_record_that_a_file_may_have_is_unknown_until_the_test_decides():
     assert "names no dead" not in fails(after_an_error({}, knows_dead_letters=True), Lost, "is lost")
 
 
-@pytest.mark.parametrize(("field", "excuse"), [("topics", "given_up"), ("possible", "undecided")])
-def test_record_in_an_unnamed_place_is_excused_unless_its_result_comes(field, excuse):
-    script = after_an_error({field: ["dead"]}, tolerates_doubts=field == "possible")
-    excused = getattr(script.check.facts.searches, excuse)
-    assert (script.failure(), excused) == (None, {"3": ["dead"]})
+def test_record_in_an_unnamed_topic_is_unknown_unless_its_result_comes():
+    script = after_an_error({"topics": ["errors"]})
+    fails(script, Unfinished, "may be only a log of errors.*--dead-letters errors.*--dead-letters none")
+    script = after_an_error({"topics": ["errors"]})
     script.results.append(3)
-    script.look().add(PartBegan)
-    assert not excused
+    assert script.look().failure() is None
 
 
 def test_record_that_circles_is_a_finding_of_the_comparison():

@@ -154,10 +154,10 @@ class Imitated:
         outcome.lines = lines_of("out", self._results(done[::-1] if task.delays is not None else done, outcome))
         return outcome
 
-    def check(self, *arguments, kind="kill", batch=0, allow=()):
+    def check(self, *arguments, kind="kill", batch=0, allow=(), places=("out",)):
         runner = Runner(Baseline(state(), batch=batch), self.run, self.run)
         experiment = Experiment(EqualityCheck(runner, self.source, view(*arguments), 30, allow), None, self.deadline)
-        experiment.begin(["out"])
+        experiment.begin(places)
         experiment.run(0, [kind], MOMENTS)
         return experiment
 
@@ -264,8 +264,11 @@ def kinds(numbers, _outcome):
 
 
 def test_equal_results_are_needed_as_often_as_without_faults():
-    [warning] = Imitated(kinds, lambda _: 2).check(allow=["duplicates"]).coverage.warnings(state())
-    assert "a duplicate of one could hide the loss of another" in warning
+    blind_spot = "a duplicate of one could hide the loss of another"
+    with pytest.raises(Unfinished, match=f"{blind_spot}.*--allow blind-spots"):
+        Imitated(kinds, lambda _: 2).check(allow=["duplicates"])
+    [accepted] = Imitated(kinds, lambda _: 2).check(allow=["duplicates", "blind-spots"]).coverage.not_tried
+    assert blind_spot in accepted
     with pytest.raises(Different, match=r"(?s)missing in out: sold.*The test has waited"):
         Imitated(kinds, at("after_commit", 0)).check(allow=["duplicates"])
 
@@ -290,7 +293,7 @@ def test_duplicate_of_one_fault_does_not_fill_the_gap_of_another():
 
 def test_result_whose_number_varies_by_itself_is_needed_once():
     ticks = count(20, -1)
-    Imitated(lambda numbers, _: numbers + ["alive"] * next(ticks)).check(allow=["duplicates"])
+    Imitated(lambda numbers, _: numbers + ["alive"] * next(ticks)).check(allow=["duplicates", "blind-spots"])
 
 
 @pytest.mark.parametrize(
@@ -378,7 +381,42 @@ def test_gap_in_a_serial_column_is_no_violation():
 @pytest.mark.parametrize("results", [fan_out, total])
 @pytest.mark.parametrize("effect", [lambda _: 0, at("before_commit", 0), lambda _: 1])
 def test_record_with_a_dead_letter_may_or_may_not_count(results, effect):
-    Imitated(results, effect, uncertain="given_up").check()
+    Imitated(results, effect, uncertain="given_up").check(allow=["blind-spots"])
+
+
+def changed(program, change):
+    """Let `change` edit the outcome of each run."""
+    run = program.run
+
+    def run_and_change(task):
+        outcome = run(task)
+        change(outcome)
+        return outcome
+
+    program.run = run_and_change
+    return program
+
+
+def test_unnamed_topic_does_not_excuse_missing_results():
+    def with_error_log(effect):
+        program = Imitated(fan_out, effect, uncertain="given_up")
+        return changed(program, lambda outcome: outcome.unnamed.append("errors"))
+
+    with_error_log(lambda _: 1).check()
+    with pytest.raises(Unfinished, match=r"results are missing.*--dead-letters errors.*--dead-letters none"):
+        with_error_log(lambda _: 0).check()
+
+
+def test_place_without_results_leaves_no_verdict():
+    with pytest.raises(Unfinished, match="misspelled has no results without faults"):
+        Imitated(fan_out).check(places=["out", "misspelled"])
+
+
+def test_place_that_can_show_no_loss_leaves_no_verdict():
+    program = changed(Imitated(fan_out), lambda outcome: outcome.lines.extend(lines_of("status", ["ok"])))
+    with pytest.raises(Unfinished, match=r"status passes with half of the input too.*--allow blind-spots"):
+        program.check()
+    program.check(allow=["blind-spots"])
 
 
 def test_dead_letter_does_not_excuse_counting_twice():
@@ -387,15 +425,7 @@ def test_dead_letter_does_not_excuse_counting_twice():
 
 
 def test_place_with_results_only_after_an_error_may_have_dead_letters():
-    program = Imitated(fan_out)
-    run = program.run
-
-    def with_letters(task):
-        outcome = run(task)
-        outcome.lines += lines_of("failed", [1] * bool(task.faults))
-        return outcome
-
-    program.run = with_letters
+    program = changed(Imitated(fan_out), lambda run: run.lines.extend(lines_of("failed", [1] if run.struck else [])))
     with pytest.raises(Unfinished, match="failed has results only after an error"):
         program.check(kind="fail_commit")
 

@@ -55,9 +55,10 @@ def test_service_that_does_not_recover_is_named_and_fails_if_recovery_is_require
     assert re.search(f"(?s){words}.*has its connection reset.*gets offsets 2 to 7.*Usual fix", str(failure))
 
 
-def test_advice_for_a_hang_begins_with_the_output_and_ends_with_the_timeout(after):
-    *_, first, fix, last = str(hang(after(RESET, require=["recovery"])).failure()).splitlines()
-    assert ("program's output" in first, fix.startswith("Usual fix"), "--timeout" in last) == (True, True, True)
+def test_advice_for_a_hang_begins_with_the_output_and_ends_with_the_options(after):
+    *_, first, fix, slow, last = str(hang(after(RESET, require=["recovery"])).failure()).splitlines()
+    assert ("program's output" in first, fix.startswith("Usual fix"), "--timeout" in slow) == (True, True, True)
+    assert "--allow no-recovery" in last
 
 
 @pytest.mark.parametrize(

@@ -88,7 +88,10 @@ def survive(monkeypatch):
         driving, seeds = begin(monkeypatch, member)
         for seed in range(2):
             seeds.run(seed, ["kill"], ["after_fetch", *COMMITS])
-        return seeds.coverage.struck, seeds.coverage.warnings(driving.state), member.now
+        seeds.coverage.review_commands(driving.state)
+        seeds.coverage.review_moments([])
+        seeds.coverage.require_no_doubts()
+        return seeds.coverage.struck, seeds.coverage.not_tried, member.now
 
     return run
 
@@ -96,14 +99,14 @@ def survive(monkeypatch):
 @pytest.mark.slow
 def test_fault_waits_for_a_rare_commit(survive):
     """Without a commit, each record comes again after a kill, which hides a commit before the work."""
-    struck, warnings, _ = survive(commit_s=15)
+    struck, not_tried, _ = survive(commit_s=15)
     assert [struck["kill", moment] for moment in COMMITS] == [2, 6]
-    assert warnings == []
+    assert not_tried == []
 
 
 def test_commit_that_does_not_come_is_awaited_once_and_named(survive):
-    _, [warning], seconds = survive(commit_s=600)
-    assert "after_commit, before_commit did not come within 30 s" in warning
+    _, [not_tried], seconds = survive(commit_s=600)
+    assert "after_commit, before_commit, which did not come within 30 s" in not_tried
     assert seconds < 60
 
 
@@ -168,9 +171,9 @@ def test_topic_that_is_first_written_during_the_kills_gets_its_kill_too(monkeypa
     assert [fault.topic for fault in seeds.coverage.faults] == ["", "rare"]
 
 
-def test_instance_that_never_connects_is_named(survive):
-    [warning] = survive(commit_s=1, unused=1)[1]
-    assert "1 of the instances" in warning
+def test_instance_that_never_connects_leaves_no_verdict(survive):
+    with pytest.raises(Unfinished, match=r"1 of the instances.*--allow idle-instances"):
+        survive(commit_s=1, unused=1)
 
 
 class Loser(Member):

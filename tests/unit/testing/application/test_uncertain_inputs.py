@@ -63,12 +63,13 @@ class Shop:
             self.waits += bool(effects.awaited(task.expected - actual, fates))
         return outcome
 
-    def check(self, *allow):
+    def check(self, *allow, excuses=("blind-spots",)):
+        allow = [*allow, *excuses]
         runner = Runner(Baseline(STATE), self.run, self.run)
         experiment = Experiment(EqualityCheck(runner, inputs.requests(), VIEW, 30, allow), 13, Deadline())
         experiment.begin(self._shapes)
         experiment.run(0, ["kill"], MOMENTS)
-        return experiment.coverage.warnings(STATE)
+        return experiment.coverage.not_tried
 
 
 @pytest.fixture(autouse=True)
@@ -110,11 +111,17 @@ def test_duplicate_event_does_not_stand_for_the_event_of_another_row(loses):
         assert shop.runs == 4
 
 
-@pytest.mark.parametrize(("events", "warnings"), [("number", 0), ("generated id", 1), ("two types", 1)])
-def test_refused_requests_cost_neither_a_run_nor_a_timeout_and_untied_results_are_named(events, warnings):
+@pytest.mark.parametrize(("events", "blind_spots"), [("number", 0), ("generated id", 1), ("two types", 1)])
+def test_refused_requests_cost_neither_a_run_nor_a_timeout_and_untied_results_are_named(events, blind_spots):
     shop = Shop("number", events)
-    assert ["events cannot be tied to their requests" in text for text in shop.check()] == [True] * warnings
+    assert ["events cannot be tied to their requests" in text for text in shop.check()] == [True] * blind_spots
     assert (shop.runs, shop.waits) == (4, 0)
+
+
+def test_untied_results_of_refused_requests_have_no_verdict():
+    Shop("number", "number").check(excuses=())
+    with pytest.raises(Unfinished, match=r"events cannot be tied to their requests.*--allow blind-spots"):
+        Shop("number", "generated id").check(excuses=())
 
 
 @pytest.mark.parametrize("rows", ["number", "generated id"])

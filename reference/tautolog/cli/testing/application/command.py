@@ -9,7 +9,6 @@ import shutil
 import sys
 import tempfile
 import time
-import warnings
 from collections.abc import Callable
 from functools import partial, wraps
 from pathlib import Path
@@ -26,7 +25,7 @@ from tautolog.cli.testing.application import option_file
 from tautolog.cli.testing.application.reports import Verdict, write_without_verdict
 from tautolog.cli.testing.application.schemas import PLACEHOLDER, with_schema_registry
 from tautolog.local.programs.names import ALL_MOMENTS, ERRORS_S, NAMES, OUTAGE_S
-from tautolog.testing.application.passwords import Passwords
+from tautolog.testing.application.passwords import VARIABLE, Passwords
 from tautolog_files import expand
 
 if TYPE_CHECKING:
@@ -224,8 +223,9 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     metavar="WHAT,…",
     multiple=True,
     callback=_names,
-    help="Anomalies to tolerate: loss, duplicates, reordering, or late-start (records that auto.offset.reset=latest "
-    "skips before the first commit).",
+    help="Anomalies to tolerate: loss, duplicates, reordering, late-start (records that auto.offset.reset=latest "
+    "skips before the first commit), and no-recovery (the opposite of --require recovery). Also the doubts that "
+    'would make the verdict "unknown": blind-spots, idle-instances and untested-servers.',
 )
 @click.option(
     "--require",
@@ -233,7 +233,7 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     multiple=True,
     callback=_names,
     help="Further guarantees: recovery (after an error or a refused commit, the program neither hangs nor gives up "
-    'healthy inputs). Any other hang is "unknown".',
+    'healthy inputs). Any other hang is "unknown".  [default: recovery, unless --allow has no-recovery]',
 )
 @click.option(
     "--seeds",
@@ -277,7 +277,7 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     metavar="NAME=VALUE",
     multiple=True,
     callback=_named,
-    help="Set an environment variable for the program. Repeatable.",
+    help="Set an environment variable for the program. NAME=$NAME takes it from your shell. Repeatable.",
 )
 @click.option("--instances", type=click.IntRange(1), default=1, help="Number of program instances to run concurrently.")
 @click.option("--partitions", type=click.IntRange(1), default=3, help="Partitions per topic.")
@@ -326,7 +326,8 @@ def test(**options: Any) -> int:
     The program's results must contain each record's id exactly once, in order per key. Results from earlier runs are ignored. With
     --compare, the results must instead match those of a fault-free run, which suits filters, joins, counts and web services.
 
-    Exit codes: 0 holds, 1 violated, 2 unknown: the program did not start or did not finish, or its results vary even without faults.
+    Exit codes: 0 holds, 1 violated, 2 unknown: the program did not start or did not finish, its results vary even
+    without faults, or the test could have missed a loss. The message names the option that settles it.
     """
     from tautolog.testing.application.arguments import ALLOWED, REQUIRED
     from tautolog.testing.application.check import chosen
@@ -425,7 +426,7 @@ def _service(options: dict[str, Any]) -> Service:
 
 def _login(text: str, env: dict[str, str]) -> tuple[str, str]:
     user, _, password = text.partition(":")
-    if re.fullmatch(r"\$[A-Z_][A-Z0-9_]*", password):
+    if re.fullmatch(VARIABLE, password):
         variable, password = password[1:], {**os.environ, **env}.get(password[1:], "")
         if not password:
             raise Usage(f"--login: the variable {variable} is not set")
@@ -439,8 +440,9 @@ def _passwords(options: dict[str, Any]) -> Passwords:
     texts = [text for name in names for text in options[name]] + list(options["processes"].values())
     texts += (options[name] for name in ("reset", "load_command") if options[name])
     password = (options["login"] or "").partition(":")[2]
+    variables = {name: text for name, text in options["env"].items() if text != f"${name}"}
     of_login = {
-        "password": {**os.environ, **options["env"]}.get(password[1:], password) if password[:1] == "$" else password
+        "password": {**os.environ, **variables}.get(password[1:], password) if password[:1] == "$" else password
     }
     return Passwords([shlex.join(options["command"]), *texts], os.environ, options["env"], options["configs"], of_login)
 
@@ -457,7 +459,7 @@ def _test(options: dict[str, Any]) -> Verdict:
             program = service.program(kafka)  # the check starts it, after the first reset
             verdict = _run(program, shell, seeds, options, partial(service.why_not_served, kafka))
             _add_servers(verdict, program)
-            verdict.warnings += kafka.notices()
+            verdict.warnings = kafka.notices()
             code = verdict.code
     except RuntimeError as error:
         if not str(error).startswith(ENDED):
@@ -508,7 +510,15 @@ def _results(options: dict[str, Any], shell: Shell) -> dict[str, Results]:
     return found
 
 
+def _from_shell(name: str) -> str:
+    """`--init` writes `$NAME` in the place of a password."""
+    if name not in os.environ:
+        raise Usage(f"--env {name}=${name}: the variable {name} is not set in your shell")
+    return os.environ[name]
+
+
 def _environment(given: dict[str, str], processes: dict[str, str]) -> dict[str, str]:
+    given = {name: _from_shell(name) if text == f"${name}" else text for name, text in given.items()}
     if any(click.get_current_context().params[name] for name in ("schema_registry", "schemas", "schema_compatibility")):
         url = os.environ[REGISTRY]
         return {REGISTRY: url} | {name: text.replace(PLACEHOLDER, url) for name, text in given.items()}
@@ -545,8 +555,7 @@ def _run(
     same = ("value", "key", "headers", "allow", "timeout", "start_timeout", "deadline", "results_topics", "reset")
     of_comparison = ("compare", "ignore", "last_value", "load", "load_command", "records")
     try:
-        with warnings.catch_warnings(record=True) as caught, printing.status() as progress:
-            warnings.simplefilter("always", UserWarning)
+        with printing.status() as progress:
             program.report_to(passed, _repeat, ended, progress, printing.above_status)
             program._passwords = _passwords(options)  # noqa: SLF001  # users need not see it
             struck = program.assert_survives(
@@ -577,9 +586,7 @@ def _run(
         raise
     if options["verbose"]:
         printing.lines("\n".join(["The test has waited for:", *program._times]), err=True)  # noqa: SLF001  # same
-    verdict.warnings = [str(one.message) for one in caught]
     verdict.not_recovered = program.not_recovered
-    verdict.untested_recovery = program._untested_recovery  # noqa: SLF001  # same
     verdict.not_tried, verdict.output, verdict.total_s = program.not_tried, program.output, time.monotonic() - began
     return verdict
 

@@ -9,7 +9,6 @@ from tautolog.cli.errors import Usage
 from tautolog.history.consumption import Event
 from tautolog.testing.application import history_file
 from tautolog.testing.application.check import Unfinished
-from tautolog.testing.application.evidence import untested_recovery
 from tautolog.testing.application.story import tell_run
 from tautolog.testing.application.verdicts import verdict
 from tautolog_checkers.files import Checked, Options
@@ -35,8 +34,6 @@ def check(file: Path, options: Options, page: Path | None = None) -> Checked:
         Outcome.HOLDS if failure is None else Outcome.UNKNOWN if isinstance(failure, Unfinished) else Outcome.VIOLATED
     )
     reason = str(failure or "the history shows no failure")
-    if failure is None and (untested := untested_recovery(history)):
-        reason += f"; but {untested}"
     if page is not None:
         events = [entry for entry in history.entries if isinstance(entry, Event)]
         story = (failure and failure.story) or tell_run(reason.partition("\n")[0], file.name, events)

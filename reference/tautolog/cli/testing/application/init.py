@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import sys
 import tempfile
@@ -15,7 +16,7 @@ from tautolog.cli import printing
 from tautolog.cli.errors import DONE, UNKNOWN, Usage
 from tautolog.cli.testing.application.editing import edited
 from tautolog.cli.testing.application.option_file import DEFAULT_FILE
-from tautolog.testing.application.passwords import Passwords
+from tautolog.testing.application.passwords import VARIABLE, Passwords
 from tautolog.testing.application.servers import IN_TOML
 from tautolog.testing.application.setup.proposals import (
     Proposal,
@@ -34,10 +35,6 @@ PAUSE_S: Final = 5
 """The time in which a user at a terminal can act on the warning before the first start."""
 TITLE: Final = (
     "# The options of `tautolog test`. To answer a question, which begins with #:, remove the # before its example.\n"
-)
-RECOVERY: Final = Proposal(
-    "After an error or a refused commit, the program must neither hang nor give up healthy inputs.",
-    {"require": ["recovery"]},
 )
 ONE_SEED: Final = Proposal(
     "One seed has each kind of fault, and finds most bugs. In CI, take three or more, for other orders and delays.",
@@ -64,9 +61,8 @@ def init(
 
     text = read_text(path) if expand(path).exists() else TITLE
     _warn(say, is_first=text is TITLE)
-    settled = [Proposal("", typed)]
-    if text is TITLE and "require" not in typed:
-        settled.append(RECOVERY)
+    stored, variables = _without_passwords(typed)
+    settled = [Proposal("", stored)]
     if text is TITLE and typed.keys().isdisjoint({"seed", "seeds"}):
         settled.append(ONE_SEED)
     text = edited(text, settled, keeps_questions=True)
@@ -82,11 +78,37 @@ def init(
     text = edited(read_text(path), found, keeps_questions=bool(survey.trouble))
     _write(path, text)
     printing.lines(passwords.hide("\n".join([*_findings(survey), "", *_next_steps(path, survey, found)])))
+    if variables:
+        printing.line(
+            f"{path} has no value for {' and '.join(variables)}: export it in your shell before the next run."
+        )
     if passwords.hide(text) != text:
         printing.problem(
             f"{path} seems to have a password: before you commit it, move that into a variable of your shell"
         )
     return UNKNOWN if survey.trouble else DONE
+
+
+def _without_passwords(typed: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
+    """Return the options with `$NAME` for each variable that has a password, and these names.
+
+    The file is meant to be committed.
+
+    >>> _without_passwords({"env": {"DB": "mysql://shop:s3cret@db", "MODE": "fast"}, "login": "shop:hunter2"})
+    ({'env': {'DB': '$DB', 'MODE': 'fast'}, 'login': 'shop:$KAFKA_PASSWORD'}, ['DB', 'KAFKA_PASSWORD'])
+    """
+    stored, env = dict(typed), typed.get("env", {})
+    names = [name for name, text in env.items() if Passwords([]).hide(f"{name}={text}") != f"{name}={text}"]
+    if names:
+        stored["env"] = env | {name: f"${name}" for name in names}
+    user, _, password = typed.get("login", "").partition(":")
+    if password and not re.fullmatch(VARIABLE, password):
+        same = [name for name in names if env[name] == password and re.fullmatch(VARIABLE, f"${name}")]
+        name = same[0] if same else "KAFKA_PASSWORD"
+        stored["login"] = f"{user}:${name}"
+        if name not in names:
+            names.append(name)
+    return stored, names
 
 
 def _warn(say: Callable[[str], None], *, is_first: bool) -> None:

@@ -38,8 +38,6 @@ class Verdict:
     warnings: list[str] = attrs.field(factory=list)
     not_recovered: list[str] = attrs.field(factory=list)
     not_tried: list[str] = attrs.field(factory=list)
-    untested_recovery: str = ""
-    """The entry of `not_tried` that belongs in the verdict's line."""
     before_kill: list[str] = attrs.field(factory=list)
     """The last output of a process that hung."""
     servers: dict[str, tuple[str, str]] = attrs.field(factory=dict)
@@ -68,10 +66,6 @@ class Verdict:
     def _gaps(self) -> list[str]:
         return [f"no faults were injected at {server}: {advice}" for server, advice in self.servers.values()]
 
-    @property
-    def _untested(self) -> list[str]:
-        return [self.untested_recovery] if self.untested_recovery else []
-
     def document(self) -> dict[str, Any]:
         """Return what `--json` prints."""
         return {
@@ -96,12 +90,12 @@ class Verdict:
         if self.failure is not None:
             self._show_failure(self.failure)
             return
-        kinds = (self.not_recovered, self._untested, self._gaps)
+        kinds = (self.not_recovered, self._gaps)
         gaps = "".join(f"; but {'; '.join(texts)}" for texts in kinds if texts)
         printing.line(f"holds, with faults at these moments: {', '.join(self.moments)}{gaps}")
         if self.not_recovered:
-            printing.line("With --require recovery, that is a violation, and its report has a timeline and advice.")
-        printing.lines("\n  ".join(["not tried:", *(text for text in self.not_tried if text not in self._untested)]))
+            printing.line("Without --allow no-recovery, that is a violation, and its report has a timeline and advice.")
+        printing.lines("\n  ".join(["not tried:", *self.not_tried]))
 
     def _show_failure(self, failure: str) -> None:
         """The verdict comes first, and all else goes to standard error."""
@@ -128,7 +122,7 @@ class Verdict:
             problem.text = _text(lines)
         for address, text in zip(self.servers, self._gaps, strict=True):
             ET.SubElement(self._case(suite, escaped(f"faults at {address}"), 0), "skipped", message=escaped(text))
-        for text in (*self.not_recovered, *self._untested):
+        for text in self.not_recovered:
             ET.SubElement(self._case(suite, "recovery", 0), "skipped", message=escaped(text))
         suite.set("skipped", str(len(suite.findall("*/skipped"))))
         suite.set("tests", str(len(suite)))

@@ -61,9 +61,6 @@ class Experiment:
         __tracebackhide__ = True
         self.check.begin(places, self._size)
 
-    def conclude(self) -> None:
-        """Do nothing, because a comparison that cannot decide does not pass."""
-
     def run(self, seed: int, kinds: Sequence[str], moments: Sequence[str]) -> None:
         """Run one seed, or raise `NotProcessed`."""
         __tracebackhide__ = True
@@ -96,7 +93,7 @@ class Experiment:
             if lacks_last_outage and not runs:
                 lacks_last_outage = False
                 runs = [Task("", self.check.items, [outage]) for outage in self._last_outage()]
-        self.check.require_no_doubts()
+        self.coverage.require_no_doubts()
         self.coverage.require_faults(before, kinds, moments)
 
     def _decide(self, found: Found) -> list[Task]:

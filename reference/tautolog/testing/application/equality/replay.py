@@ -83,7 +83,7 @@ def _decide(log: Runs) -> None:
     for position, task in enumerate(tasks):
         if isinstance(violation := check.decide(check.compare(task)), Found):
             raise check.failure(_smallest(check, violation, tasks[position + 1 :]), violation)
-    check.require_no_doubts()
+    check.coverage.require_no_doubts()
     if isinstance(end := log.runs[-1].end, GaveUp):
         raise Unfinished(end.reason)
 

@@ -24,9 +24,9 @@ import attrs
 
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
-from tautolog.testing.application.check import LATE_START, RECOVERY, Different, NotProcessed, Unfinished
+from tautolog.testing.application.check import BLIND_SPOTS, LATE_START, RECOVERY, Different, NotProcessed, Unfinished
 from tautolog.testing.application.coverage import Coverage
-from tautolog.testing.application.dead_letters import doubt_about
+from tautolog.testing.application.dead_letters import doubt_about, doubt_about_topics
 from tautolog.testing.application.equality.difference import (
     between,
     counting_fields,
@@ -68,11 +68,10 @@ class EqualityCheck:
         allow: Collection[str],
         require: Collection[str] = (),
     ) -> None:
-        self.coverage = Coverage()
+        self.coverage = Coverage(allow)
+        """Its doubts make the verdict unknown, unless a later run of the seed finds a violation."""
         self.can_fail = True
         """False if a run with half of the input has passed."""
-        self._doubts: list[str] = []
-        """Why the verdict is unknown, unless a later run of the seed finds a violation."""
         self._runner, self.baseline = runner, runner.baseline
         self.source, self._view, self._timeout_s = source, view, timeout_s
         self._allows_loss, self._allows_duplicates = "loss" in allow, "duplicates" in allow
@@ -94,7 +93,10 @@ class EqualityCheck:
             )
         for place in places:
             if not any(line.place == place for line in first.lines):
-                self.coverage.warn(f"{place} has no results without faults: is its name right?")
+                self.coverage.doubt(
+                    f"{place} has no results without faults, so it can show no loss. Correct its name, or take it out "
+                    "of the results. If it has dead letters, name it with --dead-letters."
+                )
         if batch := self.baseline.batch:
             self.items = self.source.first(max(size, BATCHES * batch))
         elif len(first.sent) <= len(self.items):
@@ -112,10 +114,11 @@ class EqualityCheck:
         middle = (len(self.items) + 1) // 2
         bounds, half = self._references.bounds(self.items), self.items[middle:]
         if self._allows_duplicates and (repeated := _repeated(self._view.of(bounds[0]))):
-            self.coverage.warn(
-                f"equal results such as {short_repr(repeated[0].text)} in {repeated[0].place} "
-                "come several times without faults, so a "
-                "duplicate of one could hide the loss of another. To rule that out, compare a field that tells them apart."
+            self.coverage.doubt(
+                f"equal results such as {short_repr(repeated[0].text)} in {repeated[0].place} come several times "
+                "without faults, so a duplicate of one could hide the loss of another. To rule that out, compare a "
+                "field that tells them apart.",
+                BLIND_SPOTS,
             )
         references = self._references.required(self.items)
         try:
@@ -141,13 +144,13 @@ class EqualityCheck:
         found = between(self._of_half, references, allows_duplicates=self._allows_duplicates)
         if not found:
             self.can_fail = False
-            self._doubts.append(
+            self.coverage.doubt(
                 f"the test cannot fail: a run without the first half of its input passes too. {self._what_hides_a_loss()}"
             )
             return
         changed = {line.place for line in found.missing + found.extra}
         for place in sorted({line.place for line in references[0]} - changed):
-            self.coverage.warn(f"{place} passes with half of the input too, so it can show no loss")
+            self.coverage.doubt(f"{place} passes with half of the input too, so it can show no loss.", BLIND_SPOTS)
 
     def _what_hides_a_loss(self) -> str:
         view = self._view
@@ -220,17 +223,20 @@ class EqualityCheck:
         usual = references.usual(task.items)
         outcome = self._runner.run(task._replace(usual=frozenset(usual.refused | usual.given_up)))
         outcome.lines = task.effects.links.distinct(self._view, outcome.lines)
-        self.coverage.note_dead_letters(outcome.unnamed if outcome.given_up else ())
+        if outcome.unnamed and outcome.given_up and expected and expected - self._view.of(outcome.lines):
+            self.coverage.doubt(f"results are missing {when(outcome.struck)}. {doubt_about_topics(outcome.unnamed)}")
         if outcome.refused - usual.refused or outcome.given_up - usual.given_up:
-            self._warn_of_untied_results()
+            self._doubt_untied_results()
         return Found(task._replace(explores=False), outcome, references.difference(task.items, outcome))
 
-    def _warn_of_untied_results(self) -> None:
+    def _doubt_untied_results(self) -> None:
         noun = self.source.noun
         for place in sorted(self._references.effects.untied):
-            self.coverage.warn(
-                f"the results in {place} cannot be tied to their {noun}s. So the result of a {noun} that was refused or "
-                f"dead-lettered could hide the loss of another. To rule that out, compare a field that identifies the {noun}."
+            self.coverage.doubt(
+                f"the results in {place} cannot be tied to their {noun}s. So the result of a {noun} that was refused "
+                "or dead-lettered could hide the loss of another. To rule that out, compare a field that identifies "
+                f"the {noun}.",
+                BLIND_SPOTS,
             )
 
     def decide(self, found: Found) -> Found | list[Task]:
@@ -250,7 +256,7 @@ class EqualityCheck:
             return [task._replace(faults=half) for half in halves(struck)]
         if difference.is_certain:
             return self._conclude(found)
-        self._doubts.append(
+        self.coverage.doubt(
             f"{when(struck)}, too much input may or may not have taken effect to say whether "
             f"these results are right:\n{difference.words()}"
         )
@@ -261,19 +267,13 @@ class EqualityCheck:
         task, outcome, difference = found
         return not difference and len(outcome.struck) > 1 and self._references.may_hide_a_loss(task.items, outcome)
 
-    def require_no_doubts(self) -> None:
-        """Raise `Unfinished` if a run had no verdict."""
-        __tracebackhide__ = True
-        if self._doubts:
-            raise Unfinished(self._doubts[0])
-
     def _conclude(self, found: Found) -> Found | list[Task]:
         """Return the violation, unless something excuses a difference. Return the task if it must run again."""
         __tracebackhide__ = True
         task, outcome, difference = found
         self._require_no_gaps(found)
         if doubt := self._doubt(found):
-            self._doubts.append(f"{doubt}\n{difference.words()}")
+            self.coverage.doubt(f"{doubt}\n{difference.words()}")
             return []
         if not self._is_repeatable(task.items, outcome.lines if difference.extra else None):
             return [task]

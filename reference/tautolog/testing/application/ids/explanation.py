@@ -19,7 +19,7 @@ from tautolog.testing.application.check import (
     Unfinished,
 )
 from tautolog.testing.application.comparison import Input, id_fields
-from tautolog.testing.application.dead_letters import doubt_about
+from tautolog.testing.application.dead_letters import doubt_about, doubt_about_topics
 from tautolog.testing.application.ids.facts import Facts
 from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.progress import late_start, since_last_commit, waited_in_vain
@@ -67,8 +67,9 @@ def _loss_or_doubt(facts: Facts, name: str, lines: list[str]) -> NotProcessed:
                 return _failure(facts, Unfinished, name, "has no result", advice)
             return _failure(facts, Lost, name, "is lost", *lines, advice)
     if facts.may_give_up:
-        if places := facts.searches.possible.get(name):
-            return _failure(facts, Unfinished, name, "has no result after an error", doubt_about(places))
+        if search := facts.searches.get(name):
+            doubt = doubt_about_topics(search.topics) if search.topics else doubt_about(search.possible)
+            return _failure(facts, Unfinished, name, "has no result after an error", doubt)
         lines.append("The test names no dead letters, so a record that is one counts as lost.")
     return _failure(facts, Lost, name, "is lost", *lines)
 

@@ -76,18 +76,6 @@ class Traffic:
         return {event.actor for event in self.deliveries(record)} - self.ended
 
 
-class Searches:
-    """What the searches for dead letters have found in the places that the test does not name. Each mapping is by id."""
-
-    def __init__(self) -> None:
-        self.given_up: dict[str, list[str]] = {}
-        """The records without a result that some topics have, with these topics."""
-        self.undecided: dict[str, list[str]] = {}
-        """The records without a result that other places may have, if the test tolerates that."""
-        self.possible: dict[str, list[str]] = {}
-        """The places that may have a record, whether that excuses it or not."""
-
-
 class Facts:
     """The records of the present part of a seed, and their results at the last read."""
 
@@ -96,7 +84,8 @@ class Facts:
         self.progress = Progress(settings)
         self.traffic = Traffic(settings.topics[0], self.progress)
         self.hangs = Hangs(self.progress, self._finished_partitions)
-        self.searches = Searches()
+        self.searches: dict[str, Searched] = {}
+        """For some ids, the places that may have their dead letters, although the test does not name them."""
         self.comparison = Comparison({}, [])
         self.results: list[list[FoundId]] = []
         """All results of each place."""
@@ -107,7 +96,7 @@ class Facts:
         """The errors that an id may have met."""
         self.part: Errors = "none"
         self.ignored: set[str] = set()
-        """The ids that need no verdict: they are from before the test, have had their verdict, or are excused."""
+        """The ids that need no verdict: they are from before the test, or have had their verdict."""
         self.earlier_results = 0
         """The number of results that existed before the test, although their records are not in this Kafka."""
         self.copies: list[Copies] = []
@@ -141,7 +130,7 @@ class Facts:
             case PartBegan():
                 self._begin_part(entry.errors)
             case Searched():
-                self._note_search(entry)
+                self.searches[entry.id] = entry
             case Copies():
                 self.copies.append(entry)
 
@@ -157,23 +146,8 @@ class Facts:
         self._is_stale = True
 
     def _begin_part(self, errors: Errors) -> None:
-        for result in (result for place in self.results for result in place):  # it was only late
-            self.searches.given_up.pop(result.id, None)
-            self.searches.undecided.pop(result.id, None)
         self._ignore(set(self.comparison.records))
         self.part = errors
-
-    def _note_search(self, search: Searched) -> None:
-        """A topic that has a record shows that it is not lost. Another place shows nothing either way."""
-        name = search.id
-        self.searches.possible[name] = list(search.possible)
-        if name in self.passed():
-            if search.topics:
-                self.searches.given_up[name] = list(search.topics)
-                self._ignore({name})
-            elif search.possible and self.settings.tolerates_doubts:
-                self.searches.undecided[name] = list(search.possible)
-                self._ignore({name})
 
     def _read(self, read: IdsRead) -> None:
         before = self.results + [[]] * (len(read.places) - len(self.results))

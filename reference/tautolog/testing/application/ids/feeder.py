@@ -128,13 +128,13 @@ class Feeder:
         """Return whether all records have passed, or raise `NotProcessed`."""
         __tracebackhide__ = True
         driver, watcher, facts = self._driver, self._watcher, self._facts
-        self._search(facts.passed() if facts.may_give_up else [], everywhere=facts.settings.tolerates_doubts)
         before = facts.comparison.processed
         failure = watcher.look()
         if watcher.has_read and driver.end_hangs():  # the next read decides again
             return False
         if failure:
-            self._search(watcher.check.lost_ids if facts.may_give_up else [], everywhere=True)
+            if facts.may_give_up and watcher.check.lost_ids:
+                self._search(watcher.check.lost_ids)
             raise watcher.check.failure() or failure
         if watcher.has_read:
             self._is_unread = False
@@ -157,15 +157,11 @@ class Feeder:
         self._watcher.wait()
         return self.look()
 
-    def _search(self, names: Sequence[str], *, everywhere: bool) -> None:
-        """Look for dead letters in the topics that the service has written only after an error, or `everywhere`."""
-        if not names:
-            return
+    def _search(self, names: Sequence[str]) -> None:
+        """Look for dead letters in the topics, files and servers that the service has written only after an error."""
         topics = {topic: self._content_of(topic) for topic in sorted(self._driver.topics_after_error)}
-        others: dict[str, Unnamed] = {}
-        if everywhere:
-            others = {f"the topic {topic}": content for topic, content in topics.items()}
-            others |= {place: Unnamed(lines_in(place)) for place in self._other_places()}
+        others = {f"the topic {topic}": content for topic, content in topics.items()}
+        others |= {place: Unnamed(lines_in(place)) for place in self._other_places()}
         for name in names:
             record = self._watcher.reading.records[name]
             certain = [topic for topic, content in topics.items() if content.has(record, [name])]

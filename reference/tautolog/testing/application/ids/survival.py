@@ -17,14 +17,12 @@ from tautolog.testing.application import evidence
 from tautolog.testing.application.check import LATE_START, RECOVERY
 from tautolog.testing.application.comparison import id_of, ids_of
 from tautolog.testing.application.coverage import Coverage
-from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.driver import Driver
 from tautolog.testing.application.forecast import Speed
 from tautolog.testing.application.history import SETTLE_S, Earlier, Errors, Excused, LoadEnded, PartBegan, SeedEnded
 from tautolog.testing.application.ids.feeder import Feeder
 from tautolog.testing.application.ids.sequence import FaultSequence, Strike, expecting_commits
 from tautolog.testing.application.ids.watcher import Watcher
-from tautolog.testing.application.passwords import short_repr
 from tautolog.testing.application.real import POLL_S
 from tautolog.testing.application.schedule import ends_session, needs_a_batch
 from tautolog.testing.fixtures.record import Record
@@ -47,7 +45,7 @@ class Survival:
         outages: Sequence[Fault] = (),
         last_outage: Callable[[], Sequence[Fault]] = tuple,
     ) -> None:
-        self.coverage = Coverage()
+        self.coverage = Coverage(driver.settings.allow)
         self._driver, self._watcher, self._feeder, self._announce = driver, watcher, feeder, announce
         self._check = watcher.check
         self._sequence = FaultSequence(driver.refresh, self.coverage, driver.moment_s, outages, last_outage)
@@ -106,19 +104,6 @@ class Survival:
         driver.record(SeedEnded(driver.now(), seed))
         if failure := self._check.failure():
             raise failure
-
-    def conclude(self) -> None:
-        """Add the warnings about all seeds to the coverage."""
-        searches = self._check.facts.searches
-        self.coverage.note_dead_letters(sorted({topic for topics in searches.given_up.values() for topic in topics}))
-        if searches.undecided:
-            name, places = next(iter(searches.undecided.items()))
-            self.coverage.undecided.append("whether the errors of Kafka lose records: --dead-letters")
-            self.coverage.warn(
-                f"the errors of Kafka have no verdict: {len(searches.undecided)} of the records, "
-                f"such as {short_repr(name, 40)}, have no result "
-                f"after them. {doubt_about(places)}"
-            )
 
     def _until_committed(self) -> None:
         __tracebackhide__ = True
