@@ -52,13 +52,16 @@ def measure(seconds: float, seed: int) -> dict[str, float]:
     """Run examples in this process, and return the counts for each CPU minute."""
     import hypothesis.stateful  # the other commit has its own packages
 
-    from tautolog.testing import KafkaMachine
+    from tautolog.testing import KafkaMachine, SimulatedKafka
 
     counts: Counter[str] = Counter()
     began = time.process_time()
 
     @hypothesis.seed(seed)
     class Counting(KafkaMachine):
+        target = SimulatedKafka(check_invariants=False, check_models=False)
+        example_kinds = ("busy",)
+
         def teardown(self) -> None:
             super().teardown()
             cluster = vars(self).get("_started_cluster") or vars(self).get("_cluster")  # its name up to 0.7

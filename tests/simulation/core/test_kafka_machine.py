@@ -96,13 +96,15 @@ def test_client_that_is_lost_half_way_fires_the_timers_of_a_rebalance(request_na
     assert fired
 
 
-def test_subclass_has_only_the_rules_of_the_kinds_that_it_asks_for():
+def test_subclass_has_the_rules_of_all_kinds_that_suit_it_unless_it_chooses():
     def kinds(machine):
         return {rule.function.example_kind for rule in machine().rules}
 
     plain = type("Plain", (KafkaMachine,), {})
     assert kinds(KafkaMachine) == {"busy", "narrow", "quiet"}
-    assert kinds(plain) == {"busy"}
+    assert kinds(plain) == kinds(KafkaMachine)
+    assert kinds(type("Idle", (plain,), {"background_workload": None})) == {"busy"}
+    assert only("send").example_kinds == ("busy",)
     assert kinds(type("Patient", (plain,), {"example_kinds": ["busy", "quiet"]})) == {"busy", "quiet"}
     assert kinds(type("Rough", (plain,), {"example_kinds": ["misbehaving"]})) == {"busy", "narrow"}
     quiet = type("Quiet", (KafkaMachine,), {"example_kinds": ["quiet"]})
@@ -134,7 +136,7 @@ def test_machine_finds_an_injected_bug(monkeypatch, tmp_path):
     edits.inject(bugs_of("histories")["accepts_every_producer_sequence"], monkeypatch.setattr)
     monkeypatch.chdir(tmp_path)
     with pytest.raises(AssertionError, match=r"record \d+ of \S+ is at the offsets \d+ and \d+"):
-        KafkaMachine.search(SimulatedKafka(1), seconds=270, seed=0)
+        KafkaMachine.search(SimulatedKafka(1, check_invariants=False, check_models=False), seconds=270, seed=0)
 
 
 def run(machine, examples, steps):
@@ -259,7 +261,7 @@ def test_example_tells_the_statistics_how_much_it_has_done(monkeypatch):
     monkeypatch.setattr("hypothesis.event", events.__setitem__)
 
     class Mine(only("heal")):
-        target = SimulatedKafka(1)
+        target = SimulatedKafka(1, check_models=False)
         background_workload = None
 
         @initialize()

@@ -38,7 +38,7 @@ from tautolog.testing.stateful.brokers.features import NEEDS, with_dependents
 from tautolog.testing.stateful.brokers.placement import Placement
 from tautolog.testing.stateful.brokers.real.transport import SocketTransport
 from tautolog.testing.stateful.brokers.simulator import SLOW_DISK, SimulatorTransport
-from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka, with_checks
 from tautolog.testing.stateful.brokers.transport import BROKERS, Part, Transport, WrongStepError
 from tautolog.testing.stateful.brokers.unusable import UnusableKafkaError
 from tautolog.testing.stateful.checks import inspection, progress
@@ -155,6 +155,8 @@ class Cluster:
         require(type(seed) is int and seed >= 0, f"seed={seed!r}: expected a whole number from 0 on")
         if not isinstance(target, SimulatedKafka | Kafka | ExternalKafka):
             raise TypeError(f"target={target!r}: expected a SimulatedKafka, a Kafka, or ExternalKafka('HOST:PORT')")
+        if isinstance(target, SimulatedKafka):
+            target = with_checks(target, by_default=False)  # a test of its own wants to see what its clients get
         transport: Transport
         placement, settings = Placement(self._repeated_plan.workload.get("placement", {})), None
         if isinstance(target, SimulatedKafka):

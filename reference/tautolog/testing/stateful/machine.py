@@ -20,7 +20,7 @@ from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful.arguments import ArgumentError
 from tautolog.testing.stateful.background.base import OUTPUT
 from tautolog.testing.stateful.background.workload import CLIENT_FAULTS, FAULT_DURATIONS_MS
-from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.brokers.targets import ExternalKafka, SimulatedKafka, with_checks
 from tautolog.testing.stateful.clients.base import REQUEST_MS, SESSION_MS
 from tautolog.testing.stateful.cluster import Cluster
 from tautolog.testing.stateful.examples import strategies
@@ -67,7 +67,6 @@ MOST_LASTING_FAULTS: Final = 2
 SETUP_MS: Final = 30_000
 FIRST_TRANSACTIONAL: Final = "transactional-1"
 """The setup must not read the state of the machine, because the rule that starts the cluster may have changed it already."""
-_STOCK_TARGET: Final = SimulatedKafka(check_invariants=True, check_models=True)
 
 
 class KafkaMachine(RuleBasedStateMachine):
@@ -87,19 +86,20 @@ class KafkaMachine(RuleBasedStateMachine):
     A warning names the rules whose fault the target lacks.
 
     Args:
-        target: as for `Cluster`. By default it is the attribute `target` of the class. The stock machine has
-            `SimulatedKafka(check_invariants=True, check_models=True)`, and a subclass `SimulatedKafka()`.
+        target: as for `Cluster`. By default it is the attribute `target` of the class. A `SimulatedKafka` gets
+            `check_invariants` and `check_models`, unless it switches them off.
 
     Attributes:
-        example_kinds: some of `busy`, `narrow`, `quiet` and `misbehaving`. The stock machine has all, and a subclass
-            `["busy"]`. Real brokers get only busy examples, and the next two attributes apply only to those.
+        example_kinds: some of `busy`, `narrow`, `quiet` and `misbehaving`. By default all. Real brokers get only busy
+            examples. The next two attributes apply only to those, so a subclass that sets one gets
+            `["busy"]` by default.
         group_protocol: the protocol of the consumers, `classic` by default.
         background_workload: a `Workload` with the choices that examples must not draw, or None for an idle cluster.
         fail_on_known_flaws: as for `Cluster`.
 
     """
 
-    target: SimulatedKafka | Kafka | ExternalKafka = _STOCK_TARGET
+    target: SimulatedKafka | Kafka | ExternalKafka = SimulatedKafka()
     example_kinds: Sequence[str] = KINDS
     group_protocol = "classic"
     background_workload: Workload | None = Workload()
@@ -115,8 +115,6 @@ class KafkaMachine(RuleBasedStateMachine):
         super().__init__()
         if target is not None:
             self.target = target
-        elif self.target is _STOCK_TARGET and type(self) is not KafkaMachine:
-            self.target = SimulatedKafka()  # the rules of a subclass may rely on a run that goes on after a wrong step
         if not isinstance(self.target, SimulatedKafka | Kafka | ExternalKafka):
             raise TypeError(
                 f"target={self.target!r}: expected a SimulatedKafka, a Kafka, or ExternalKafka('HOST:PORT')"
@@ -186,8 +184,6 @@ class KafkaMachine(RuleBasedStateMachine):
                 "shrink=True needs a SimulatedKafka, because real brokers do not repeat a run; "
                 "`tautolog test-broker HOST:PORT --replay FILE` shrinks the saved steps of their failure"
             )
-        if target is None and cls is KafkaMachine:
-            target = cls.target  # the search runs a subclass
         arguments = [] if target is None else [target]
         return search(cls, arguments, seconds=seconds, examples=examples, steps=steps, seed=seed, shrink=shrink)
 
@@ -637,10 +633,14 @@ class KafkaMachine(RuleBasedStateMachine):
         """
         return self._drawn_scenario is None or (self._of_subclass.has_own_rules and BUSY in self.example_kinds)
 
+    @cached_property
+    def _checked_target(self) -> SimulatedKafka | Kafka | ExternalKafka:
+        return with_checks(self.target, by_default=True) if isinstance(self.target, SimulatedKafka) else self.target
+
     @property
     def _rule_options(self) -> RuleOptions:
         return RuleOptions(
-            self.target,
+            self._checked_target,
             self._of_subclass,
             self._left_out,
             lambda: self._cluster_before_set_up()._session.admin,  # noqa: SLF001  # not for users

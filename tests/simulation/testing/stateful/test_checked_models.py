@@ -104,15 +104,15 @@ def test_exception_of_a_translator_is_no_broken_guarantee(monkeypatch):
         Cluster(SimulatedKafka(1, check_models=True)).assert_holds()
 
 
-def test_only_the_stock_machine_has_the_models_by_default():
+def test_each_machine_has_the_models_unless_its_target_chooses():
     class Own(KafkaMachine):
-        pass
+        target = SimulatedKafka(1)
 
-    assert KafkaMachine.target.check_models is True
-    assert Own().target.check_models is False
+    assert Own()._rule_options.target.check_models is True
+    assert Own(SimulatedKafka(check_models=["quorum"]))._rule_options.target.check_models == ["quorum"]
 
 
-@pytest.mark.parametrize("value", ["quorum", ["groups"], 1, None])
+@pytest.mark.parametrize("value", ["quorum", ["groups"], 1])
 def test_wrong_choice_of_models_is_refused(value):
     with pytest.raises(ValueError, match=r"check_models=.*: expected true, false, or a list of names among quorum"):
         SimulatedKafka(check_models=value)

@@ -104,7 +104,7 @@ def test_machine_lets_only_the_faults_last_that_a_subclass_has_kept():
     target = SimulatedKafka(check_invariants=True)
     assert {*KafkaMachine()._rule_options.lasting_faults()} == {*progress.FAULTS}
     assert {*Mine(target)._rule_options.lasting_faults()} == {*progress.FAULTS} - {"kill", "disk-slow"}
-    assert not Mine()._rule_options.lasting_faults()
+    assert not Mine(SimulatedKafka(check_invariants=False))._rule_options.lasting_faults()
 
 
 def test_cluster_is_not_healed_while_a_broker_still_shuts_down():

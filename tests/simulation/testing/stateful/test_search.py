@@ -159,6 +159,8 @@ def test_failure_that_does_not_recur_is_raised_as_it_is(tmp_path, monkeypatch):
     checks = itertools.count()
 
     class FailsOnce(KafkaMachine):
+        example_kinds = ("busy",)
+
         @invariant()
         def race(self):
             assert next(checks) != 1, "a race"

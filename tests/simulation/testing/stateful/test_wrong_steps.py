@@ -7,7 +7,6 @@ import pytest
 from tautolog.core.log.checkpoints.writer import Checkpoints
 from tautolog.sim.plan import read
 from tautolog.testing import Cluster, KafkaMachine, SimulatedKafka
-from tautolog.testing.stateful import machine
 from tautolog.testing.stateful.findings.replay import run_steps
 from tautolog_checkers import Outcome
 
@@ -42,20 +41,17 @@ def test_wrong_step_that_no_client_sees_ends_the_run_and_its_replay(tmp_path):
     assert run_steps(read(saved))[0].outcome is Outcome.HOLDS
 
 
-def test_only_the_stock_machine_has_the_checks_by_default(monkeypatch):
+def test_subclass_with_a_target_finds_a_bug_that_no_client_sees():
     class Mine(KafkaMachine):
-        pass
+        target = SimulatedKafka(without=["QUORUM_FLUSH_BEFORE_FETCH"])
 
-    assert KafkaMachine().target.check_invariants
-    assert not Mine().target.check_invariants
-    assert not KafkaMachine(SimulatedKafka()).target.check_invariants
+    with pytest.raises(AssertionError, match=r"a broker has failed|broken guarantee"):
+        Mine.search(examples=1, steps=1, seed=0)
 
-    def target_of_search(kind, arguments, **_):
-        return type("Searching", (kind,), {})(*arguments).target
 
-    monkeypatch.setattr(machine, "search", target_of_search)
-    assert KafkaMachine.search(seconds=1).check_invariants
-    assert not Mine.search(seconds=1).check_invariants
+def test_target_can_switch_the_checks_of_a_machine_off():
+    target = KafkaMachine(SimulatedKafka(check_invariants=False))._rule_options.target
+    assert (target.check_invariants, target.check_models) == (False, True)
 
 
 def test_check_invariants_must_be_a_boolean():

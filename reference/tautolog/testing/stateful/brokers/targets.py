@@ -44,11 +44,12 @@ class SimulatedKafka:
         config: broker configs, by their names in Kafka.
         fsync: as for `tautolog serve`; `always` by default. With another value, the faults `power-off` and `fail-sync` can lose records.
         check_invariants: whether the checks of `tautolog simulate` look into the brokers. Then the call during which a broker
-            takes a wrong step ends the run, and raises `AssertionError`. It is off by default, except in the stock `KafkaMachine`.
+            takes a wrong step ends the run, and raises `AssertionError`. By default, it is on in a `KafkaMachine`,
+            and off in a `Cluster` of your own.
         small_limits: whether the seed makes some internal limits tiny, so that a few records need a second buffer or slice.
         check_models: whether the steps of the brokers must be steps of the [proved models](traces.md#checked-runs),
-            or the names of such models. `assert_holds` reports a step that one forbids. It is off by default,
-            except in the stock `KafkaMachine`, and does not depend on `check_invariants`.
+            or the names of such models. `assert_holds` reports a step that one forbids. It has the same default
+            as `check_invariants`, and does not depend on it.
 
     """
 
@@ -56,9 +57,9 @@ class SimulatedKafka:
     without: Sequence[str] = attrs.field(default=(), converter=_names, kw_only=True)
     config: Mapping[str, object] = attrs.field(factory=dict, kw_only=True)
     fsync: str = attrs.field(default="always", kw_only=True)
-    check_invariants: bool = attrs.field(default=False, kw_only=True)
+    check_invariants: bool | None = attrs.field(default=None, kw_only=True)
     small_limits: bool = attrs.field(default=False, kw_only=True)
-    check_models: bool | Sequence[str] = attrs.field(default=False, kw_only=True)
+    check_models: bool | Sequence[str] | None = attrs.field(default=None, kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         if type(self.brokers) is not int or not 1 <= self.brokers <= MOST_BROKERS:
@@ -69,14 +70,22 @@ class SimulatedKafka:
         if self.fsync not in list(Fsync):
             raise ValueError(f"fsync={self.fsync!r}: choose one of {', '.join(Fsync)}")
         for name in ("check_invariants", "small_limits"):
-            if type(value := getattr(self, name)) is not bool:
+            value = getattr(self, name)
+            if value is not None and type(value) is not bool:
                 raise ValueError(f"{name}={value!r}: expected True or False")
         try:
-            chosen_models(self.check_models, OF_BROKERS)
+            chosen_models(False if self.check_models is None else self.check_models, OF_BROKERS)
         except ValueError as error:
             raise ValueError(f"check_models={self.check_models!r}: {error}") from None
         if complaint := BrokerConfig.check(as_text(self.config)):
             raise ValueError(complaint)
+
+
+def with_checks(target: SimulatedKafka, *, by_default: bool) -> SimulatedKafka:
+    """Switch each check on or off for which the target has no choice of its own."""
+    check_invariants = by_default if target.check_invariants is None else target.check_invariants
+    check_models = by_default if target.check_models is None else target.check_models
+    return attrs.evolve(target, check_invariants=check_invariants, check_models=check_models)
 
 
 @attrs.frozen

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.testing.stateful.examples.scenarios import BUSY, KINDS, RULES_OF
@@ -11,8 +11,13 @@ _UNUSED_RULE: Final = object()
 """Unlike None, a further subclass gets this rule back if it asks for its kind of examples."""
 _OF_A_SEARCH: Final = "_skip_the_simplest_example"
 """The rule that `search` adds to each machine."""
-_DEFAULT_KINDS: Final = (BUSY,)
-"""A base class with this very object has made no choice, so it does not hide the choice of another base."""
+_OF_BUSY_EXAMPLES: Final = ("background_workload", "group_protocol")
+
+
+class _DefaultKinds(tuple[str, ...]):
+    """The kinds of a class that has made no choice. They do not hide the choice of another base."""
+
+    __slots__ = ()
 
 
 class Overrides(NamedTuple):
@@ -56,13 +61,24 @@ def _is_rule(member: object) -> bool:
     return any(mark.startswith("hypothesis_stateful_") for mark in getattr(member, "__dict__", ()))
 
 
-def choose_kinds(subclass: Any, stock: type) -> None:
-    """Give a new subclass only busy examples, unless it asks for others, because its rules may need the stock clients.
+def _default_kinds(subclass: type, stock: type, bases: Sequence[Mapping[str, object]]) -> _DefaultKinds:
+    """Another kind than `busy` needs a rule that is left, and would ignore the attributes of busy examples."""
+    if any(name in base for base in bases for name in _OF_BUSY_EXAMPLES):
+        return _DefaultKinds([BUSY])
+    kept = [rule for name, rule in vars(stock).items() if _is_rule(rule) and getattr(subclass, name) is not None]
+    with_rules = {BUSY, *(getattr(rule, "example_kind", BUSY) for rule in kept)}
+    return _DefaultKinds(kind for kind in KINDS if RULES_OF[kind] in with_rules)
 
-    It then lacks the rules of the other kinds. Even with a false precondition, they would change what a seed draws.
+
+def choose_kinds(subclass: Any, stock: type) -> None:
+    """Give a new subclass the kinds of examples that it asks for, or else all that suit it.
+
+    It lacks the rules of the other kinds. Even with a false precondition, they would change what a seed draws.
     """
-    choices = (vars(base).get("example_kinds", _DEFAULT_KINDS) for base in subclass.__mro__ if base is not stock)
-    kinds = subclass.example_kinds = next((own for own in choices if own is not _DEFAULT_KINDS), _DEFAULT_KINDS)
+    bases = [vars(base) for base in subclass.__mro__ if base is not stock]
+    declared = [base["example_kinds"] for base in bases if "example_kinds" in base]
+    choices = [kinds for kinds in declared if not isinstance(kinds, _DefaultKinds)]
+    kinds = subclass.example_kinds = choices[0] if choices else _default_kinds(subclass, stock, bases)
     if not isinstance(kinds, Collection) or not kinds or not all(kind in KINDS for kind in kinds):
         raise ValueError(f"example_kinds={kinds!r}: expected a list with some of {', '.join(KINDS)}")
     for name, rule in vars(stock).items():
