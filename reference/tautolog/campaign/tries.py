@@ -14,12 +14,10 @@ import attrs
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.run import Result
 from tautolog.sim.plan import Plan, PlanError
-from tautolog.sim.tying import variations
+from tautolog.sim.tying import TRIES, variations
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import broken_guarantee
 
-KNOWN_BUG_TRIES: Final = 100
-"""The tries that the plan of a known bug gets by default."""
 _VARIATIONS_PER_TRY: Final = 10
 """Ends a search in which hardly any variation can run."""
 
@@ -47,7 +45,7 @@ class Reproduction:
 
 def reproduce(
     plan: Plan,
-    tries: int = KNOWN_BUG_TRIES,
+    tries: int = TRIES,
     run: Callable[[Plan], Result] = run_plan,
     replayed: Result | None = None,
     vary: Callable[[Plan], Iterator[Plan]] = variations,

@@ -19,6 +19,8 @@ from tautolog.sim.plan import Plan
 from tautolog.sim.scheduler import MICROSECOND, MILLISECOND, SECOND
 from tautolog.sim.world import World
 
+TRIES: Final = 100
+"""The default number of `variations` in which a replay looks for its failure."""
 SEEDS: Final = 6
 """The number of other seeds with which a plan and its tied forms are compared."""
 _ROUTINE: Final = {"sync", "synced", "metadata-sync", "checkpoint"} | {

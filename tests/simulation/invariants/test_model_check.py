@@ -64,7 +64,7 @@ def test_later_fetch_does_not_justify_a_commit(replayed, tmp_path):
     assert re.search(rf"model replication-elr: advance_high_watermark\(.* is false for r=\d; {PLACE}", output), output
     trace = tmp_path / f"{plan.seed}-replication-elr.jsonl"
     assert "advance_high_watermark" in CliRunner().invoke(conform, [str(trace)], standalone_mode=False).output
-    assert replayed(plan, "--with", "ISR_MAXIMALITY")[0] == 0
+    assert replayed(plan, "--with", "ISR_MAXIMALITY", "--tries", 0)[0] == 0
 
 
 def test_single_voter_may_lose_the_epochs_that_it_has_not_synced():

@@ -63,7 +63,7 @@ def test_page_shows_the_same_run(violated, run, tmp_path):
 @pytest.mark.slow
 def test_replay_says_what_differs(violated, run):
     plan = {**violated.as_json(), "settings": {"fsync": "always", "constant": [], "tautolog": "0.0.1"}, "digest": "00"}
-    answer = json.loads(run(plan, "--with", FIX, "--json").output)
+    answer = json.loads(run(plan, "--with", FIX, "--json", "--tries", "0").output)
     assert answer["verdict"] == "holds"
     assert answer["without"] == []
     fix, version = answer["differences"]
@@ -87,7 +87,7 @@ def test_replay_says_what_differs(violated, run):
 def test_replay_names_the_edited_entry(edit, difference, violated, run):
     plan = json.loads(violated.text())
     edit(plan)
-    assert f"the replay differs from the saved run: {difference}\n" in run(plan).output
+    assert f"the replay differs from the saved run: {difference}\n" in run(plan, "--tries", "0").output
 
 
 @pytest.mark.slow
@@ -160,7 +160,7 @@ def test_name_of_a_protection_runs_its_known_bug():
     assert shown.return_value == 1, shown.output
     assert "broken guarantee: " in shown.output
     assert "saved run" not in shown.output
-    mended = CliRunner().invoke(replay, [name, "--with", name], standalone_mode=False)
+    mended = CliRunner().invoke(replay, [name, "--with", name, "--tries", "0"], standalone_mode=False)
     assert mended.return_value == 0, mended.output
 
 
@@ -176,14 +176,16 @@ def missing():
     return attrs.evolve(failure.plan, faults=(attrs.evolve(cut, at_ms=sent_ms),)).with_checksums()
 
 
+def test_replay_that_differs_and_holds_tries_again(missing, run):
+    found = run(missing.text())
+    assert (found.return_value, "\nreproduced in try " in found.stdout) == (1, True)
+    assert run(missing.text(), "--tries", "0").return_value == 0
+
+
 @pytest.mark.slow
-def test_missed_failure_is_not_called_fixed_and_tries_find_it(missing, run, tmp_path):
-    missed = run(missing.text())
-    assert missed.return_value == 0
-    assert "does not show that the bug is fixed" in missed.output
-    assert "tries" not in json.loads(run(missing.text(), "--json").output)
+def test_try_that_finds_the_failure_is_saved_and_drawn(missing, run, tmp_path):
     out, page = tmp_path / "new.json", tmp_path / "new.html"
-    found = run(missing.text(), "--tries", "100", "--out", str(out), "--html", str(page))
+    found = run(missing.text(), "--out", str(out), "--html", str(page))
     assert found.return_value == 1
     assert "\nreproduced in try " in found.output
     assert "<h1>Violated</h1>" in page.read_text(encoding="utf-8")
@@ -207,12 +209,13 @@ def test_saved_run_is_reproduced_without_a_try_even_if_its_guarantee_is_reworded
 
 
 @pytest.mark.slow
-def test_replay_warns_of_a_fault_whose_event_does_not_happen(missing, run):
+def test_replay_is_unknown_if_no_run_injects_any_fault(missing, run):
     waiting = attrs.evolve(missing.faults[0], on="vote", skip=50)
-    ended = run(attrs.evolve(missing, faults=(waiting,)).text(), "--json")
-    assert ended.return_value == 0
+    ended = run(attrs.evolve(missing, faults=(waiting,)).text(), "--tries", "2")
+    assert (ended.return_value, "no run has injected a fault" in ended.stdout) == (2, True)
     assert "faults that this run did not inject: power-off" in ended.stderr
-    assert not run(missing.text()).stderr
+    partly = attrs.evolve(missing, faults=(waiting, *missing.faults))
+    assert run(partly.text(), "--tries", "0").return_value == 0
 
 
 @pytest.mark.slow

@@ -233,7 +233,7 @@ def test_campaign_without_a_fix_stops_its_workers_and_reports_before_it_shrinks(
 
 def test_campaign_without_a_fix_says_that_no_run_shows_the_bug(run):
     code, said = run(result(lost=False), "--without", "KIP_101_TRUNCATE_BY_EPOCH")
-    assert code == 0
+    assert code == 2
     assert said.endswith("`tautolog replay KIP_101_TRUNCATE_BY_EPOCH` shows it, or names its test\n")
     assert "tautolog replay" not in run(result(lost=True), "--without", "KIP_101_TRUNCATE_BY_EPOCH")[1].splitlines()[-1]
 

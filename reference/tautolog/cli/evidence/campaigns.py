@@ -202,7 +202,13 @@ class Report:
             raise
         results.close()
         self._print_end()
-        return INTERRUPTED if self._interrupted and not totals.worst else (0, 2, 1)[totals.worst]
+        return INTERRUPTED if self._interrupted and not totals.worst else (0, 2, 1)[self._worst]
+
+    @property
+    def _worst(self) -> int:
+        """Brokers without a protection have a bug, so a campaign that has missed it does not hold."""
+        is_in_doubt = self._error is not None or bool(self._campaign.without)
+        return max(self._totals.worst, Outcome.UNKNOWN if is_in_doubt else Outcome.HOLDS)
 
     def _with_progress(self, results: Iterator[Result]) -> Iterator[Result]:
         """Yield the results and count them. A terminal gets a progress bar, and the log of a long campaign gets lines."""
@@ -306,7 +312,7 @@ class Report:
     def _json(self) -> dict[str, Any]:
         return {
             **self._totals.as_json(),
-            **({"verdict": "unknown"} if self._error is not None and not self._totals.worst else {}),
+            **({"verdict": VERDICTS[self._worst]} if self._worst else {}),
             "interrupted": self._interrupted,
             "running": self._running,
             "error": self._error,

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     metavar="N",
     type=click.IntRange(0, 1_000_000),
     help="If the replay does not reproduce the failure, try up to N runs with other seeds and slightly moved faults. "
-    "The steps of a stateful test keep their placement, and get other timings.  [default: 0; "
-    "for a FIX that stays disabled: 100]",
+    "The steps of a stateful test keep their placement, and get other timings.  [default: 100 if the run holds, but "
+    "differs from the saved failure, or if a FIX stays disabled; otherwise 0]",
 )
 @click.option(
     "--out", metavar="FILE", type=option_types.Path(path_type=Path), help="Save the plan of the run that fails."
@@ -60,20 +60,20 @@ def replay(
     """Replay a failure from the PLAN file that `tautolog simulate` or a stateful test saved.
 
     The same code gives the same run, with the same digest. Otherwise the command says what differs. A different run that holds does not
-    show a fix, because its faults may miss the bug: use --tries to look for the failure again.
+    show a fix, because its faults may miss the bug. So the command then looks for the failure in other runs (--tries).
 
     Given the name of a protection (FIX), the command disables it and reproduces the known bug. If no try shows it, the result is unknown.
 
     Exit codes: 0 the runs hold, 1 a run is violated, 2 the result is unknown.
     """
     from tautolog.campaign.plans import known_bug
-    from tautolog.campaign.tries import KNOWN_BUG_TRIES, reproduce
     from tautolog.cli.evidence import runs
     from tautolog.cli.evidence.models import write
     from tautolog.core.runtime.protections import Protection
     from tautolog.drawing.page import render_page
     from tautolog.drawing.watching import Watch
     from tautolog.sim.plan import PlanError, read
+    from tautolog.sim.tying import TRIES
     from tautolog_checkers import Outcome
 
     if page is not None:
@@ -90,8 +90,6 @@ def replay(
         runs.make_folder(trace, "--trace")
     must_fail = known is not None and str(path) in wanted.without
     has_drill = "drill" in plan.workload
-    if tries is None:
-        tries = KNOWN_BUG_TRIES if must_fail and not has_drill else 0
     watch = None if page is None else Watch()
     try:  # A client may leave with a feature that the user has removed. But a name that the user has typed must exist.
         result, story = _run(wanted, watch, all_clients=_clients_were_edited(plan), traced=trace is not None)
@@ -99,15 +97,20 @@ def replay(
         raise Usage(f"plan {path}: {error}") from error
     _warn_of_missing_parts(plan, result)
     changes = _changes(plan, result) if known is None else [f"{name} is enabled" for name in fixes]
-    found = reproduce(
-        wanted, tries, lambda variation: _run(variation)[0], result, partial(_tries, replayed=result.plan)
-    )
+    if tries is None:
+        is_saved_failure = bool(known or plan.digest or "guarantee" in plan.settings)
+        may_be_missed = is_saved_failure and bool(changes) and result.outcome is Outcome.HOLDS
+        tries = TRIES if (must_fail or may_be_missed) and not has_drill else 0
+        if tries and may_be_missed:
+            printing.line(f"the replay holds, but may have missed the bug: making up to {tries} tries", err=True)
+    found, doubt = _search(wanted, result, tries, differs=bool(changes))
     if found.result is not result:  # the tries keep no picture, no story and no traces
         watch = None if page is None else Watch()
         result, story = _run(found.plan, watch, traced=trace is not None)
-    if must_fail and not result.outcome:
-        reason = f"{path} is disabled, but no run has shown its bug"
-        result = attrs.evolve(result, verdict=attrs.evolve(result.verdict, outcome=Outcome.UNKNOWN, reason=reason))
+    if must_fail:
+        doubt = f"{path} is disabled, but no run has shown its bug"
+    if doubt and result.outcome is Outcome.HOLDS:
+        result = attrs.evolve(result, verdict=attrs.evolve(result.verdict, outcome=Outcome.UNKNOWN, reason=doubt))
     if page is not None and watch is not None:
         write(page, render_page(watch, result, f"{path.stem}: {result.outcome}"))
     if trace is not None:
@@ -136,12 +139,26 @@ def replay(
         elif known is None:
             printing.line("the replay matches the saved run")
         _print_tries(found, tries)
-        if changes and not (tries or result.outcome or has_drill):
-            printing.line(
-                "this does not show that the bug is fixed, because the faults may now miss it; "
-                "add `--tries 100` to try other seeds and timings"
-            )
     return (2 if has_drill else 0, 2, 1)[result.outcome]  # without its drill, the failure is not checked
+
+
+def _search(plan: Plan, replayed: Result, tries: int, *, differs: bool) -> tuple[Reproduction, str]:
+    """Look for the failure in other runs. Also say why it would prove nothing if all of them held."""
+    from tautolog.campaign.tries import reproduce
+
+    injected = set(replayed.faults)
+
+    def run_try(variation: Plan) -> Result:
+        result, _ = _run(variation)
+        injected.update(result.faults)
+        return result
+
+    found = reproduce(plan, tries, run_try, replayed, partial(_tries, replayed=replayed.plan))
+    if plan.faults and not injected:
+        return found, "no run has injected a fault; if their events can no longer happen, remove them from the plan"
+    if differs and tries and not found.tries:
+        return found, "the plan cannot run with other seeds; --tries 0 accepts the replay alone"
+    return found, ""
 
 
 def _with_fixes(plan: Plan, fixes: tuple[str, ...]) -> Plan:
@@ -198,7 +215,7 @@ def _warn_of_missing_parts(plan: Plan, result: Result) -> None:
             text += "; a member needs a name such as group-1-member-4, and must be in 'clients' too"
         printing.problem(text)
     missed = Counter(fault.kind for fault in plan.faults) - Counter(result.faults)
-    if missed and not result.outcome:  # a violation can end a run before its faults
+    if missed and not result.outcome:  # a violation can end a run before its faults, and a fix can remove their event
         printing.problem(f"the plan has faults that this run did not inject: {', '.join(missed.elements())}")
     if (drill := plan.workload.get("drill")) is not None:
         text = f"a replay cannot show this failure, because the drill {drill!r} that found it is now a test"

@@ -92,8 +92,8 @@ def simulate(
 
     To look for bugs, use `--profile swarm --minutes 10`. Ctrl-C or SIGTERM ends a campaign early, and prints its totals.
 
-    Exit codes: 0 all seeds hold, 1 one is violated, 2 one is unknown or a worker was killed, 74 the disk is full, 130 interrupted, and
-    all completed seeds hold.
+    Exit codes: 0 all seeds hold, 1 one is violated, 2 one is unknown, a worker was killed, or no run has shown the bug
+    of --without, 74 the disk is full, 130 interrupted, and all completed seeds hold.
     """
     from tautolog.campaign.coverage import measured
     from tautolog.campaign.profiles import PROFILES, RECOMMENDED

@@ -173,7 +173,7 @@ def test_lost_record_is_reported_once_and_the_replay_repeats_it_exactly():
     assert picture == Path("run.html").read_text("utf-8")
     moments = re.findall(r'<a href="#m\d+">[^<]*?(kill|shop: |no longer has offset 1 of orders-0)', picture)
     assert moments == ["kill", "shop: ", "kill", "no longer has offset 1 of orders-0"]
-    assert command("replay", files["replay"], "--with", "KIP_106_CLEAN_ELECTION")[0] == 0
+    assert command("replay", files["replay"], "--with", "KIP_106_CLEAN_ELECTION", "--tries", 1)[0] == 0
 
 
 def test_model_finds_a_lost_record_in_a_topic_that_the_checkers_do_not_get():
