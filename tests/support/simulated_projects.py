@@ -9,6 +9,13 @@ from importlib import import_module
 from tautolog.testing.simulation.exploring import Explorer
 from tautolog.testing.simulation.run import Settings
 
+TWO_COPIES = "The test and its hosts have separate copies of "
+
+
+def other_doubts(report):
+    """The doubts of a test that imports the application without `separate=`, apart from that one."""
+    return [text for text in report.doubts if not text.startswith(TWO_COPIES)]
+
 
 class Project:
     """A folder that is the working directory and the first place for imports. `close` forgets its modules."""

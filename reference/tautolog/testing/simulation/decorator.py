@@ -10,13 +10,14 @@ import functools
 import inspect
 import os
 import sys
-import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import attrs
 
+from tautolog.sim.tying import TRIES
+from tautolog.testing.application.check import BLIND_SPOTS
 from tautolog.testing.simulation import sim_options
 from tautolog.testing.simulation.django_database import with_test_databases
 from tautolog.testing.simulation.exploring import Explorer, Report, read_plan
@@ -24,12 +25,7 @@ from tautolog.testing.simulation.run import Settings, Test
 
 Function = TypeVar("Function", bound=Callable[..., object])
 
-ENOUGH_SEEDS: Final = 10
-"""With fewer seeds, a correct test can end before its first fault by chance."""
-NO_FAULTS: Final = (
-    "no fault was injected in any seed: faults begin with the first world.host(NAME).run(...), "
-    "and `await world.healed()` waits for them; use faults=() if the test needs none"
-)
+UNKNOWN: Final = "The verdict is unknown: no run has failed, but the test could have missed a bug."
 
 
 def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function], Callable[..., None]]:
@@ -37,6 +33,8 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
 
     Each of the `seeds`, a number or a range, draws different faults, delays and event orderings. See `tautolog.testing.run.Settings`
     for all settings. Fixtures, options and `parametrize` work as usual.
+
+    The test also fails if it [could have missed a bug](simulated-python.md#doubts), as when no seed has had a fault.
     """
     chosen = Settings(seeds, **settings)
 
@@ -53,17 +51,13 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
             import pytest  # noqa: PLC0415  # a module with simulated tests can be imported without it
 
             report = _check(functools.wraps(function)(lambda world: function(*args, world=world, **fixtures)), chosen)
-            try:
-                for text in report.warnings:
-                    warnings.warn(text, stacklevel=1)
-            finally:  # with `-W error`, a warning must not hide the failure
-                if report.failure:
-                    pytest.fail(report.failure, pytrace=False)
+            if report.failure:
+                pytest.fail(report.failure, pytrace=False)
             sys.stdout.write(report.output)
             if report.skipped is not None:
                 pytest.skip(report.skipped)
-            if chosen.faults and len(report.digests) >= ENOUGH_SEEDS and not report.faults:
-                warnings.warn(NO_FAULTS, stacklevel=1)
+            if report.doubts:
+                pytest.fail("\n\n".join([UNKNOWN, *report.doubts]), pytrace=False)
 
         rest = [parameter for name, parameter in signature.parameters.items() if name != "world"]
         test.__signature__ = signature.replace(parameters=rest)  # type: ignore[attr-defined]  # `inspect` reads it
@@ -77,9 +71,7 @@ def _check(test: Test, settings: Settings) -> Report:
     __tracebackhide__ = True
     config, request = sim_options.config, sim_options.request
     if config is None:
-        report = Explorer(test, settings, "test", Path.cwd()).explore()
-        sys.stderr.writelines(f"Warning: {text}\n" for text in report.notices)
-        return report
+        return Explorer(test, settings, "test", Path.cwd()).explore()
     import pytest  # noqa: PLC0415  # as above
 
     from tautolog.testing.simulation import fresh, inner, late_reads  # noqa: PLC0415  # they need pytest
@@ -96,6 +88,10 @@ def _check(test: Test, settings: Settings) -> Report:
         settings = attrs.evolve(settings, seeds=config.option.sim_seeds)
     explorer = Explorer(with_test_databases(test), settings, place, config.rootpath, plugin.imports)
     plan = config.option.sim_plan
-    plugin.outcome.report = explorer.replay(read_plan(plan)) if plan else explorer.explore()
-    late_reads.watch(plugin.outcome.report.notices)
+    if plan:
+        plugin.outcome.report = explorer.replay(read_plan(plan), config.option.sim_seeds or TRIES)
+    else:
+        plugin.outcome.report = explorer.explore()
+    if BLIND_SPOTS not in settings.allow:
+        late_reads.watch(plugin.outcome.report.doubts)
     return Report()

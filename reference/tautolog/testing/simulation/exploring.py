@@ -9,6 +9,7 @@ import tempfile
 from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import closing
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from tautolog.sim.cluster import Cluster
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog.sim.shrinking import shrink
+from tautolog.sim.tying import TRIES, variations
 from tautolog.sim.world import World
 from tautolog.testing.fixtures import recording
 from tautolog.testing.simulation import measuring
@@ -33,6 +35,14 @@ from tautolog.testing.simulation.runtime.loading import preload
 from tautolog.testing.simulation.runtime.unsupported import CannotSimulate, MissingExtra, load_compiled
 
 FOLDER: Final = ".tautolog"
+NO_FAULTS: Final = (
+    "No fault was injected in any seed. Faults begin with the first world.host(NAME).run(...), and world.healed() "
+    "waits for them. If the test needs none, or injects its own, write @simulated(faults=())."
+)
+NO_FAULTS_OF_PLAN: Final = (
+    "No run has had a fault of the plan, because the test ends before them, or lacks their hosts. "
+    "Run it without --sim-plan."
+)
 
 
 @attrs.define
@@ -47,10 +57,8 @@ class Report:
     """The reason, if all runs called `pytest.skip`."""
     faults: int = 0
     """The number of faults in all runs."""
-    warnings: list[str] = attrs.field(factory=list)
-    """The warnings of all runs, each once."""
-    notices: list[str] = attrs.field(factory=list)
-    """The notices of all runs, each once."""
+    doubts: list[str] = attrs.field(factory=list)
+    """Why the runs that have passed could have missed a bug. Each names its remedy, and makes the verdict unknown."""
     output: str = ""
     """The output of the runs that have passed."""
 
@@ -61,8 +69,7 @@ class Report:
             self.skipped = result.skipped
         self.digests[str(result.seed)] = result.digest
         self.faults += len(result.faults)
-        self.warnings += [text for text in result.warnings if text not in self.warnings]
-        self.notices += [text for text in result.notices if text not in self.notices]
+        self.doubts += [text for text in result.doubts if text not in self.doubts]
 
 
 def cores() -> int:
@@ -89,40 +96,50 @@ class Explorer:
 
     def explore(self) -> Report:
         """Run all seeds up to the first that fails."""
-        report = Report()
-        seeds = self._settings.seeds
-        runs = self.runs((seed, None) for seed in (seeds if isinstance(seeds, range) else range(seeds)))
-        for result, output in runs:
-            report.add(result, output)
-            if result.error:
-                runs.close()
-                report.failure = self._failed(result, output)
-                break
+        report, settings = Report(), self._settings
+        seeds = settings.seeds if isinstance(settings.seeds, range) else range(settings.seeds)
+        if failed := self._first_failure(((seed, None) for seed in seeds), report):
+            report.failure = self._failed(*failed)
+        elif settings.faults and settings.fault_seconds and not report.faults:
+            report.doubts.append(NO_FAULTS)
         return report
 
-    def replay(self, plan: Plan) -> Report:
-        """Run one plan. A plan of version 0.4 has no number of processors, so it gets the number that its seed chooses."""
+    def replay(self, plan: Plan, tries: int = TRIES) -> Report:
+        """Run one plan. If it passes in another run than the saved one, look for its failure in `tries` variations.
+
+        A plan of version 0.4 has no number of processors, so it gets the number that its seed chooses.
+        """
         self._settings = attrs.evolve(
             self._settings, processors=plan.settings.get("processors", self._settings.processors)
         )
-        [(result, output)] = self.runs([(plan.seed, plan.faults)])
         report = Report()
-        report.add(result, output)
-        if result.error.startswith(MissingExtra.__name__):
-            report.failure = result.text
-        elif result.error:
-            same = (
-                "The replay matches the saved run"
-                if result.digest == plan.digest
-                else "The replay differs from the saved run, because code, settings or versions have changed"
-            )
-            report.failure = f"The plan fails again. {same}.\n\n{_faults(plan.faults)}\n\n{_details(result, output)}"
-        elif result.digest != plan.digest and result.skipped is None:
-            report.notices.append(
-                "the replay passes, but differs from the saved run. This does not show that the bug is fixed, because the "
-                "faults may now miss it. Run the test without --sim-plan to try other seeds."
-            )
+        if failed := self._first_failure([(plan.seed, plan.faults)], report):
+            report.failure = _failed_again(plan, *failed)
+        elif report.digests[str(plan.seed)] != plan.digest and report.skipped is None:
+            self._try_again(plan, tries, report)
         return report
+
+    def _try_again(self, plan: Plan, tries: int, report: Report) -> None:
+        """Almost any change of the code shifts the timing, so the faults may only have missed the bug."""
+        differs = "The replay passes, but differs from the saved run"
+        varied = ((variation.seed, variation.faults) for variation in islice(variations(plan), tries))
+        if failed := self._first_failure(varied, report):
+            report.failure = f"{differs}. It fails with another seed or slightly moved faults.\n{self._failed(*failed)}"
+        elif plan.faults and not report.faults:
+            report.doubts.append(NO_FAULTS_OF_PLAN)
+        else:
+            report.output += f"{differs}. The failure was not reproduced in {tries} tries.\n"
+
+    def _first_failure(
+        self, wanted: Iterable[tuple[int, Sequence[Fault] | None]], report: Report
+    ) -> tuple[Result, str] | None:
+        """Add runs to the report until one fails, and return its result and its output."""
+        with closing(self.runs(wanted)) as runs:
+            for result, output in runs:
+                report.add(result, output)
+                if result.error:
+                    return result, output
+        return None
 
     def runs(
         self, wanted: Iterable[tuple[int, Sequence[Fault] | None]], *, drawn: bool = False
@@ -222,6 +239,15 @@ def _load_broker() -> None:
 def read_plan(path: str) -> Plan:
     """The plan in a file of the command line."""
     return plans.read(Path(path))
+
+
+def _failed_again(plan: Plan, result: Result, output: str) -> str:
+    if result.error.startswith(MissingExtra.__name__):
+        return result.text
+    same = "The replay matches the saved run"
+    if result.digest != plan.digest:
+        same = "The replay differs from the saved run, because code, settings or versions have changed"
+    return f"The plan fails again. {same}.\n\n{_faults(plan.faults)}\n\n{_details(result, output)}"
 
 
 def _faults(faults: Sequence[Fault]) -> str:

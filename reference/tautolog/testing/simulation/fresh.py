@@ -54,8 +54,6 @@ def check(config: pytest.Config, place: str, request: pytest.FixtureRequest | No
     """
     __tracebackhide__ = True
     outcome = _run(config, place, request)
-    for text in outcome.report.notices if outcome.report else ():
-        _warn_of_test(config, place, request, text)
     report = _conclude(outcome, request)
     if config.option.sim_doublecheck and not report.failure:
         again = _run(config, place, request).report or Report()

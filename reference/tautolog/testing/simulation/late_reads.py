@@ -14,14 +14,15 @@ from typing import Any, Final
 import pytest
 
 from tautolog.testing.simulation.patches import mocks
+from tautolog.testing.simulation.programs import ACCEPT
 
 _CALLS: Final = ("called", "call_count", "call_args", "call_args_list", "mock_calls")
 _AWAITS: Final = ("await_count", "await_args", "await_args_list")
 _TOOLS: Final = ("unittest.mock", "mock.", "pytest_mock", "_pytest.logging")
 
 
-def watch(notices: list[str]) -> None:
-    """Add a sentence to `notices` for each line that reads one of them, for the rest of this process."""
+def watch(doubts: list[str]) -> None:
+    """Add a sentence to `doubts` for each line that reads one of them, for the rest of this process."""
 
     def watched(read: Callable[..., Any], what: str) -> Callable[..., Any]:
         def noting(*arguments: Any, **options: Any) -> Any:
@@ -31,9 +32,10 @@ def watch(notices: list[str]) -> None:
                     frame = frame.f_back
                 text = (
                     f"{os.path.relpath(frame.f_code.co_filename)}:{frame.f_lineno} reads {what} after the seeds have ended. It sees "
-                    "nothing of them, because each seed has its own copy of the memory. Move the check into the test."
+                    "nothing of them, because each seed has its own copy of the memory. Move the check into the test. "
+                    + ACCEPT
                 )
-                notices.extend({text}.difference(notices))
+                doubts.extend({text}.difference(doubts))
             return read(*arguments, **options)
 
         return noting

@@ -350,7 +350,7 @@ class Applied:
             self._lengths = [(patch, len(patch.value)) for patch, _ in self._lengths]
 
     def leave(self) -> None:
-        """Warn of those that this start has changed."""
+        """Note those that this start has changed."""
         for patch, length in self._lengths:
             if len(patch.value) != length:
                 self._sharing.survives(f"{patch}, because it is an object of the test", patch.module)

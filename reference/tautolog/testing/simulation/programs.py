@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import attrs
 
+from tautolog.testing.application.check import BLIND_SPOTS
 from tautolog.testing.simulation.crossing import Crossing, received
 from tautolog.testing.simulation.imports import ImportLog, ModuleCopies
 from tautolog.testing.simulation.patches import Applied, Patches, find_patchers, mocks, unreadable_tools
@@ -27,6 +28,7 @@ from tautolog.testing.simulation.runtime.threads import running
 from tautolog.testing.simulation.sharing import Sharing
 from tautolog.testing.simulation.source import Usage, source_of
 
+ACCEPT: Final = f"If no assertion depends on that, write @simulated(allow={BLIND_SPOTS!r})."
 _MOCK_CALL: Final = "_execute_mock_call"
 """The method that gives a mock's result. Only it is the same for a plain and an `async` call."""
 _OUTPUT_FIXTURES: Final = frozenset({"capsys", "capsysbinary", "capteesys", "capfd", "capfdbinary"})
@@ -261,13 +263,18 @@ class Launcher:
         """The result of a program, with the classes of the caller."""
         return received(result, self.modules)
 
-    def warnings(self) -> list[str]:
-        """What may make a test pass that should fail."""
-        missed = self._patches.missed.items()
-        return self._sharing.warnings() + [f"A host has run without the patch of {one}: {why}." for one, why in missed]
+    def doubts(self, *, with_blind_spots: bool) -> list[str]:
+        """What may make a test pass that should fail. Each sentence names the argument that settles it."""
+        doubts = self._two_copies()
+        if len(self._guests) > 1:  # with a single start, no program has seen the state of another
+            doubts += self._sharing.doubts()
+        if with_blind_spots:
+            doubts += [f"{text} {ACCEPT}" for text in self._blind_spots()]
+        return doubts
 
-    def notices(self) -> list[str]:
-        """What the test may be unable to see. These are facts and no faults of the test, so they never let it fail."""
+    def _blind_spots(self) -> list[str]:
+        """What the test or a host cannot see."""
+        missed = [f"A host has run without the patch of {patch}: {why}." for patch, why in self._patches.missed.items()]
         unreadable = [
             f"Tautolog cannot read the patches of {tool}, so they may not apply to the hosts. Give the hosts their settings with "
             "run(..., env=...), or name the patched modules in @simulated(shared=[...])."
@@ -284,7 +291,7 @@ class Launcher:
             for name in self._prepared.imports.fixtures
             if name in _OUTPUT_FIXTURES
         ]
-        return [*self._two_copies(), *self._patches.unreached(), *unreadable, *captures, *files]
+        return [*missed, *self._patches.unreached(), *unreadable, *captures, *files]
 
     def _two_copies(self) -> list[str]:
         names = self._copies.of_test(self._separate)
@@ -302,7 +309,7 @@ class Launcher:
 
     def notes(self, *, restarted: bool) -> list[str]:
         """What may explain a failure that is no bug of the application."""
-        notes = self.notices()
+        notes = self._two_copies() + self._blind_spots()
         for name, error in self.modules.failed_copies.items():
             whole = library_of(name) if self.modules.kind(name) is ModuleKind.LIBRARY else name
             notes.append(

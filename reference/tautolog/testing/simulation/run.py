@@ -29,6 +29,7 @@ from tautolog.sim.process import NodeFailed
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
+from tautolog.testing.application.check import BLIND_SPOTS, chosen
 from tautolog.testing.simulation.programs import Launcher, Prepared
 from tautolog.testing.simulation.runtime import loading
 from tautolog.testing.simulation.runtime.application import Application, Launch
@@ -82,7 +83,8 @@ class Settings:
         limit_seconds: the simulated time after which a test fails; 1800 by default.
         shared: modules and libraries that the test and all hosts share. Killing a host does not reset them.
         processors: the number of processors per host. By default, each seed draws a number.
-        separate: modules and packages that the test imports although each host has its own copy. Listing them suppresses the warning.
+        separate: modules and packages that the test imports although each host has its own copy.
+        allow: `blind-spots` accepts [the doubts](simulated-python.md#doubts) that no other argument settles.
 
     """
 
@@ -94,6 +96,7 @@ class Settings:
     shared: Sequence[str] = ()
     processors: int | None = None
     separate: Sequence[str] = ()
+    allow: str | Sequence[str] = ()
 
     def __attrs_post_init__(self) -> None:
         for name in ("seeds", "most_faults", *(() if self.processors is None else ["processors"])):
@@ -108,6 +111,7 @@ class Settings:
             raise ValueError(f"{both[0]} is in shared= and in separate=: a module has either one copy or several")
         if not all(map(NAMES.key, self.faults)):
             raise ValueError(f"faults={self.faults!r}: expected a list with some of {NAMES}")
+        chosen(self.allow, [BLIND_SPOTS], "allow")
 
 
 @attrs.frozen
@@ -130,12 +134,10 @@ class Result:
     """The HTML page of a failed run, if it was drawn."""
     skipped: str | None = None
     """The reason, if the test called `pytest.skip`."""
-    warnings: list[str] = attrs.field(factory=list)
-    """Warnings about things that may make the test pass although it should fail."""
+    doubts: list[str] = attrs.field(factory=list)
+    """What may make the test pass although it should fail."""
     files: list[str] = attrs.field(factory=list)
     """The modules that the run has read. Later runs need not read them again."""
-    notices: list[str] = attrs.field(factory=list)
-    """Notices about things that the test may be unable to see. Unlike the `warnings`, they are never made errors by a filter."""
 
 
 class _Log(logging.Handler):
@@ -262,9 +264,8 @@ def run(
         log=log.last_lines() if error is not None else [],
         codecs=compiled(),
         picture=picture,
-        warnings=launcher.warnings(),
+        doubts=launcher.doubts(with_blind_spots=BLIND_SPOTS not in settings.allow),
         files=loading.read,
-        notices=launcher.notices(),
     )
 
 

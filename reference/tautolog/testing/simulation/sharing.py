@@ -1,4 +1,4 @@
-"""Shares a module between a test and its hosts, with a warning, if the test needs that but omits `shared=`.
+"""Shares a module between a test and its hosts if the test needs that but omits `shared=`, and notes a doubt.
 
 Each start of a simulated host imports the application anew, so that a kill loses its memory, as a real one does. The
 test has yet another copy. That would break this test, in which `billing.bill` appends to the list `billing.invoices`:
@@ -11,11 +11,12 @@ test has yet another copy. That would break this test, in which `billing.bill` a
 The host would fill its own list, and the test's list would stay empty. Worse, an assertion that no invoice is written
 would always hold. So before the first host starts, `Sharing.begin` looks up each name that the test reads
 (`source.py` finds them). `billing.invoices` is an empty list, which can only be meant to collect results. So the host
-gets the test's copy of `billing`, and the test passes with this warning:
+gets the test's copy of `billing`, and the assertion holds. But as soon as a host restarts, or a second one runs a
+program, the test fails with this doubt:
 
     No kill resets the module billing: the hosts share it with the test, because the test reads billing.invoices. …
 
-With `shared=["billing"]` there is no warning, and with `separate=["billing"]` the test's list stays empty.
+With `shared=["billing"]` there is no doubt, and with `separate=["billing"]` the test's list stays empty.
 
 A shared module survives each kill, so the test may miss a bug. It is shared only if the test could not work otherwise:
 
@@ -148,7 +149,8 @@ class Sharing:
         self._named = frozenset(named)
         self._separate = tuple(separate)
         self._reasons: dict[str, str] = {}
-        self._objects: dict[str, None] = {}
+        self._objects: dict[str, str] = {}
+        """The objects that survive a kill, each with its module."""
         self._has_begun = False
         modules.share(named)
         modules.on_shared_import = self._share_libraries_of
@@ -206,9 +208,9 @@ class Sharing:
         self.survives(f"{what} of {module}, which the test gives to a host", module)
 
     def survives(self, what: str, module: str) -> None:
-        """Warn of an object that belongs to the test, but has the state of a module."""
-        if module not in self._named:
-            self._objects[what] = None
+        """Note an object that belongs to the test, but has the state of a module."""
+        if not is_among(module, self._named):
+            self._objects[what] = module
 
     def gets_code(self, module: str, what: str) -> None:
         """A host uses an object that can work only with the test's copy of this module."""
@@ -257,7 +259,7 @@ class Sharing:
             for other in others:
                 self._share_library(other, reason and f"{library} uses it", loaded)
 
-    def warnings(self) -> list[str]:
+    def doubts(self) -> list[str]:
         """A sentence for each thing that survives a kill although the test has not asked for that."""
         found = [
             f"No kill resets the module {name}: the hosts share it with the test, because {reason}. "
@@ -266,6 +268,6 @@ class Sharing:
         ]
         return found + [
             f"No kill resets {what}. So this test cannot show what a kill loses there. "
-            "Let the program create it, or name the module in @simulated(shared=[...])."
-            for what in self._objects
+            f"Let the program create it, or write @simulated(shared=[{module!r}])."
+            for what, module in self._objects.items()
         ]

@@ -22,7 +22,7 @@ request: pytest.FixtureRequest | None = None
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options."""
     group = parser.getgroup("simulated tests (Tautolog)")
-    group.addoption("--sim-seeds", type=int, metavar="N", help="run each simulated test with N seeds")
+    group.addoption("--sim-seeds", type=int, metavar="N", help="run each simulated test with N seeds or tries")
     group.addoption("--sim-plan", metavar="FILE", help="run the failure that this plan describes again")
     group.addoption("--sim-doublecheck", action="store_true", help="run twice with each seed, and compare the runs")
     group.addoption("--sim-fresh", action="store_true", help="start a new Python for each simulated test, not a fork")

@@ -17,11 +17,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-import attrs
 import pytest
 import redis
 
 from tautolog.sim import plan as plans
+from tautolog.sim.faults import Fault
 from tautolog.testing.simulation.exploring import Explorer
 from tautolog.testing.simulation.run import Settings
 
@@ -392,6 +392,20 @@ def test_kill_falls_between_two_effects_and_the_plan_repeats_it(project, add):
     [path] = project.root.glob(".tautolog/*.json")
     again = Explorer(test, Settings(), "test", project.root).replay(plans.read(path))
     assert "replay matches" in again.failure
-    missed = Explorer(test, Settings(), "test", project.root).replay(attrs.evolve(plans.read(path), faults=()))
-    assert not missed.failure
-    assert "does not show that the bug is fixed" in missed.notices[-1]
+
+
+def test_replay_that_differs_and_passes_tries_again(project):
+    def test(world):
+        world.host("billing").run(lambda: time.sleep(5))
+        world.healed()
+        assert world._world.choices.seed != 2
+
+    def replay(seed, target="billing"):
+        plan = plans.Plan(seed, (Fault(1000, "kill", (target,), 100),), digest="of an earlier run")
+        return Explorer(test, Settings(), "test", project.root).replay(plan, tries=3)
+
+    assert "It fails with another seed or slightly moved faults.\nSeed 2 fails" in replay(0).failure
+    fixed = replay(3)
+    assert (fixed.failure, fixed.doubts, "not reproduced in 3 tries" in fixed.output) == ("", [], True)
+    [doubt] = replay(3, target="renamed").doubts
+    assert doubt.startswith("No run has had a fault of the plan")

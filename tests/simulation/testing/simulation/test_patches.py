@@ -7,6 +7,8 @@ from importlib import import_module
 
 import pytest
 
+from support.simulated_projects import other_doubts
+
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.slow
 
@@ -94,7 +96,7 @@ def explore(project, body, **settings):
 @pytest.mark.parametrize("change", PATCHES)
 def test_patch_applies_to_each_start_and_keeps_nothing_alive(project, change):
     report = explore(project, f"{change}\nassert twice(world) == ((7, 11, 2), (7, 11, 2))")
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 SPY = """
@@ -153,20 +155,22 @@ def test_original_behind_a_patch_is_that_of_the_start(project, how):
                 assert [world.host(name).run(lambda: billing.main()).result() for name in "cd"] == [11, 11]
                 assert spy is None or (spy.call_count, spy.last) == (2, 11)
         """)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 @pytest.mark.parametrize("program", ["billing", "billing.py"])
 def test_patch_applies_to_a_script(project, program):
     body = f"billing.price = 7\nworld.host('a').run({program!r}).result()\nassert open('result').read() == '7\\n'"
     report = explore(project, body)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 def test_patch_that_a_script_misses_is_named(project):
     project.write(script="price = 1")
     report = explore(project, "import script\nscript.price = 7\nworld.host('a').run('script').result()")
-    assert [one.partition(":")[0] for one in report.warnings] == ["A host has run without the patch of script.price"]
+    assert [one.partition(":")[0] for one in other_doubts(report)] == [
+        "A host has run without the patch of script.price"
+    ]
 
 
 def test_host_that_runs_follows_a_patch_and_its_end(project):
@@ -199,7 +203,7 @@ def test_objects_have_the_classes_of_the_process_that_looks_at_them(project):
         assert given == billing.Order(3) and isinstance(orders[-1], billing.Declined)
     """
     report = explore(project, body, limit_seconds=5)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 def test_object_that_a_process_assigns_later_gets_the_class_of_the_other(project):
@@ -221,7 +225,7 @@ def test_object_that_a_process_assigns_later_gets_the_class_of_the_other(project
         assert host.result() == (7, 11, 2) and world.now < 3
     """
     report = explore(project, body, limit_seconds=10)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 def test_objects_that_an_earlier_start_has_left_in_a_list_cause_no_warning(project):
@@ -233,7 +237,7 @@ def test_objects_that_an_earlier_start_has_left_in_a_list_cause_no_warning(proje
         assert [type(one) for one in found] == [billing.Bank, blinker.Signal] * 2
     """
     report = explore(project, body)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 def test_method_of_the_test_has_the_libraries_of_the_host(project):
@@ -251,7 +255,7 @@ def test_method_of_the_test_has_the_libraries_of_the_host(project):
         def test(world):
             assert [world.host(name).run(Story().program).result() for name in "ab"] == [1, 1]
     """)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 SURVIVING = {
@@ -278,12 +282,17 @@ SURVIVING = {
 
 
 @pytest.mark.parametrize("what", SURVIVING, ids=range(len(SURVIVING)))
-def test_what_survives_without_being_named_works_and_is_warned_of(project, what):
-    report = explore(project, SURVIVING[what])
+def test_what_survives_without_being_named_works_and_is_a_doubt(project, what):
+    report = explore(project, f"{SURVIVING[what]}\nworld.host('second').run(lambda: None).result()")
     assert not report.failure
-    assert [one[: len(what) + 15] for one in report.warnings] == [f"No kill resets {what}"]
+    assert [text[: len(what) + 15] for text in other_doubts(report)] == [f"No kill resets {what}"]
     named = project.explore(import_module("test_project").test, shared=["billing", "blinker"])
-    assert (named.failure, named.warnings) == ("", [])
+    assert (named.failure, other_doubts(named)) == ("", [])
+
+
+def test_sharing_with_a_single_start_is_no_doubt(project):
+    report = explore(project, SURVIVING["an object of the class Bank of billing"])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 def test_test_that_captures_the_traces_of_a_library_gets_those_of_the_hosts(project):
@@ -294,10 +303,10 @@ def test_test_that_captures_the_traces_of_a_library_gets_those_of_the_hosts(proj
 
         def test(world):
             trace.set_tracer_provider(types.SimpleNamespace(name="of the test"))
-            assert world.host("a").run("billing:main").result() == "of the test"
+            assert {world.host(name).run("billing:main").result() for name in "ab"} == {"of the test"}
     """)
     assert not report.failure
-    assert report.warnings[0].startswith("No kill resets the module opentelemetry")
+    assert other_doubts(report)[0].startswith("No kill resets the module opentelemetry")
 
 
 def test_module_of_the_application_may_be_named_like_a_test(project):
@@ -306,10 +315,10 @@ def test_module_of_the_application_may_be_named_like_a_test(project):
         def test(world):
             assert [world.host(name).run("ab_test:main").result() for name in "ab"] == [2, 2]
     """)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
-def test_fixtures_and_decorators_patch_and_only_a_test_that_needs_sharing_warns(pytester):
+def test_fixtures_and_decorators_patch_and_only_a_test_that_needs_sharing_fails(pytester):
     pytester.makepyfile(billing=textwrap.dedent(BILLING), results="charged = []")
     pytester.makeconftest("""
         import pytest, billing
@@ -343,5 +352,5 @@ def test_patched(world, costly):
     assert results.charged == [1]
 """)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider", "-p", "no:rerunfailures")  # it has a thread
-    result.assert_outcomes(passed=2, warnings=1)
-    assert "No kill resets the module results" in result.stdout.str()
+    result.assert_outcomes(passed=1, failed=1)
+    assert "could have missed a bug.\n\nNo kill resets the module results" in result.stdout.str()

@@ -10,6 +10,7 @@ from contextlib import closing
 import pytest
 
 from support.inner_pytest import AS_A_USER
+from support.simulated_projects import TWO_COPIES
 from tautolog.testing.simulation import patches
 from tautolog.testing.simulation.run import Settings
 
@@ -30,7 +31,6 @@ SHOP = """
     if __name__ == "__main__":
         main()
 """
-TWO_COPIES = "The test and its hosts have separate copies of "
 
 
 def explore(project, head, body="", program="shop:main", **settings):
@@ -44,7 +44,7 @@ def explore(project, head, body="", program="shop:main", **settings):
 
 
 def named(report):
-    return [text.removeprefix(TWO_COPIES).partition(". ")[0] for text in report.notices]
+    return [text.removeprefix(TWO_COPIES).partition(". ")[0] for text in report.doubts]
 
 
 @pytest.mark.parametrize(
@@ -69,13 +69,13 @@ def test_each_remedy_ends_the_warning_only_for_its_module(project, option):
     rows = {"shared": [0, 1], "separate": [0]}[option]
     report = explore(project, "import ledger, blinker", f"assert ledger.rows == {rows}", **{option: ["ledger"]})
     assert named(report) == ["blinker"]
-    assert f"{option}=['blinker']" in report.notices[0]
+    assert f"{option}=['blinker']" in report.doubts[0]
 
 
 def test_separate_module_is_not_shared_although_the_test_reads_its_empty_list(project):
     project.write(results="rows = []\ndef main():\n    rows.append(1)")
     report = explore(project, "import results", "assert not results.rows", "results:main", separate=["results"])
-    assert (report.warnings, report.notices) == ([], [])
+    assert report.doubts == []
 
 
 def test_shared_module_of_a_package_gives_no_warning_of_the_package(project):
@@ -86,14 +86,14 @@ def test_shared_module_of_a_package_gives_no_warning_of_the_package(project):
     report = explore(
         project, "from store import results", "assert results.rows", "store.app:main", shared=["store.results"]
     )
-    assert report.notices == []
+    assert report.doubts == []
 
 
 @pytest.mark.parametrize("program", ["shop", "shop.py"])
 def test_main_program_is_a_second_copy_even_if_it_is_shared(project, program):
     report = explore(project, "import shop", "assert shop.declined == [0]", program, shared=["shop"])
     assert named(report) == ["shop"]
-    assert "run('shop:FUNCTION')" in report.notices[0]
+    assert "run('shop:FUNCTION')" in report.doubts[0]
 
 
 def test_installed_application_counts_like_its_source(project, monkeypatch):
@@ -111,7 +111,7 @@ def test_installed_application_counts_like_its_source(project, monkeypatch):
     assert (report.failure, named(report)) == ("", ["store"])
 
 
-def test_failure_has_the_warning_as_a_note_also_at_the_time_limit(project):
+def test_failure_has_the_doubt_as_a_note_also_at_the_time_limit(project):
     project.write(shop=SHOP, ledger="rows = [0]")
     test = """
         import time, shop
@@ -130,7 +130,7 @@ def test_unclear_list_of_separate_modules_is_refused(settings):
         Settings(**settings)
 
 
-def test_warning_stands_under_the_name_of_the_test_and_is_never_an_error(pytester):
+def test_separate_copies_fail_only_the_test_that_has_them(pytester):
     pytester.makepyfile(shop=textwrap.dedent(SHOP), ledger="rows = [0]")
     pytester.makepyfile(**{
         "site-packages/pytest_signals": """
@@ -163,8 +163,8 @@ def test_warning_stands_under_the_name_of_the_test_and_is_never_an_error(pyteste
     })  # fmt: skip
     pytester.makeini("[pytest]\npythonpath = . site-packages\n")
     result = pytester.runpytest_subprocess(*AS_A_USER, "-p", "no:cacheprovider", "-p", "pytest_signals", "-W", "error")
-    result.assert_outcomes(passed=2, warnings=1)
-    result.stdout.fnmatch_lines(["*warnings summary*", "test_shop.py::test_blind", f"*{TWO_COPIES}ledger, blinker. *"])
+    result.assert_outcomes(passed=1, failed=1)
+    result.stdout.fnmatch_lines(["*_ test_blind _*", "The verdict is unknown*", f"{TWO_COPIES}ledger, blinker. *"])
 
 
 def test_code_that_pytest_runs_around_a_test_counts_and_no_other(pytester):
@@ -209,13 +209,13 @@ def test_code_that_pytest_runs_around_a_test_counts_and_no_other(pytester):
     pytester.makeini("[pytest]\npythonpath = . site-packages\n")
     options = "-p", "no:cacheprovider", "-p", "pytest_team"
     result = pytester.runpytest_subprocess(*AS_A_USER, *options, "a/inner", "b", "c")
-    result.assert_outcomes(passed=2, warnings=5)
+    result.assert_outcomes(failed=2)
     result.stdout.fnmatch_lines([
-        f"*test_a.py*{TWO_COPIES}fees, bank. *",
-        "*test_a.py*The fixture capsys captures nothing*",
-        "*test_a.py*a/inner/conftest.py:* reads the calls of a mock after the seeds*",
-        "*test_a.py*a/inner/conftest.py:* reads caplog after the seeds*",
-        f"*test_b.py*{TWO_COPIES}bank, ledger. *",
+        f"*{TWO_COPIES}fees, bank. *",
+        "*The fixture capsys captures nothing*",
+        "*a/inner/conftest.py:* reads the calls of a mock after the seeds*",
+        "*a/inner/conftest.py:* reads caplog after the seeds*",
+        f"*{TWO_COPIES}bank, ledger. *",
     ])  # fmt: skip
 
 
@@ -261,8 +261,8 @@ def patched(project, change):
             print(world.host("a").run("prices:main").result())
     """
     report = project.explore(test, separate=["prices"])
-    assert (report.failure, report.warnings) == ("", [])
-    return int(report.output.split()[-1]), report.notices
+    assert not report.failure
+    return int(report.output.split()[-1]), report.doubts
 
 
 @pytest.mark.parametrize("owner", ["prices.charge.retry", "prices.steps[0]"])
@@ -280,11 +280,17 @@ def test_patch_behind_a_function_or_in_a_list_is_applied(project, owner):
     ],
 )
 def test_patch_that_no_start_can_apply_is_named(project, change, what):
-    price, notices = patched(project, change)
-    assert (price, [text.partition(". ")[0] for text in notices]) == (
+    price, doubts = patched(project, change)
+    assert (price, [text.partition(". ")[0] for text in doubts]) == (
         1,
         [f"A host has run without the patch of {what}"],
     )
+
+
+def test_allowed_blind_spot_is_no_doubt(project):
+    change = "patch.setattr(prices.get_settings(), 'price', 7)"
+    assert "allow='blind-spots'" in patched(project, change)[1][0]
+    assert project.explore(sys.modules["test_project"].test, separate=["prices"], allow="blind-spots").doubts == []
 
 
 def test_patches_of_objects_that_all_processes_have_are_not_named(project):
@@ -299,8 +305,8 @@ def test_pytest_whose_patches_cannot_be_read_is_named(project, monkeypatch):
 
     assert patches.unreadable_tools() == []
     monkeypatch.setattr(pytest, "MonkeyPatch", Newer)
-    [notice] = explore(project, "").notices
-    assert notice.startswith("Tautolog cannot read the patches of monkeypatch of pytest")
+    [doubt] = explore(project, "").doubts
+    assert doubt.startswith("Tautolog cannot read the patches of monkeypatch of pytest")
 
 
 # second copies that break
@@ -396,7 +402,7 @@ def test_database_of_the_project_is_one_file_under_both_names(project, name):
             assert sqlite3.connect(orders.PATH).execute("SELECT count(*) FROM charge").fetchone() == (1,)
     """
     report = project.explore(test, seeds=2, separate=["orders"])
-    assert (report.failure, report.notices) == ("", [])
+    assert (report.failure, report.doubts) == ("", [])
     with closing(sqlite3.connect("shop.db")) as database:
         assert database.execute("SELECT count(*) FROM charge").fetchone() == (0,)
     assert not (project.root / "data" / "new.db").exists()
@@ -407,11 +413,11 @@ def test_other_file_under_both_names_is_named(project, look):
     project.write(log="")  # a file with code begins as a link to that of the project
     project.write(orders="import os\nPATH = os.path.abspath('log.py')\ndef main(): open(PATH, 'a').write('declined')")
     test = f"import os, orders\ndef test(world):\n    world.host('a').run('orders:main').result()\n    {look}"
-    notices = project.explore(test, separate=["orders"]).notices
-    assert [text.partition(":")[0] for text in notices] == ["The run has two files log.py"] * (look != "True")
+    doubts = project.explore(test, separate=["orders"]).doubts
+    assert [text.partition(":")[0] for text in doubts] == ["The run has two files log.py"] * (look != "True")
 
 
 def test_file_of_the_project_is_named_if_the_test_lists_the_folder_of_the_seed(project):
     project.write(orders="def main(): open(__file__.replace('orders.py', 'declined.txt'), 'w').close()")
     test = "def test(world):\n    world.host('a').run('orders:main').result()\n    assert not list(world.folder.glob('*.txt'))"
-    assert [text.partition(":")[0] for text in project.explore(test).notices] == ["The run has two files declined.txt"]
+    assert [text.partition(":")[0] for text in project.explore(test).doubts] == ["The run has two files declined.txt"]

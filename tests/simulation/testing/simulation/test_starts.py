@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from support.simulated_projects import other_doubts
 from support.sizes import size
 from tautolog.testing.simulation.runtime import application
 
@@ -36,7 +37,7 @@ def outputs(project, **programs):
         assert all(host.is_running for host in hosts)
 
     report = project.explore(test)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
     lines = [line.split(" ", 1) for line in found.read_text().splitlines()]
     return {name: [value for file, value in lines if Path(file).stem == name] for name in programs}
 
@@ -206,7 +207,7 @@ def test_shared_library_keeps_its_state(project):
         assert [world.host(name).run("billing:main").result()[0] for name in "ab"] == [0, 1]
 
     report = project.explore(test, shared=["blinker"])
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
 
 
 SERVICE = """
@@ -271,5 +272,5 @@ def test_service_with_sqlmodel_runs_under_faults(project):
         sys.modules["sqlmodel"].SQLModel.metadata.clear()
         if billing := sys.modules.get("billing"):  # this process is no simulated one
             billing.event.remove(billing.Session, "before_flush", billing.add_fee)
-    assert (report.failure, report.warnings) == ("", [])
+    assert (report.failure, other_doubts(report)) == ("", [])
     assert report.faults

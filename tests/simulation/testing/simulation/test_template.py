@@ -58,7 +58,7 @@ import psutil, pytest
 from tautolog.testing import simulated
 
 def probing():
-    return simulated(seeds=1)(lambda world, probe: None)
+    return simulated(seeds=1, faults=())(lambda world, probe: None)
 """
 OPTIONS = ("-p", "tautolog.testing.plugin", "-p", "no:cacheprovider", "-W", "error", "-rA")
 
@@ -106,7 +106,7 @@ def before_test_crash():
 def crash():
     os._exit(7)
 
-@simulated(seeds=1)
+@simulated(seeds=1, faults=())
 def test_crash(world, crash): ...
 
 @pytest.fixture
@@ -116,7 +116,7 @@ def kill_template(note):
     note()
     pytest.skip()
 
-@simulated(seeds=1)
+@simulated(seeds=1, faults=())
 def test_template_is_killed(world, kill_template): ...
 """
 
@@ -161,11 +161,11 @@ def checked():
 
 @pytest.mark.usefixtures("checked")
 class TestWithFixture:
-    @simulated(seeds=1)
+    @simulated(seeds=1, faults=())
     def test_first(self, world, probe): ...
 
 class TestWithoutFixture:
-    @simulated(seeds=1)
+    @simulated(seeds=1, faults=())
     def test_second(self, world, probe): ...
 
 test_third = probing()
@@ -175,7 +175,7 @@ def test_plain():
 
 @pytest.mark.usefixtures("probe_elsewhere")
 class TestOfUnittest(unittest.TestCase):
-    @simulated(seeds=1)
+    @simulated(seeds=1, faults=())
     def test_fourth(self, world): ...
 
     def tearDown(self):
@@ -237,7 +237,7 @@ def test_fresh_process_runs_the_test_if_a_fork_would_differ(pytester, obstacle):
     with Path(f"{file}.py").open("a", encoding="utf-8") as module:
         module.write(f"\n{code}")
     failing = "@pytest.fixture\ndef broken(note):\n    note()\n    raise KeyError('its own error')\n"
-    pytester.makepyfile(test_suite=f"{HEAD}{failing}@simulated(seeds=1)\ndef test_it(world, broken): ...")
+    pytester.makepyfile(test_suite=f"{HEAD}{failing}@simulated(seeds=1, faults=())\ndef test_it(world, broken): ...")
     result = pytester.runpytest_subprocess(*OPTIONS)
     result.stdout.fnmatch_lines(["*KeyError: 'its own error'", "*could not be forked*", f"*{reason}*"])
     assert not is_fork("test_it")
@@ -315,7 +315,7 @@ def resource():
     yield os.path.abspath("running")
     open("torn down", "w").close()
 
-@simulated(seeds=1)
+@simulated(seeds=1, faults=())
 def test_it(world, resource):
     open(resource, "w").close()
     while True:

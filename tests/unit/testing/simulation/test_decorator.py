@@ -6,7 +6,7 @@ import pytest
 
 from tautolog.sim.plan import Plan
 from tautolog.testing import simulated
-from tautolog.testing.simulation import decorator, sim_options
+from tautolog.testing.simulation import sim_options
 
 pytestmark = pytest.mark.slow
 
@@ -34,14 +34,18 @@ def test_skip_is_no_failure():
         test()
 
 
-def test_warning_if_no_seed_had_a_fault(monkeypatch):
-    @simulated(seeds=1)
+def test_test_that_asks_for_faults_and_gets_none_fails():
     async def test(world):
         await world.healed()
 
-    monkeypatch.setattr(decorator, "ENOUGH_SEEDS", 1)
-    with pytest.warns(UserWarning, match="no fault was injected"):
-        test()
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)verdict is unknown.*No fault was injected.*faults=\(\)"):
+        simulated(seeds=1)(test)()
+    simulated(seeds=1, faults=())(test)()
+
+
+def test_only_blind_spots_can_be_allowed():
+    with pytest.raises(ValueError, match="allow: there is no 'loss'; choose from blind-spots"):
+        simulated(allow="loss")
 
 
 @pytest.mark.parametrize(

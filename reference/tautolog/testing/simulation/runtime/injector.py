@@ -57,7 +57,7 @@ class Injector:
         at = self._world.scheduler.at
         if self._plan is not None:
             self.ends_ms = max((fault.at_ms + fault.for_ms for fault in self._plan), default=0)
-            Triggers(self._world, self._plan, self._strike)
+            Triggers(self._world, self._plan, self._strike_if_possible)
         elif self._kinds and self._span_ms:
             now_ms = self._world.now_ns // MILLISECOND
             self.ends_ms = now_ms + self._span_ms
@@ -109,6 +109,12 @@ class Injector:
             return (first,)
         others = [one.host for one in processes if one.host != first]
         return (first, self._stream.pick(others)) if others else None
+
+    def _strike_if_possible(self, fault: Fault) -> None:
+        """With another seed or changed code, the host of a plan's fault may not run a program yet."""
+        hosts = {process.host for process in self._world.processes.values()}
+        if hosts.issuperset(fault.target):
+            self._strike(fault)
 
     def _strike(self, fault: Fault) -> None:
         self.struck.append(fault)
