@@ -67,9 +67,9 @@ def result_page(model: Model, bounds: Mapping[str, int], found: Exploration) -> 
             f"All {found.distinct:,} states of {instance} were visited (depth {found.depth}). They satisfy:",
         )
     else:
-        title, words = (
-            "the result is unknown",
-            f"{found.distinct:,} states of {instance} were visited before the limit. They satisfy:",
+        title = "the result is unknown"
+        words = (
+            f"{found.distinct:,} states of {instance} were visited, up to the limit or with a warning. They satisfy:"
         )
     kept = "".join(f"<li>{escape(one.meaning)}</li>" for one in model.invariants if one.is_safety)
     return _page(f"{model.title}: {title}", f"<p>{escape(words)}</p><ul>{kept}</ul>")

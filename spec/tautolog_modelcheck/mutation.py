@@ -202,7 +202,9 @@ class MutationTester:
     ) -> Exploration:
         key = (mutant.part, str(sorted(bounds.items())), only_safety)
         if key not in self._explored:
-            found = explore(mutant.model, bounds, symmetric=symmetric, limit=limit, only_safety=only_safety)
+            found = explore(
+                mutant.model, bounds, symmetric=symmetric, limit=limit, only_safety=only_safety, strict=False
+            )
             self._explored[key] = found
         return self._explored[key]
 
@@ -267,7 +269,10 @@ class MutationTester:
             self.model.without(), invariants=(safety("implied", follows, meaning=mutant.part, source="mutation"),)
         )
         for one in self.configurations:
-            if explore(asked, one.bounds, symmetric=one.symmetric, limit=one.distinct + 1).verdict != "holds":
+            if (
+                explore(asked, one.bounds, symmetric=one.symmetric, limit=one.distinct + 1, strict=False).verdict
+                != "holds"
+            ):
                 return None
         widest = self.configurations[-1].bounds
         return MutantResult(mutant.part, "implied", "the other parts, in every state", bounds=widest)

@@ -69,7 +69,7 @@ def check_design(design: Design) -> tuple[Cell, ...]:
         DesignError: a result differs from the declaration.
 
     """
-    failed = prove(design.model()).failed
+    failed = prove(design.model(), strict=False).failed
     if failed:
         raise DesignError(f"{design.name}: {', '.join(str(one.obligation) for one in failed)} not proved")
     return tuple(_cell(design, guarantee.name) for guarantee in GUARANTEES)
@@ -79,7 +79,7 @@ def _cell(design: Design, guarantee: str) -> Cell:
     steps = design.breaks.get(guarantee)
     if steps is None:
         return Cell(guarantee, None)
-    found = explore(design.with_guarantee(guarantee), BOUNDS)
+    found = explore(design.with_guarantee(guarantee), BOUNDS, strict=False)
     if found.trace is None or len(found.trace) != steps:
         raise DesignError(f"{design.name}: a trace of {steps} steps should violate {guarantee}, found {found.verdict}")
     return Cell(guarantee, found.trace)

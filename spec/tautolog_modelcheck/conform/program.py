@@ -10,7 +10,7 @@ the values of its choice relations. It returns the next state, or None if the gu
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from types import CodeType
 
 from tautolog_modelcheck.explore.ground import picks
@@ -65,6 +65,44 @@ class Program:
         if action not in self._compiled:
             self._compiled[action] = self._function(self.model.action(action))
         return self._compiled[action]
+
+    @cached_property
+    def guarantees(self) -> dict[str, CodeType]:
+        """For each safety guarantee, the definition of a function `step` that says whether a step has broken it.
+
+        It gets the states before and after the step; None stands for the time before the initial state. A log may have
+        thousands of ids, so the function tries only those elements that are in a row which the step has changed.
+        """
+        guarantees = [invariant for invariant in self.model.invariants if invariant.is_safety]
+        return {guarantee.name: self._guarantee(guarantee.name, guarantee.formula) for guarantee in guarantees}
+
+    def _guarantee(self, name: str, formula: Formula) -> CodeType:
+        lines = [
+            "def step(before, state):",
+            f"    {_tuple([self.relations[relation] for relation in self.stored])} = state",
+            "    if before is None:",
+            f"        return not {self._formula(formula, {})}",
+        ]
+        for conjunct in _conjuncts(formula):
+            variables, body = _under_forall(conjunct)
+            for relation, columns in dict.fromkeys(_columns_of(frozenset(variables), body)):
+                if relation not in self.stored:
+                    continue
+                place = self.stored.index(relation)
+                lines += [
+                    f"    if before[{place}] is not state[{place}]:",
+                    f"        for row in before[{place}] ^ state[{place}]:",
+                    f"            if {self._counterexample(variables, body, dict(columns))}:",
+                    "                return True",
+                ]
+        return compile("\n".join([*lines, "    return False"]), f"<{name}>", "exec")
+
+    def _counterexample(self, variables: Sequence[Variable], body: Formula, columns: Mapping[Variable, int]) -> str:
+        """Whether the body is false for some values, of which those in `columns` are taken from `row`."""
+        names = _with_names({}, variables)
+        given = "".join(f"for {names[variable]} in (row[{column}],) " for variable, column in columns.items())
+        others = [variable for variable in variables if variable not in columns]
+        return f"any(True {given}{self._loops(others, _conjuncts(Not(body)), names)})"
 
     def _function(self, act: Action) -> CodeType:
         names = _with_names({}, act.parameters)
@@ -160,6 +198,31 @@ def _conjuncts(formula: Formula) -> Iterator[Formula]:
             return
     for part in parts:
         yield from _conjuncts(part)
+
+
+def _under_forall(formula: Formula) -> tuple[tuple[Variable, ...], Formula]:
+    variables: tuple[Variable, ...] = ()
+    while isinstance(formula, Quantified) and formula.every:
+        variables += formula.variables
+        formula = formula.body
+    return variables, formula
+
+
+def _columns_of(
+    variables: frozenset[Variable], formula: Formula
+) -> Iterator[tuple[str, tuple[tuple[Variable, int], ...]]]:
+    """Each use of a relation in the formula, with the columns in which it has one of these variables."""
+    match formula:
+        case Holds(relation=relation, arguments=arguments):
+            yield relation.name, tuple((name, column) for column, name in enumerate(arguments) if name in variables)
+        case Not(body=body) | Quantified(body=body):
+            yield from _columns_of(variables, body)
+        case Junction(parts=parts):
+            for part in parts:
+                yield from _columns_of(variables, part)
+        case Implies(left=left, right=right) | Iff(left=left, right=right):
+            yield from _columns_of(variables, left)
+            yield from _columns_of(variables, right)
 
 
 def _with_names(names: Names, variables: Sequence[Variable]) -> Names:

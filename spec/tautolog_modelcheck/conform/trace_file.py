@@ -13,7 +13,7 @@
   given elements. `{"log": {"of": [1], "rows": [[1, 0, 0]]}}` describes only the log of replica 1.
 - `hidden` is the maximum number of events that may have happened here without being logged.
 - Every event may have `node` and `time`. The lines of one node are in order. Lines of different nodes with the same `time` are
-  not ordered: the validator tries every order.
+  not ordered: the validator tries every order. Before that, `order` sorts lines whose times contradict them.
 - `{"part": 2}` begins the next part of a long trace. The model is in its initial state again.
 - `{"shortened": "why"}` is the last line of a trace whose recorder could not describe the rest. Such a trace never conforms.
 """

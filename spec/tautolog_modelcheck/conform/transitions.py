@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cached_property
 from types import CodeType
 from typing import Any, NamedTuple
 
@@ -64,6 +65,14 @@ class Transitions:
     def _function(self, code: CodeType) -> Any:
         exec(code, self._globals)  # noqa: S102  # the source has only generated names
         return self._globals.pop("step")
+
+    @cached_property
+    def _guarantees(self) -> dict[str, Callable[[Stored | None, Stored], bool]]:
+        return {name: self._function(code) for name, code in self._program.guarantees.items()}
+
+    def broken_guarantee(self, before: Stored | None, state: Stored) -> str:
+        """The first guarantee that is false in a state, or "". It needs `ghosts`, and all must hold in `before`."""
+        return next((name for name, is_broken in self._guarantees.items() if is_broken(before, state)), "")
 
     def rows(self, state: Stored, relation: str) -> Rows:
         """The rows of a relation in a state."""

@@ -47,6 +47,7 @@ class Conformance:
         reason: why this event is impossible, or why the verdict is unknown.
         states: the number of possible states at the end.
         detail: the false part of the conjunct in `reason`, with the elements for which it is false, if it has parts.
+        guarantee: the name of the guarantee that is broken by `line`, if each step is possible.
 
     """
 
@@ -56,6 +57,7 @@ class Conformance:
     reason: str = ""
     states: int = 0
     detail: str = ""
+    guarantee: str = ""
 
 
 class Validator:
@@ -68,11 +70,13 @@ class Validator:
 
     """
 
+    needs_ghosts = False
+
     def __init__(self, model: Model, bounds: Mapping[str, int], absent: Mapping[str, str] | None = None) -> None:
         self.absent = absent or {}
         self._whole = model
         self._bounds = bounds
-        self._transitions = Transitions(model, bounds, ghosts=False)
+        self._transitions = Transitions(model, bounds, ghosts=self.needs_ghosts)
         self.model = self._transitions.model
         self.states = {self._transitions.initial}
         self._sizes = self._transitions.sizes

@@ -6,7 +6,7 @@ The depth is the number of levels, as in TLC: the initial state is level 1. A tr
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import attrs
 
@@ -14,6 +14,7 @@ from tautolog_modelcheck.explore.breadth_first import LIMIT, BreadthFirstSearch
 from tautolog_modelcheck.explore.compiled import Compiled
 from tautolog_modelcheck.explore.ground import Ground
 from tautolog_modelcheck.explore.symmetry import canonical
+from tautolog_modelcheck.slips.inert import disabled_actions
 from tautolog_modelcheck.traces import Trace
 from tautolog_spec.language.formulas import FALSE, Formula, Implies, Quantified, Variable, both, either, relations_in
 from tautolog_spec.language.models import BY_CONSTRUCTION, Action, Liveness, Model, Reachable
@@ -25,7 +26,8 @@ class Exploration:
     """The result of a search.
 
     Attributes:
-        verdict: holds, violated or unknown (there are more states than the limit).
+        verdict: holds, violated or unknown. It is unknown if there are more states than the limit, and in a strict
+            search also if `unreached` or `false_auxiliary` is not empty.
         distinct: the number of states.
         depth: the number of levels.
         seconds: the time of the search, without grounding and compiling.
@@ -62,6 +64,7 @@ def explore(
     only_safety: bool = True,
     goals: Mapping[str, Formula] | None = None,
     watch_auxiliary: bool = False,
+    strict: bool = True,
 ) -> Exploration:
     """Search a finite instance for a state that violates an invariant.
 
@@ -72,9 +75,42 @@ def explore(
         limit: the maximum number of states.
         only_safety: whether to check only the guarantees, and not the auxiliary invariants.
         goals: other formulas to check instead of the invariants.
-        watch_auxiliary: whether to note the auxiliary invariants that are false. They change no verdict.
+        watch_auxiliary: whether to note the auxiliary invariants that are false, even without `strict`.
+        strict: whether the invariants count only if the search reaches each action, each effect of an action, each
+            premise of a guarantee and each `Reachable`, and no auxiliary invariant is false. It does not apply to `goals`.
 
     """
+    is_strict = strict and goals is None
+    never = tuple(f"action {name}" for name in disabled_actions(model)) if is_strict else ()
+    if is_strict:
+        model = with_all_parts_reachable(model.without(), bounds)
+    exploration = _search(
+        model,
+        bounds,
+        symmetric=symmetric,
+        limit=limit,
+        only_safety=only_safety,
+        goals=goals,
+        watch_auxiliary=watch_auxiliary or is_strict,
+    )
+    if not is_strict or exploration.verdict != "holds":
+        return exploration
+    exploration = attrs.evolve(exploration, unreached=(*exploration.unreached, *never))
+    if exploration.unreached or exploration.false_auxiliary:
+        return attrs.evolve(exploration, verdict="unknown")
+    return exploration
+
+
+def _search(
+    model: Model,
+    bounds: Mapping[str, int],
+    *,
+    symmetric: bool,
+    limit: int,
+    only_safety: bool,
+    goals: Mapping[str, Formula] | None,
+    watch_auxiliary: bool,
+) -> Exploration:
     begun = time.perf_counter()
     ground = Ground(model, model.sizes(bounds))
     model = ground.model
@@ -110,7 +146,7 @@ def explore(
         seconds=time.perf_counter() - ready,
         compile_seconds=ready - begun,
         reached=tuple(name for name in asked if name not in waiting),
-        unreached=tuple(waiting) if verdict == "holds" else (),
+        unreached=_without_implied_effects(tuple(waiting), waiting) if verdict == "holds" else (),
         false_auxiliary=tuple((name, search.trace(false_state)) for name, false_state in false_in.items()),
     )
     if verdict != "violated":
@@ -119,7 +155,21 @@ def explore(
     return attrs.evolve(found, violated=violated, trace=search.trace(state))
 
 
-def with_reachable_actions(model: Model) -> Model:
+def stated_unreached(model: Model, bounds: Mapping[str, int]) -> tuple[str, ...]:
+    """What the model says that these bounds are too small for."""
+    matching = [configuration for configuration in model.configurations if dict(configuration.bounds) == dict(bounds)]
+    return tuple(name for configuration in matching for name in configuration.unreached)
+
+
+def with_all_parts_reachable(model: Model, bounds: Mapping[str, int]) -> Model:
+    """Add the reachability properties of the actions, their effects and the premises, except those stated as unreached."""
+    model = _with_reachable_premises(_with_reachable_effects(_with_reachable_actions(model)))
+    stated = stated_unreached(model, bounds)
+    names = _without_implied_effects([goal.name for goal in model.reachable if goal.name not in stated], stated)
+    return attrs.evolve(model, reachable=tuple(goal for goal in model.reachable if goal.name in names))
+
+
+def _with_reachable_actions(model: Model) -> Model:
     """Add a reachability property for each action, because guarantees hold easily if an action never happens."""
     properties = [
         Reachable(f"action {action.name}", _for_some(action.parameters, _guard(model, action)), "It never happens.")
@@ -128,7 +178,7 @@ def with_reachable_actions(model: Model) -> Model:
     return attrs.evolve(model, reachable=(*model.reachable, *properties))
 
 
-def with_reachable_effects(model: Model) -> Model:
+def _with_reachable_effects(model: Model) -> Model:
     """Add a reachability property for each action with updates, which is as good as absent if they change nothing."""
     unseen = {relation.name for relation in model.relations if relation.kind in {Kind.CHOICE, Kind.HISTORY}}
     properties = list(model.reachable)
@@ -140,13 +190,13 @@ def with_reachable_effects(model: Model) -> Model:
     return attrs.evolve(model, reachable=tuple(properties))
 
 
-def without_effects_of_unreached_actions(exploration: Exploration) -> Exploration:
+def _without_implied_effects(names: Sequence[str], unreached: Iterable[str]) -> tuple[str, ...]:
     """An action that never happens is named only once."""
-    implied = {name.replace("action", "effect of", 1) for name in exploration.unreached if name.startswith("action ")}
-    return attrs.evolve(exploration, unreached=tuple(name for name in exploration.unreached if name not in implied))
+    implied = {name.replace("action", "effect of", 1) for name in unreached if name.startswith("action ")}
+    return tuple(name for name in names if name not in implied)
 
 
-def with_reachable_premises(model: Model) -> Model:
+def _with_reachable_premises(model: Model) -> Model:
     """Add a reachability property for each guarantee `forall(…, premise >> conclusion)`, which needs its premise."""
     properties = list(model.reachable)
     for guarantee in model.invariants:

@@ -27,8 +27,10 @@ import attrs
 import z3
 
 from tautolog_modelcheck.prove.counterexamples import Counterexample, counterexample, shrink
+from tautolog_modelcheck.prove.empty import empty_guarantees
 from tautolog_modelcheck.prove.translate import Translation, changed
 from tautolog_modelcheck.prove.witnesses import has_witness
+from tautolog_modelcheck.slips.inert import disabled_actions
 from tautolog_spec.language.formulas import Not
 from tautolog_spec.language.models import Action, Invariant, Lemma, Model
 
@@ -243,6 +245,7 @@ def prove(
     timeout_ms: int | None = None,
     progress: Callable[[Result], None] | None = None,
     stop_at_failure: bool = False,
+    strict: bool = True,
 ) -> Proof:
     """Check every obligation of a model.
 
@@ -251,6 +254,8 @@ def prove(
         timeout_ms: a time limit for one obligation, instead of the limit on the solver's steps.
         progress: called after each obligation.
         stop_at_failure: whether to stop after the first failure.
+        strict: whether a proof that says too little fails. `Proof.failed` then has the answer `unknown` for each guarantee
+            that holds without any guard, and for each action whose guard is `FALSE`.
 
     """
     prover = Prover(model, timeout_ms)
@@ -263,18 +268,44 @@ def prove(
             progress(result)
         if stop_at_failure and not result.proved:
             break
+    if strict and all(result.proved for result in results):
+        results += _doubts(model, timeout_ms)
     return Proof(model.name, tuple(results), time.perf_counter() - begun)
+
+
+def _doubts(model: Model, timeout_ms: int | None) -> Iterator[Result]:
+    for name in disabled_actions(model):
+        yield Result(Obligation("vacuity", name), "unknown", 0.0, lines=("its guard is FALSE",))
+    for name, problem in needless_guards(model, (), timeout_ms).items():
+        yield Result(Obligation("vacuity", invariant=name), "unknown", 0.0, lines=(problem,))
+
+
+def needless_guards(model: Model, without: tuple[str, ...], timeout_ms: int | None) -> dict[str, str]:
+    """The name of each guarantee that is proved without any guard, with a sentence for the author."""
+
+    def is_inductive(variant: Model) -> bool:
+        """False also if the solver cannot decide."""
+        prover = Prover(variant, timeout_ms)
+        return all(prover.is_valid(query) for query in obligations(prover.model) if query.kind != "vacuity")
+
+    return {
+        guarantee.name: (
+            f"the guarantee {guarantee.name} is proved even without any guard, so check its formula and the updates of "
+            "its relations; if the updates alone keep it, add BY_CONSTRUCTION to its meaning"
+        )
+        for guarantee in empty_guarantees(model, without, is_inductive)
+    }
 
 
 def prove_in_parallel(
     model: Model, *, jobs: int, timeout_ms: int | None = None, progress: Callable[[Result], None] | None = None
 ) -> Proof:
-    """The same as `prove`, with several processes.
+    """The same as `prove` without `strict`, with several processes.
 
     Results and progress calls are in the order of the obligations.
     """
     if jobs < 2 or "fork" not in multiprocessing.get_all_start_methods():
-        return prove(model, timeout_ms=timeout_ms, progress=progress)
+        return prove(model, timeout_ms=timeout_ms, progress=progress, strict=False)
     begun = time.perf_counter()
     asked = list(obligations(model.without()))
     results = []

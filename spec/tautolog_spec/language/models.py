@@ -312,6 +312,7 @@ class Configuration:
         symmetric: whether states count once if they differ only by a permutation of an unordered sort.
         live: whether the model's liveness guarantees are checked too.
         nightly: whether the instance is too large for every test run.
+        unreached: what these bounds are too small for, such as "action truncate". `explore` does not demand it.
 
     """
 
@@ -321,6 +322,7 @@ class Configuration:
     symmetric: bool = False
     live: bool = False
     nightly: bool = False
+    unreached: tuple[str, ...] = ()
 
 
 @attrs.frozen(eq=False)

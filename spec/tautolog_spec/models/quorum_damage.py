@@ -128,7 +128,14 @@ MODEL = attrs.evolve(
             "A voter that has lost a committed record follows a later leader.",
         ),
     ),
-    configurations=(Configuration({"Replica": 2, "Epoch": 2, "Offset": 2, "Value": 1}, distinct=34_067, depth=21),),
+    configurations=(
+        Configuration(
+            {"Replica": 2, "Epoch": 2, "Offset": 2, "Value": 1},
+            distinct=34_067,
+            depth=21,
+            unreached=("action truncate",),
+        ),
+    ),
     redundant={
         **UNDAMAGED.redundant,
         **dict.fromkeys(

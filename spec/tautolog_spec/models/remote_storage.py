@@ -520,7 +520,13 @@ MODEL = Model(
         ),
     ),
     configurations=(
-        Configuration({"Replica": 2, "Offset": 1, "Epoch": 2, "Upload": 1}, distinct=9_421, depth=25, symmetric=True),
+        Configuration(
+            {"Replica": 2, "Offset": 1, "Epoch": 2, "Upload": 1},
+            distinct=9_421,
+            depth=25,
+            symmetric=True,
+            unreached=("premise of no_remote_gap",),
+        ),
     ),
     redundant={
         "leave_isr requires in_sync(replica)": "to leave twice would change nothing",

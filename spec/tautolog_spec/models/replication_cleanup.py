@@ -593,7 +593,13 @@ MODEL = Model(
         ),
     ),
     configurations=(
-        Configuration({"Replica": 2, "Offset": 2, "Epoch": 2}, distinct=10_895, depth=24, symmetric=True),
+        Configuration(
+            {"Replica": 2, "Offset": 2, "Epoch": 2},
+            distinct=10_895,
+            depth=24,
+            symmetric=True,
+            unreached=("action compact",),
+        ),
         *(
             Configuration(bounds, distinct, depth, symmetric=True, nightly=True)
             for bounds, distinct, depth in (

@@ -363,7 +363,12 @@ MODEL = Model(
         ),
     ),
     configurations=(
-        Configuration({"Transaction": 1, "Partition": 2, "Replica": 2}, distinct=1_814, depth=19),
+        Configuration(
+            {"Transaction": 1, "Partition": 2, "Replica": 2},
+            distinct=1_814,
+            depth=19,
+            unreached=("premise of earlier_is_complete",),
+        ),
         Configuration({"Transaction": 2, "Partition": 1, "Replica": 2}, distinct=990, depth=23),
     ),
     redundant={

@@ -228,7 +228,7 @@ def reference_graph(text, sizes):
 
 def test_the_explorer_finds_all_states():
     for text, sizes in ((TOKEN, {"Node": 3}), (LINKS, {"Node": 3})):
-        assert explore(text, sizes).distinct == len(reference_graph(text, sizes))
+        assert explore(text, sizes, strict=False).distinct == len(reference_graph(text, sizes))
 
 
 def orbits(text, sizes):
@@ -251,7 +251,7 @@ def orbits(text, sizes):
 
 def test_symmetry_reduction_counts_the_classes():
     for text, sizes in ((TOKEN, {"Node": 3}), (LINKS, {"Node": 3})):
-        assert explore(text, sizes, symmetric=True).distinct == orbits(text, sizes)
+        assert explore(text, sizes, symmetric=True, strict=False).distinct == orbits(text, sizes)
 
 
 @pytest.mark.slow

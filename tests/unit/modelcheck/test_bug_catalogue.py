@@ -49,7 +49,7 @@ OTHER_INSTANCES = ("QUORUM_NO_EPOCH_RESUME", "QUORUM_CHANGE_AFTER_OWN_COMMIT")
 @pytest.mark.parametrize("name", every(2, OTHER_INSTANCES))
 def test_with_the_fix_the_same_instance_holds(name):
     entry = find_bug(name)
-    assert explore(load(entry.model), entry.bounds).verdict == "holds"
+    assert explore(load(entry.model), entry.bounds, strict=False).verdict == "holds"
 
 
 def test_the_catalogue_has_one_bug_for_every_fix():

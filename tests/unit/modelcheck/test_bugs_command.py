@@ -176,7 +176,7 @@ def test_random_walks_and_traces_conform(tmp_path):
     assert run("explore", "replication", "--walk", "3", "--steps", "15", "--trace", walk)[0] == 0
     assert run("conform", walk) == (0, f"{walk}: 15 events, conforms to replication\n")
     assert run("explore", "replication", "--without", KIP_101, "--trace", trace)[0] == 1
-    assert run("conform", trace, "--without", KIP_101)[0] == 0
+    assert run("conform", trace, "--without", KIP_101, "--steps-only")[0] == 0
     assert run("conform", trace)[0] == 1
     assert "  1  elect_leader(" in run("explore", "replication", "--walk", "3")[1]
 

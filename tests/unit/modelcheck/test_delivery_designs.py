@@ -37,7 +37,7 @@ def test_each_design_lacks_one_protection_more():
 
 @pytest.mark.parametrize("design", every(3, DESIGNS), ids=lambda one: one.name)
 def test_proved_guarantees_hold_in_the_explored_instance(design):
-    assert explore(design.model(), BOUNDS).verdict == "holds"
+    assert explore(design.model(), BOUNDS, strict=False).verdict == "holds"
 
 
 def test_a_design_that_declares_too_much_is_refused():
@@ -56,5 +56,7 @@ def test_a_design_that_declares_too_little_is_refused():
 @pytest.mark.parametrize("first", every(3, range(len(PROTECTIONS))))
 def test_without_a_protection_the_later_ones_change_nothing(first):
     one, without_later = MODEL.without(PROTECTIONS[first]), MODEL.without(*PROTECTIONS[first:])
-    counts = [explore(attrs.evolve(model, invariants=()), BOUNDS).distinct for model in (one, without_later)]
+    counts = [
+        explore(attrs.evolve(model, invariants=()), BOUNDS, strict=False).distinct for model in (one, without_later)
+    ]
     assert counts[0] == counts[1]

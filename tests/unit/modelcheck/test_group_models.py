@@ -22,7 +22,7 @@ def test_with_the_fix_the_same_instance_holds(bug):
     if guarantees:
         assert check_liveness(fixed, bug.bounds, guarantees[0]).verdict == "holds"
     else:
-        assert explore(fixed, bug.bounds).verdict == "holds"
+        assert explore(fixed, bug.bounds, strict=False).verdict == "holds"
 
 
 @pytest.mark.slow

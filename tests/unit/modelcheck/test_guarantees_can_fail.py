@@ -46,7 +46,7 @@ def never_violated(model, guarantees):
 
 
 def is_proved_alone(model, guarantee):
-    return not prove(attrs.evolve(model, invariants=(guarantee,)), stop_at_failure=True).failed
+    return not prove(attrs.evolve(model, invariants=(guarantee,)), stop_at_failure=True, strict=False).failed
 
 
 @pytest.mark.parametrize("name", MODULES)

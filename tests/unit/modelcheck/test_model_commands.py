@@ -89,7 +89,7 @@ def test_explore_uses_the_bounds_of_the_bug_catalogue_if_the_default_bounds_are_
 def test_conform_explains_an_action_that_exists_only_without_a_fix(tmp_path):
     trace = tmp_path / "trace.jsonl"
     assert run("explore", "replication", "--without", "KIP_106_CLEAN_ELECTION", "--trace", trace)[0] == 1
-    assert run("conform", trace, "--without", "KIP_106_CLEAN_ELECTION")[0] == 0
+    assert run("conform", trace, "--without", "KIP_106_CLEAN_ELECTION", "--steps-only")[0] == 0
     code, output = run("conform", trace)
     assert code == 1
     assert "elect_unclean_leader is impossible: the model has this action only without KIP_106_CLEAN_ELECTION" in output
@@ -195,6 +195,8 @@ def test_conform_names_the_impossible_line(tmp_path):
     assert code == 1
     assert "line 10 is impossible in replication: after become_follower" in output
     code, output = run("conform", path, "--without", "KIP_101_TRUNCATE_BY_EPOCH")
+    assert (code, "line 10 breaks the guarantee isr_is_complete" in output) == (1, True)
+    code, output = run("conform", path, "--without", "KIP_101_TRUNCATE_BY_EPOCH", "--steps-only")
     assert (code, output) == (0, f"{path}: 9 events, conforms to replication\n")
 
 

@@ -1,5 +1,6 @@
 """The explorer: exact counts, shortest traces, symmetry reduction, liveness."""
 
+import attrs
 import pytest
 from tools.models.model_page import FEW_STATES
 
@@ -7,7 +8,7 @@ from support.sizes import every, needs_minutes, one_of, size
 from support.small_models import TOKEN
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.random_walk import random_walk
-from tautolog_modelcheck.explore.search import explore
+from tautolog_modelcheck.explore.search import explore, with_all_parts_reachable
 from tautolog_modelcheck.states import enabled, holds, taken, without_choices
 from tautolog_modelcheck.traces import trace_lines
 from tautolog_spec.language import Reachable, forall
@@ -27,7 +28,7 @@ CONFIGURATIONS = size(SMALL, MEDIUM + one_of(case for case in EACH if case[1].ni
 def test_the_published_count():
     """TLC counts these distinct states and depths for the published specification of KIP-320."""
     epochs, distinct, depth = size((1, 39_619, 22), (2, 737_794, 26))
-    found = explore(load("kip-320"), {**KIP_320, "MaxLeaderEpoch": epochs})
+    found = explore(load("kip-320"), {**KIP_320, "MaxLeaderEpoch": epochs}, strict=False)
     assert (found.verdict, found.distinct, found.depth) == ("holds", distinct, depth)
 
 
@@ -35,11 +36,26 @@ def test_the_published_count():
 @needs_minutes(30)
 def test_every_configuration_has_the_stated_counts(name, configuration):
     model = load(name)
-    found = explore(model, configuration.bounds, symmetric=configuration.symmetric, only_safety=model.proved)
+    found = explore(
+        model, configuration.bounds, symmetric=configuration.symmetric, only_safety=model.proved, strict=False
+    )
     assert (found.verdict, found.distinct, found.depth) == ("holds", configuration.distinct, configuration.depth)
     assert found.unreached == ()
     for guarantee in model.liveness if configuration.live else ():
         assert check_liveness(model, configuration.bounds, guarantee).verdict == "holds"
+
+
+@pytest.mark.parametrize(
+    "name", [name for name in MODULES if load(name).configurations[0].distinct < size(FEW_STATES, 10**6)]
+)
+def test_default_bounds_reach_all_but_what_the_model_states(name):
+    model = load(name)
+    default = model.configurations[0]
+    silent = attrs.evolve(model, configurations=())
+    found = explore(
+        with_all_parts_reachable(silent.without(), {}), default.bounds, symmetric=default.symmetric, strict=False
+    )
+    assert found.unreached == default.unreached
 
 
 THREE_EPOCHS = {**KIP_320, "MaxLeaderEpoch": 2}
@@ -114,8 +130,6 @@ def test_at_the_limit_the_verdict_is_unknown():
 
 
 def test_unreached_states_are_reported():
-    import attrs
-
     never = Reachable("all_at_once", forall(TOKEN.sorts[0], TOKEN.relations[0]), "all hold it")
     found = explore(attrs.evolve(TOKEN, reachable=(never,)), {"Node": 2})
     assert found.unreached == ("all_at_once",)
@@ -135,8 +149,6 @@ def test_a_fair_cycle_violates_liveness():
 
 
 def test_without_fairness_the_guarantee_is_violated():
-    import attrs
-
     unfair = attrs.evolve(TOKEN.liveness[0], fair=())
     assert check_liveness(TOKEN, {"Node": 2}, unfair).verdict == "violated"
 

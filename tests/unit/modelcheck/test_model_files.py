@@ -69,7 +69,7 @@ def test_name_chooses_a_variable_and_the_counterexample_comes_back_from_other_pr
 
 def test_trace_of_a_bug_conforms_only_without_the_fix():
     assert run("explore", "lock.py", "Node=2", "--without", "ASK", "--trace", "bug.jsonl")[0] == 1
-    assert run("conform", "bug.jsonl", "--model", "lock.py", "--without", "ASK")[0] == 0
+    assert run("conform", "bug.jsonl", "--model", "lock.py", "--without", "ASK", "--steps-only")[0] == 0
     code, output = run("conform", "bug.jsonl", "--model", "lock.py:MODEL")
     assert (code, "line 3 is impossible in lock" in output) == (1, True)
 
@@ -174,7 +174,7 @@ def test_exploration_of_nothing_does_not_hold(right, wrong, problem):
     write("lock.py", LOCK.replace(right, wrong))
     code, message = run("explore", "lock.py", "Node=2")
     assert (code, problem in message) == (USAGE, True)
-    assert run("explore", "lock.py", "Node=2", "--walk", "1")[0] == 0
+    assert run("explore", "lock.py", "Node=2", "--walk", "1", "--no-strict")[0] == 0
 
 
 def with_rigid_relation(arguments):
@@ -220,7 +220,7 @@ def test_exploration_names_an_action_that_never_happens(guard, unreached):
     source = LOCK.replace("(holds(node),), up", f"(holds(node), {guard}), up").replace("free), (", "free, picked), (")
     write("lock.py", source.replace("free = ", 'picked = choice("picked", Node, meaning="any nodes")\nfree = '))
     code, output = run("explore", "lock.py", "Node=2", "--json")
-    assert (code, json.loads(output)["unreached"]) == (0, unreached)
+    assert (code, json.loads(output)["unreached"]) == (2 if unreached else 0, unreached)
 
 
 @pytest.mark.parametrize(
@@ -240,7 +240,7 @@ def test_part_that_no_model_lists_gets_a_warning():
     write("lock.py", LOCK + WEAK)
     assert warnings_of("explore", "lock.py:WEAK", "Node=2") == []
     write("lock.py", LOCK.replace("(take, give_back)", "(take,)").replace("(exclusive, taken)", "(exclusive,)"))
-    assert warnings_of("explore", "lock.py", "Node=2") == [
+    assert warnings_of("explore", "lock.py", "Node=2", "--no-strict") == [
         "lock.py: line 13: warning: the action give_back is left out, because no model lists it",
         "lock.py: line 19: warning: the invariant taken is left out, because no model lists it",
     ]
@@ -249,7 +249,7 @@ def test_part_that_no_model_lists_gets_a_warning():
 def test_proof_says_that_it_leaves_out_liveness():
     write("lock.py", LOCK.replace("actions=", "liveness=(Liveness('never', TRUE, FALSE, (), 'No.', ''),), actions="))
     (warning,) = warnings_of("prove", "lock.py", "--bounded", "0")
-    assert warning == "lock.py: warning: only `tautolog explore` checks the liveness guarantee never"
+    assert warning == "lock.py: only `tautolog explore` checks the liveness guarantee never"
 
 
 def test_program_may_still_ask_whether_it_has_a_part():

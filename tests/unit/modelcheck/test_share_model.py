@@ -22,7 +22,7 @@ TO_ONE_MEMBER_ONLY = safety(
 def test_a_new_leader_does_not_count_the_current_delivery(epochs, steps):
     """With a limit of one delivery, a second member receives the record only after a change of the leader."""
     model = attrs.evolve(MODEL.without(Fix.SHARE_ACKNOWLEDGED_BY_HOLDER), invariants=(TO_ONE_MEMBER_ONLY,))
-    found = explore(model, {"Member": 2, "Offset": 1, "Limit": 1, "Epoch": epochs})
+    found = explore(model, {"Member": 2, "Offset": 1, "Limit": 1, "Epoch": epochs}, strict=False)
     events = [event.action for event, _ in found.trace.steps] if found.trace else []
     assert len(events) == steps
     assert events in ([], ["acquire", "change_leader", "acquire"])

@@ -1,12 +1,15 @@
-"""A slip in a model file gets a warning, which fails the command with `--strict`. A correct model gets none."""
+"""A slip in a model file gets a warning, which makes the verdict unknown. A correct model gets none."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 
 from support.lock_model import outcome, write_lock
-from tautolog_modelcheck.prove.obligations import Prover
+from tautolog_modelcheck.explore.search import explore
+from tautolog_modelcheck.model_files import load_file
+from tautolog_modelcheck.prove.obligations import Prover, prove
 
 PROVE = ("prove", "lock.py", "--jobs", "1")
 EXPLORE = ("explore", "lock.py", "Node=2")
@@ -37,24 +40,51 @@ def with_argument(argument):
 
 def assert_warns(command, text):
     code, output, errors = outcome(*command)
-    assert code == 0
-    assert text in output + errors
-    assert outcome(*command, "--strict")[0] == 2
+    assert code == 2
+    assert text in errors
+    assert "--no-strict" in errors
+    assert not re.search(r"\tholds\t\d|conforms to lock|proved: ", output + errors)
+    assert outcome(*command, "--no-strict")[0] == 0
 
 
 @pytest.mark.quick("command0", "command4")
 @pytest.mark.parametrize("command", [PROVE, (*PROVE, "--bounded", "1"), EXPLORE, (*EXPLORE, "--walk", "1"), CONFORM])
-def test_only_a_warning_fails_a_strict_command(command):
+def test_only_a_warning_fails_a_command(command):
     write_lock()
-    assert outcome(*command, "--strict")[0] == 0
+    assert outcome(*command)[0] == 0
     write_lock(("(take, give_back)", "(take,)"))
     assert_warns(command, "lock.py: line 13: warning: the action give_back is left out")
+
+
+def test_option_strict_is_the_default():
+    write_lock(("(take, give_back)", "(take,)"))
+    assert outcome(*EXPLORE, "--strict")[0] == 2
+
+
+def test_functions_are_strict_too():
+    write_lock(with_guarantee(EMPTY), before_the_model(STEAL.format("", "FALSE")), ("back),", "back, steal),"))
+    model = load_file("lock.py", print)
+    explored, proof = explore(model, {"Node": 2}), prove(model)
+    assert (explored.verdict, explored.unreached) == ("unknown", ("premise of mine", "action steal"))
+    assert [str(result.obligation) for result in proof.failed] == ["vacuity steal", "vacuity mine"]
+    assert not proof.refuted
+    assert explore(model, {"Node": 2}, strict=False).verdict == "holds"
+    assert not prove(model, strict=False).failed
+
+
+def test_configuration_may_name_what_its_bounds_do_not_reach():
+    two = "Reachable('two', exists(Node, Node, lambda a, b: holds(a) & ~holds(b)), '')"
+    stated = "Configuration({'Node': 1}, 2, 2, unreached=('two',))"
+    write_lock(with_argument(f"reachable=({two},)"))
+    assert outcome("explore", "lock.py", "Node=1")[0] == 2
+    write_lock(with_argument(f"reachable=({two},), configurations=({stated},)"))
+    assert outcome("explore", "lock.py")[::2] == (0, "lock: as the model states, these bounds do not reach: two\n")
 
 
 @pytest.mark.parametrize("command", [PROVE, EXPLORE])
 def test_violation_keeps_its_exit_code_after_a_warning(command):
     write_lock(("(take, give_back)", "(take,)"))
-    assert outcome(*command, "--strict", "--without", "ASK")[0] == 1
+    assert outcome(*command, "--without", "ASK")[0] == 1
 
 
 @pytest.mark.parametrize(
@@ -116,7 +146,7 @@ def test_correct_file_gets_no_warning(edits, end):
     source = "from tautolog_spec.language import *\nextra = safety('extra', TRUE, meaning='', source='')"
     Path("parts.py").write_text(source, encoding="utf-8")
     write_lock(*edits, end=end)
-    code, _, errors = outcome(*EXPLORE, "--strict")
+    code, _, errors = outcome(*EXPLORE)
     assert (code, errors) == (0, "")
 
 
@@ -146,7 +176,7 @@ def test_implication_without_parentheses_gets_a_warning(formula, warns, file):
     source = f"from tautolog_spec.language import TRUE; a = b = c = TRUE; str({formula})"
     Path("parts.py").write_text(source, encoding="utf-8")
     write_lock(before_the_model(source if file == "lock.py" else "import parts"))
-    code, _, errors = outcome(*EXPLORE, "--strict")
+    code, _, errors = outcome(*EXPLORE)
     assert (code, f"{file}: line" in errors) == (2 if warns else 0, warns)
 
 
@@ -182,7 +212,7 @@ def test_action_whose_guard_is_false_does_not_vanish(guard):
 
 def test_action_that_only_a_fix_disables_gets_no_warning():
     write_lock(before_the_model(STEAL.format("", "when('KIND', FALSE)")), ("back),", "back, steal),"))
-    assert outcome(*EXPLORE, "--strict")[0] == 0
+    assert outcome(*EXPLORE)[0] == 0
 
 
 def with_guarantee(formula, meaning="''"):
@@ -198,14 +228,14 @@ def test_guarantee_that_needs_no_guard_gets_a_warning(options):
     write_lock(with_guarantee(EMPTY))
     assert_warns((*PROVE, *options), "warning: the guarantee mine is proved even without any guard")
     write_lock(with_guarantee(EMPTY, "BY_CONSTRUCTION"))
-    assert outcome(*PROVE, *options, "--strict")[0] == 0
+    assert outcome(*PROVE, *options)[0] == 0
 
 
 @pytest.mark.slow
 def test_guarantee_that_a_fix_in_an_update_keeps_is_not_empty():
     update = "doubled.insert(where=lambda: when('ONCE', FALSE)), "
     write_lock(*DOUBLED, ("holds.insert(node), ", f"holds.insert(node), {update}"), with_guarantee("~doubled()"))
-    assert outcome(*PROVE, "--strict")[0] == 0
+    assert outcome(*PROVE)[0] == 0
 
 
 def test_guarantee_is_not_called_empty_if_the_solver_cannot_decide(monkeypatch):
@@ -216,7 +246,7 @@ def test_guarantee_is_not_called_empty_if_the_solver_cannot_decide(monkeypatch):
 
     monkeypatch.setattr(Prover, "solve", undecided_alone)
     write_lock(with_guarantee(EMPTY))
-    assert outcome(*PROVE, "--strict")[0] == 0
+    assert outcome(*PROVE)[0] == 0
 
 
 def with_liveness(trigger, goal="free()"):
@@ -225,7 +255,7 @@ def with_liveness(trigger, goal="free()"):
 
 def test_remark_about_liveness_does_not_fail_a_strict_proof():
     write_lock(with_liveness("~free()"))
-    assert [outcome(*command, "--strict")[0] for command in (PROVE, EXPLORE)] == [0, 0]
+    assert [outcome(*command)[0] for command in (PROVE, EXPLORE)] == [0, 0]
 
 
 @pytest.mark.parametrize(
@@ -243,8 +273,8 @@ def test_remark_about_liveness_does_not_fail_a_strict_proof():
 def test_what_never_happens_fails_a_strict_exploration(edit, unreached):
     write_lock(edit)
     assert_warns(EXPLORE, f"not reached: {unreached}")
-    code, output, _ = outcome(*EXPLORE, "--strict", "--json")
-    assert (code, json.loads(output)["unreached"]) == (2, [unreached])
+    code, output, _ = outcome(*EXPLORE, "--json")
+    assert (code, json.loads(output)["verdict"], json.loads(output)["unreached"]) == (2, "unknown", [unreached])
 
 
 @pytest.mark.parametrize("options", [(), ("--symmetric",)])
@@ -259,7 +289,7 @@ def test_false_auxiliary_invariant_gets_a_warning_with_its_trace(options):
 def test_row_of_the_frame_outside_of_its_sort_gets_a_warning(command, element):
     boss = [before_the_model("boss = rigid('boss', Node, meaning='')"), ("free), (", "free, boss), (")]
     write_lock(*boss, with_argument("frame=lambda sizes: ({}, {'boss': [(1,)]})"))
-    assert outcome(*command, "--strict")[0] == 0
+    assert outcome(*command)[0] == 0
     write_lock(*boss, with_argument(f"frame=lambda sizes: ({{}}, {{'boss': [({element},)]}})"))
     assert_warns(command, f"the row ({element},) that `frame` gives boss(Node) has no effect, because Node has 0 to 1")
 
@@ -275,7 +305,7 @@ def test_empty_log_gets_a_warning():
 def test_sort_that_only_a_lemma_uses_needs_no_size(formula, code):
     source = f"@lemma(take)\ndef step(node): return forall(*[Sort('Time', ordered=True)] * 2, lambda s, t: {formula})"
     write_lock(before_the_model(source), with_argument("lemmas=(step,)"))
-    assert [outcome(*command, "--strict")[0] for command in (PROVE, EXPLORE)] == [code, 0]
+    assert [outcome(*command)[0] for command in (PROVE, EXPLORE)] == [code, 0]
 
 
 @pytest.mark.slow
@@ -285,8 +315,8 @@ def test_piped_proof_says_that_it_is_proved():
     assert (code, output.split("\t")[:3], errors) == (0, ["lock", "8", "8"], "proved: all 8 obligations of lock\n")
     assert outcome(*PROVE, "--without", "ASK")[2] == outcome(*PROVE, "--json")[2] == ""
     write_lock(with_guarantee(EMPTY))
-    assert outcome(*PROVE)[2].endswith("obligations of lock, but with 1 warning\n")
-    assert "proved: " not in outcome(*PROVE, "--strict")[2]
+    assert outcome(*PROVE, "--no-strict")[2].endswith("obligations of lock, but with 1 warning\n")
+    assert "proved: " not in outcome(*PROVE)[2]
 
 
 @pytest.mark.parametrize("command", ["prove", "explore"])
@@ -314,4 +344,4 @@ MODEL = Model("broadcast", "", "", (knows,), (), (receive,), (), liveness=(all_l
 @pytest.mark.parametrize(("fair", "code"), [("('receive',)", 0), ("()", 1)])
 def test_step_that_changes_nothing_is_no_fair_step(fair, code):
     Path("broadcast.py").write_text(BROADCAST.replace("FAIR", fair), encoding="utf-8")
-    assert outcome("explore", "broadcast.py", "Node=2", "--strict")[0] == code
+    assert outcome("explore", "broadcast.py", "Node=2")[0] == code

@@ -76,7 +76,7 @@ def test_version_2_needs_verification_too():
     remembers = attrs.evolve(
         broken, actions=tuple(one for one in broken.actions if one.name != "expire_producer_state")
     )
-    assert explore(remembers, BOUNDS).verdict == "holds"
+    assert explore(remembers, BOUNDS, strict=False).verdict == "holds"
 
 
 def test_every_consecution_obligation_is_decidable():

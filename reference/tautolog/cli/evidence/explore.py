@@ -10,14 +10,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import attrs
 import click
 
 from tautolog.cli import option_types, printing
-from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
+from tautolog.cli.errors import Usage
 from tautolog.cli.evidence.models import (
     Warnings,
     check_frame,
     events,
+    exit_code,
     load_model,
     parse_bounds,
     refuse_empty,
@@ -80,12 +82,12 @@ def explore(
 
     MODEL is the name of one of Tautolog's models, or your own as FILE.py or FILE.py:NAME.
 
-    Exit codes: 0 all guarantees hold, 1 one is violated, 2 there are too many states, or a warning with --strict.
+    Exit codes: 0 all guarantees hold, 1 one is violated, 2 there are too many states, or there is a warning.
     """
     from tautolog_modelcheck.explore import search
     from tautolog_modelcheck.model_files import names_a_file
 
-    warnings = Warnings()
+    warnings = Warnings(strict=strict)
     with sentences():
         text = load_model(model, warnings).without(*without)
         given = parse_bounds((*bounds, *more), text.bound_names())
@@ -94,30 +96,34 @@ def explore(
         _check_walk_options(page, as_json=as_json, symmetric=symmetric, safety=safety)
         with sentences():
             check_frame(model, text, wanted, warnings)
-        return warnings.exit_code(_walk(text, wanted, steps or STEPS, walk, out), strict=strict)
+        _walk(text, wanted, steps or STEPS, walk, out)
+        return exit_code(warnings.verdict("holds"))
     if steps is not None:
         raise Usage("--steps needs --walk; for a search with limited depth use `tautolog prove --bounded`")
     if names_a_file(model):
         has_safety = any(invariant.is_safety for invariant in text.invariants)
         refuse_empty(model, text, "check", has_guarantee=has_safety or bool(text.liveness or text.reachable))
-    if names_a_file(model) or strict:
-        text = search.with_reachable_actions(text if safety else search.with_reachable_triggers(text))
-    if names_a_file(model):
-        text = search.with_reachable_premises(search.with_reachable_effects(text))
+    if not safety:
+        text = search.with_reachable_triggers(text)
 
     def searched(instance: dict[str, int]) -> Exploration:
         with sentences():
             check_frame(model, text, instance, warnings)
+            demanding = search.with_all_parts_reachable(text, instance)
+            # The warnings count only after the check of liveness, which may still find a violation.
             found = search.explore(
-                text, instance, symmetric=symmetric, limit=limit, watch_auxiliary=names_a_file(model)
+                demanding, instance, symmetric=symmetric, limit=limit, watch_auxiliary=names_a_file(model), strict=False
             )
-            found = search.without_effects_of_unreached_actions(found)
             return found if safety else search.with_liveness(found, text, instance, limit=limit)
 
     found = searched(wanted)
     if found.verdict == "holds":
         for shown in _catalogue_bounds(text.name, without, wanted, chosen=bool(given)):
             wanted, found = shown, searched(shown)
+    if found.verdict != "violated":
+        _warn_of_false_auxiliary(model, text, found, warnings)
+        _warn_of_unreached(text, wanted, found, warnings)
+    found = attrs.evolve(found, verdict=warnings.verdict(found.verdict))
     if page is not None:
         write(page, _html(text, wanted, found))
     if out is not None and found.trace is not None:
@@ -128,11 +134,17 @@ def explore(
         show_json(_document(found))
     else:
         _print(text, found, wanted)
-    if found.verdict != "violated":
-        _warn_of_false_auxiliary(model, text, found, warnings)
-    warnings.count += len(found.unreached)  # they are a part of the result, so they are printed with it
-    code = {"holds": DONE, "violated": VIOLATED}.get(found.verdict, UNKNOWN)
-    return warnings.exit_code(code, strict=strict)
+    return exit_code(found.verdict)
+
+
+def _warn_of_unreached(model: Model, bounds: dict[str, int], found: Exploration, warnings: Warnings) -> None:
+    from tautolog_modelcheck.explore.search import stated_unreached, with_all_parts_reachable
+
+    if stated := stated_unreached(model, bounds):
+        printing.line(f"{model.name}: as the model states, these bounds do not reach: {', '.join(stated)}", err=True)
+    for goal in with_all_parts_reachable(model, bounds).reachable:
+        if goal.name in found.unreached:
+            warnings.warn(f"warning: not reached: {goal.name}: {goal.meaning} Larger bounds may reach it.")
 
 
 def _warn_of_false_auxiliary(name: str, model: Model, found: Exploration, warnings: Warnings) -> None:
@@ -178,7 +190,7 @@ def _check_walk_options(page: Path | None, *, as_json: bool, symmetric: bool, sa
             )
 
 
-def _walk(model: Model, bounds: dict[str, int], steps: int, seed: int, out: Path | None) -> int:
+def _walk(model: Model, bounds: dict[str, int], steps: int, seed: int, out: Path | None) -> None:
     from tautolog_modelcheck.conform.trace_file import emit
     from tautolog_modelcheck.explore.random_walk import random_walk
     from tautolog_modelcheck.traces import trace_lines
@@ -190,7 +202,6 @@ def _walk(model: Model, bounds: dict[str, int], steps: int, seed: int, out: Path
             printing.line(line)
     else:
         write(out, "\n".join([*emit(model.name, bounds, trace, states=True), ""]))
-    return DONE
 
 
 def _lines(model: Model, bounds: dict[str, int], found: Exploration) -> str:
@@ -230,9 +241,6 @@ def _print(model: Model, found: Exploration, bounds: dict[str, int]) -> None:
     bound = " ".join(f"{name}={number}" for name, number in bounds.items())
     row = (model.name, bound, found.verdict, found.distinct, found.depth, f"{found.seconds:.1f} s", rate)
     show(("model", "bounds", "verdict", "distinct", "depth", "time", "states"), [row])
-    for one in model.reachable:
-        if one.name in found.unreached:
-            printing.line(f"not reached: {one.name}: {one.meaning} Larger bounds may reach it.")
     if found.trace is not None:
         print_trace(model, found)
 

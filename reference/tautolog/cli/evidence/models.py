@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tautolog.cli import printing
-from tautolog.cli.errors import DONE, UNKNOWN, Usage
+from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 
 if TYPE_CHECKING:
     from tautolog_modelcheck.traces import Trace
@@ -20,26 +20,37 @@ if TYPE_CHECKING:
 LONGEST = 18
 """The maximum number of digits of a bound."""
 
-strict_option = click.option("--strict", is_flag=True, help="Exit with 2 instead of 0 after a warning.")
+strict_option = click.option(
+    "--strict/--no-strict", default=True, help="Whether a warning makes the verdict unknown. Default: it does."
+)
 
 
 class Warnings:
-    """Prints the warnings of one command, and counts them for `--strict`."""
+    """Prints the warnings of one command. Each says that the check may have covered too little."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, strict: bool) -> None:
         self.count = 0
+        self._strict = strict
 
     def warn(self, line: str) -> None:
         """Print a warning to standard error."""
         self.count += 1
         printing.line(line, err=True)
 
-    def exit_code(self, code: int, *, strict: bool) -> int:
-        """With `strict`, a success after a warning is unknown, because the check may have covered too little."""
-        if not (strict and self.count and code == DONE):
-            return code
-        printing.line(f"unknown, because of --strict and {printing.count(self.count, 'warning')}", err=True)
-        return UNKNOWN
+    def verdict(self, verdict: str) -> str:
+        """The verdict of the command, from that of its check. Call it once, because it says why it differs."""
+        if not (self._strict and self.count and verdict == "holds"):
+            return verdict
+        printing.line(
+            f"unknown, because of {printing.count(self.count, 'warning')}; to accept the result anyway, add --no-strict",
+            err=True,
+        )
+        return "unknown"
+
+
+def exit_code(verdict: str) -> int:
+    """The exit code for holds, violated or unknown."""
+    return {"holds": DONE, "violated": VIOLATED, "unknown": UNKNOWN}[verdict]
 
 
 @contextmanager

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tautolog.cli import option_types, printing
-from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.evidence.models import Warnings, events, load_model, refuse_empty, sentences, strict_option
+from tautolog.cli.errors import Usage
+from tautolog.cli.evidence.models import Warnings, events, exit_code, load_model, refuse_empty, sentences, strict_option
 from tautolog.cli.printing import count, show, show_json
 from tautolog.common.extras import how_to_install
 
@@ -61,7 +61,7 @@ def prove(
 
     MODEL is the name of one of Tautolog's models, or your own as FILE.py or FILE.py:NAME.
 
-    Exit codes: 0 proved, 1 there is a counterexample, 2 the solver could not decide, or a warning with --strict.
+    Exit codes: 0 proved, 1 there is a counterexample, 2 the solver could not decide, or there is a warning.
     """
     try:
         from tautolog_modelcheck.prove import obligations
@@ -70,10 +70,10 @@ def prove(
     if smtlib is not None and bounded is not None:
         raise Usage("--smtlib writes the obligations of a proof by induction; it cannot be used with --bounded")
     timeout_ms = None if timeout is None else int(timeout * 1000)
-    warnings = Warnings()
+    warnings = Warnings(strict=strict)
     load = partial(_provable, without=without, timeout_ms=timeout_ms, warnings=warnings)
     if bounded is not None:
-        return warnings.exit_code(_bounded(names, load, bounded, timeout_ms, as_json=as_json), strict=strict)
+        return _bounded(names, load, bounded, timeout_ms, warnings, as_json=as_json)
     models = _chosen(names, without, load)
     if smtlib is not None:
         if len({model.name for model in models}) < len(models):
@@ -91,18 +91,20 @@ def prove(
             _explain_undecided(model)
     if smtlib is not None:
         _write(models, proofs, smtlib)
-    if as_json:
-        show_json({"models": [_document(proof) for proof in proofs]})
-    else:
+    if not as_json:
         _print(proofs)
-    if any(proof.refuted for proof in proofs):
-        return VIOLATED
-    if any(proof.failed for proof in proofs):
-        return UNKNOWN
-    code = warnings.exit_code(DONE, strict=strict)
-    if code == DONE and not as_json and not sys.stdout.isatty():  # a pipe gets the rows without their header
+    verdict = warnings.verdict(_verdict(proofs))
+    if as_json:
+        show_json({"verdict": verdict, "models": [_document(proof) for proof in proofs]})
+    elif verdict == "holds" and not sys.stdout.isatty():  # a pipe gets the rows without their header
         printing.line(_summary(proofs, warnings), err=True)
-    return code
+    return exit_code(verdict)
+
+
+def _verdict(proofs: list[Proof]) -> str:
+    if any(proof.refuted for proof in proofs):
+        return "violated"
+    return "unknown" if any(proof.failed for proof in proofs) else "holds"
 
 
 def _summary(proofs: list[Proof], warnings: Warnings) -> str:
@@ -150,7 +152,13 @@ def _write(models: list[Model], proofs: list[Proof], folder: Path) -> None:
 
 
 def _bounded(
-    names: tuple[str, ...], load: Callable[[str], Model], steps: int, timeout_ms: int | None, *, as_json: bool
+    names: tuple[str, ...],
+    load: Callable[[str], Model],
+    steps: int,
+    timeout_ms: int | None,
+    warnings: Warnings,
+    *,
+    as_json: bool,
 ) -> int:
     """Check every guarantee in the first steps from the initial state, for any number of elements of every sort."""
     from tautolog_modelcheck.model_files import names_a_file
@@ -176,14 +184,14 @@ def _bounded(
             documents.append({"model": name, "guarantee": one.name, "verdict": verdict, "trace": trace})
             if isinstance(found, Trace):
                 lines += ["", f"violated: {one.name}: {one.meaning} ({one.source})", *trace_lines(model, found)]
-    if as_json:
-        show_json({"steps": steps, "guarantees": documents})
-    else:
+    if not as_json:
         show(("model", "guarantee", f"within {steps} steps", "trace"), rows)
         for line in lines:
             printing.line(line)
-    verdicts = {row[2] for row in rows}
-    return VIOLATED if "violated" in verdicts else UNKNOWN if "unknown" in verdicts else DONE
+    worst = warnings.verdict(max((row[2] for row in rows), key=("holds", "unknown", "violated").index))
+    if as_json:
+        show_json({"verdict": worst, "steps": steps, "guarantees": documents})
+    return exit_code(worst)
 
 
 def _chosen(names: tuple[str, ...], without: tuple[str, ...], load_provable: Callable[[str], Model]) -> list[Model]:
@@ -209,7 +217,7 @@ def _chosen(names: tuple[str, ...], without: tuple[str, ...], load_provable: Cal
 def _provable(name: str, *, without: tuple[str, ...], timeout_ms: int | None, warnings: Warnings) -> Model:
     """Load a model. For a user's model, say what a proof would not cover."""
     from tautolog_modelcheck.model_files import names_a_file
-    from tautolog_modelcheck.prove.empty import empty_guarantees
+    from tautolog_modelcheck.prove.obligations import needless_guards
 
     whole = load_model(name, warnings)
     with sentences():
@@ -217,14 +225,10 @@ def _provable(name: str, *, without: tuple[str, ...], timeout_ms: int | None, wa
     if not names_a_file(name):
         return model
     refuse_empty(name, model, "prove", has_guarantee=any(invariant.is_safety for invariant in model.invariants))
-    for empty in empty_guarantees(whole, without, timeout_ms):
-        warnings.warn(
-            f"{name}: warning: the guarantee {empty.name} is proved even without any guard, so check its formula and "
-            "the updates of its relations; if the updates alone keep it, add BY_CONSTRUCTION to its meaning"
-        )
-    for guarantee in model.liveness:  # this is no slip, so --strict does not count it
-        warning = f"only `tautolog explore` checks the liveness guarantee {guarantee.name}"
-        printing.line(f"{name}: warning: {warning}", err=True)
+    for problem in needless_guards(whole, without, timeout_ms).values():
+        warnings.warn(f"{name}: warning: {problem}")
+    for guarantee in model.liveness:  # a correct model has these, too, so this is no warning
+        printing.line(f"{name}: only `tautolog explore` checks the liveness guarantee {guarantee.name}", err=True)
     return model
 
 

@@ -75,7 +75,12 @@ MODEL = Model(
         ),
     ),
     configurations=(
-        Configuration({"Replica": 2, "Epoch": 3, "Offset": 1}, distinct=3_140, depth=22),
+        Configuration(
+            {"Replica": 2, "Epoch": 3, "Offset": 1},
+            distinct=3_140,
+            depth=22,
+            unreached=("action fetch", "action truncate", "premise of state_machines_agree"),
+        ),
         Configuration({"Replica": 2, "Epoch": 3, "Offset": 2}, distinct=50_356, depth=29),
         Configuration({"Replica": 2, "Epoch": 4, "Offset": 1}, distinct=46_812, depth=29),
         Configuration({"Replica": 3, "Epoch": 3, "Offset": 1}, distinct=3_497_784, depth=31, nightly=True),

@@ -85,7 +85,12 @@ MODEL = Model(
         Reachable("loses_disk", exists(Replica, replaced), "A voter has lost its disk."),
     ),
     configurations=(
-        Configuration({"Replica": 2, "Epoch": 2, "Offset": 2, "Value": 2}, distinct=23_293, depth=18),
+        Configuration(
+            {"Replica": 2, "Epoch": 2, "Offset": 2, "Value": 2},
+            distinct=23_293,
+            depth=18,
+            unreached=("action truncate",),
+        ),
         Configuration({"Replica": 3, "Epoch": 2, "Offset": 1, "Value": 1}, distinct=61_975, depth=21),
         Configuration({"Replica": 3, "Epoch": 3, "Offset": 1, "Value": 1}, distinct=1_523_617, depth=27, nightly=True),
         Configuration({"Replica": 3, "Epoch": 2, "Offset": 2, "Value": 1}, distinct=2_568_367, depth=30, nightly=True),

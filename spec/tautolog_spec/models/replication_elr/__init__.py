@@ -127,7 +127,10 @@ MODEL = Model(
     ),
     configurations=(
         Configuration(
-            {"Replica": 2, "Epoch": 2, "PartitionEpoch": 3, "Offset": 1, "BrokerEpoch": 3}, distinct=53_253, depth=20
+            {"Replica": 2, "Epoch": 2, "PartitionEpoch": 3, "Offset": 1, "BrokerEpoch": 3},
+            distinct=53_253,
+            depth=20,
+            unreached=("premise of isr_is_alive",),
         ),
         Configuration(
             {"Replica": 2, "Epoch": 2, "PartitionEpoch": 4, "Offset": 1, "BrokerEpoch": 2},

@@ -1,0 +1,60 @@
+"""Finds a guarantee that a trace breaks, although the model allows each of its steps.
+
+A model that nobody has proved may allow the very loss that a log shows. If the log leaves something open, it breaks a
+guarantee only if each of its possible behaviours does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import attrs
+
+from tautolog_modelcheck.conform.ids import Ids
+from tautolog_modelcheck.conform.trace_file import Logged, Recording
+from tautolog_modelcheck.conform.transitions import Blocked, Stored
+from tautolog_modelcheck.conform.validate import Conformance, Validator
+from tautolog_spec.language.models import Model
+
+
+class _SafeValidator(Validator):
+    """Follows only the behaviours that keep all guarantees. `broken` has the one that the last of the others broke."""
+
+    needs_ghosts = True
+    broken = ""
+
+    def run(self, recording: Recording, ids: Mapping[int, Ids] | None = None) -> Conformance:
+        self.broken = self._transitions.broken_guarantee(None, self._transitions.initial)
+        if self.broken:
+            return Conformance("violated", 0, line=1)
+        return super().run(recording, ids)
+
+    def _reached(self, event: Logged, states: set[Stored]) -> set[Stored]:
+        safe = set()
+        for state in states:
+            for reached in super()._reached(event, {state}):
+                broken = self._transitions.broken_guarantee(state, reached)
+                if not broken:
+                    safe.add(reached)
+                elif all(self._sees(seen, reached) for seen in event.seen):
+                    self.broken = broken
+        return safe
+
+    def _why(self, event: Logged, states: set[Stored], ids: Ids) -> Blocked:  # noqa: ARG002  # the caller finds out why
+        return Blocked("", "")
+
+
+def validate_with_guarantees(
+    model: Model, absent: Mapping[str, str], recording: Recording, ids: Mapping[int, Ids]
+) -> Conformance:
+    """Validate the steps of a trace, and the safety guarantees in its states. An impossible step is reported first."""
+    safe = _SafeValidator(model, recording.bounds, absent)
+    with_guarantees = safe.run(recording, ids)
+    if with_guarantees.verdict == "holds":
+        return with_guarantees
+    of_steps = Validator(model, recording.bounds, absent).run(recording, ids)
+    if with_guarantees.verdict == "violated" and of_steps.verdict != "violated" and safe.broken:
+        return attrs.evolve(with_guarantees, guarantee=safe.broken, reason="")
+    if of_steps.verdict != "holds":
+        return of_steps
+    return attrs.evolve(with_guarantees, reason=f"{with_guarantees.reason}; --steps-only needs fewer")
