@@ -240,7 +240,7 @@ def test_stopped_cluster_of_each_release_starts_with_all_its_data(brokers):
 @pytest.mark.parametrize("brokers", COMMITS[7:8], indirect=True)  # 0.8 is the last one with an older data version
 def test_rolling_upgrade_from_an_old_release_is_refused_and_the_advice_works(brokers):
     bootstrap = "--bootstrap", ",".join(broker.bootstrap for broker in brokers)
-    way_out = "stop all nodes, install the same release on each, and start them"
+    way_out = "whose release of Tautolog is too old. Stop all nodes, install the same release on each, and start them."
     assert command("topic", "create", "orders", *bootstrap)[0] == 0
     assert command("produce", "orders", *bootstrap, stdin=b"tea\n")[0] == 0
     first, second, last = brokers
@@ -251,14 +251,14 @@ def test_rolling_upgrade_from_an_old_release_is_refused_and_the_advice_works(bro
     first.program = TAUTOLOG
     first.settings["broker.session.timeout.ms"] = 1000
     first.launch()
-    wait_for(lambda: f"too old (broker 2, broker 3); {way_out}" in first.log_text())
+    wait_for(lambda: f"it cannot work with broker 2 and broker 3, {way_out}" in first.log_text())
 
     # The controller is new, so it refuses the old broker.
     stop(brokers)
     del first.settings["broker.session.timeout.ms"]
     start_upgraded([first, second])
     last.launch()
-    refusal = f"broker 3 is refused, because its release of Tautolog is too old to run beside this one; {way_out}"
+    refusal = f"this controller cannot work with broker 3, {way_out}"
     wait_for(lambda: refusal in first.log_text() + second.log_text())
 
     stop(brokers)
