@@ -16,7 +16,6 @@ from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import MOST_REQUESTS, NAMES, PAIR
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.check import IDLE_INSTANCES, UNTESTED_SERVERS, Interrupted
-from tautolog.testing.application.servers import AS_OPTION, UsedServer
 
 
 class Coverage:
@@ -27,7 +26,7 @@ class Coverage:
         self.faults: list[Fault] = []
         """The faults that were injected."""
         self.not_tried: list[str] = []
-        self._allow = allow
+        self.allow = allow
         self._doubts: dict[str, str] = {}
         """The first doubt for each entry of `allow` that would accept it. Later ones usually have the same cause."""
         self._missed: dict[Fault, str] = {}
@@ -42,7 +41,7 @@ class Coverage:
         """Note a doubt. `excuse` is the entry of `allow` that accepts it. Without one, `text` must name the option."""
         if not excuse:
             self._doubts.setdefault(excuse, text)
-        elif excuse not in self._allow:
+        elif excuse not in self.allow:
             self._doubts.setdefault(excuse, f"{text} To accept that, give --allow {excuse}.")
         elif text not in self.not_tried:
             self.not_tried.append(text)
@@ -104,8 +103,8 @@ class Coverage:
                     IDLE_INSTANCES,
                 )
 
-    def review_servers(self, undeclared: Sequence[UsedServer], *, wants_errors: bool) -> None:
-        """If the test `wants_errors` of dependencies, each server of the program must have had a fault."""
+    def review_dependencies(self, *, wants_errors: bool) -> None:
+        """If the test `wants_errors` of dependencies, each must have had a fault. `servers` reviews the others."""
         reached = {fault.dependency for fault in self.faults}
         for dependency, count in self._requests.items():
             if count >= MOST_REQUESTS:
@@ -117,14 +116,6 @@ class Coverage:
                 )
             elif not count:
                 self.not_tried.append(f"faults at the requests of a record to {dependency}: no record has caused one")
-        self.not_tried += [server.not_tried for server in undeclared]
-        used = [server for server in undeclared if server.is_seen]
-        if used and wants_errors and UNTESTED_SERVERS not in self._allow:  # otherwise they are listed already
-            self.doubt(
-                f"the program uses {' and '.join(server.address for server in used)} without faults, so it may swallow "
-                f"the errors there. To inject some, {'; '.join(server.advice(AS_OPTION) for server in used)}.",
-                UNTESTED_SERVERS,
-            )
 
 
 def _place(fault: Fault) -> str:

@@ -285,13 +285,12 @@ class Program:
 
         """
         __tracebackhide__ = True
-        from tautolog.testing.application import checks, evidence, history_file  # noqa: PLC0415  # slow to import
+        from tautolog.testing.application import checks, evidence, history_file, servers  # noqa: PLC0415  # slow
         from tautolog.testing.application.arguments import Arguments  # noqa: PLC0415  # same
         from tautolog.testing.application.forecast import Forecast  # noqa: PLC0415  # same
         from tautolog.testing.application.history import SeedEnded  # noqa: PLC0415  # same
         from tautolog.testing.application.recovery import sentences  # noqa: PLC0415  # same
         from tautolog.testing.application.schedule import outages, pairs  # noqa: PLC0415  # same
-        from tautolog.testing.application.servers import SHORT_CONNECTIONS  # noqa: PLC0415  # same
 
         faults, moments = (one if one is None or isinstance(one, str) else list(one) for one in (faults, moments))
         excluded = [exclude_faults] if isinstance(exclude_faults, str) else list(exclude_faults)
@@ -368,7 +367,8 @@ class Program:
                 driver.require(evidence.lacking)
                 coverage.review_moments(arguments.named_moments)
                 coverage.review_commands(driver.state)
-                coverage.review_servers(self._servers_without_faults(), wants_errors=arguments.wants_dependency_errors)
+                coverage.review_dependencies(wants_errors=arguments.wants_dependency_errors)
+                servers.review(self._servers_without_faults(), coverage, wants_errors=arguments.wants_dependency_errors)
                 coverage.require_no_doubts()
         except NotProcessed as error:
             history_file.add_files(error, driver.check.history, self._passwords, self._folder, *again)
@@ -387,7 +387,7 @@ class Program:
             starts_at_end=driver.state.starts_at_end,
             rejected=driver.repeats.topics,
         )
-        self.not_tried += [SHORT_CONNECTIONS] * (not self._control("servers")[1])
+        self.not_tried += [servers.SHORT_CONNECTIONS] * (not self._control("servers")[1])
         options.note_passed(self.not_recovered, self.not_tried)
         return dict(coverage.struck)
 

@@ -14,6 +14,8 @@ from tautolog.local.programs.faults import DEPENDENCY, LOOPBACK, Route, variable
 from tautolog.local.programs.state import TRACE
 from tautolog.local.proxy import listen_on_localhost
 from tautolog.net.addresses import join
+from tautolog.testing.application.check import UNTESTED_SERVERS
+from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.setup.diagnosis import other_kafkas
 
 IN_PYTHON, IN_TOML, AS_OPTION = 'dependencies={{"{}": "{}"}}', 'dependency.{} = "{}"', "--dependency {}={}"
@@ -52,6 +54,18 @@ class UsedServer(NamedTuple):
     def not_tried(self) -> str:
         """The entry in `Program.not_tried`."""
         return f"faults at {self.described}: {self.advice(IN_PYTHON)}"
+
+
+def review(undeclared: Sequence[UsedServer], coverage: Coverage, *, wants_errors: bool) -> None:
+    """List the servers as not tried. If the test `wants_errors` of dependencies, a connection to one is a doubt."""
+    coverage.not_tried += [server.not_tried for server in undeclared]
+    used = [server for server in undeclared if server.is_seen]
+    if used and wants_errors and UNTESTED_SERVERS not in coverage.allow:  # otherwise they would be listed twice
+        coverage.doubt(
+            f"the program uses {' and '.join(server.address for server in used)} without faults, so it may swallow "
+            f"the errors there. To inject some, {'; '.join(server.advice(AS_OPTION) for server in used)}.",
+            UNTESTED_SERVERS,
+        )
 
 
 def split(address: str) -> tuple[str, int]:

@@ -9,7 +9,7 @@ from tautolog.local.programs.names import MOST_REQUESTS
 from tautolog.local.programs.state import CommandState, ProgramState
 from tautolog.testing.application.check import Unfinished
 from tautolog.testing.application.coverage import Coverage
-from tautolog.testing.application.servers import UsedServer
+from tautolog.testing.application.servers import UsedServer, review
 
 DATABASE = UsedServer("127.0.0.1:5432", "db", "127.0.0.1:5432")
 
@@ -36,7 +36,7 @@ def test_named_moment_without_a_fault_is_a_doubt():
 
 def test_undeclared_server_is_a_doubt():
     coverage = after("kill@after_commit")
-    coverage.review_servers([DATABASE], wants_errors=True)
+    review([DATABASE], coverage, wants_errors=True)
     with pytest.raises(Unfinished, match=r"add --dependency db=127\.0\.0\.1:5432.*--allow untested-servers"):
         coverage.require_no_doubts()
 
@@ -48,14 +48,14 @@ def test_undeclared_server_is_a_doubt():
 )
 def test_undeclared_server_that_is_no_doubt_is_listed_once(server, allow, wants_errors):
     coverage = after("kill@after_commit", allow=allow)
-    coverage.review_servers([server], wants_errors=wants_errors)
+    review([server], coverage, wants_errors=wants_errors)
     assert not_tried(coverage) == server.not_tried
 
 
 def test_dependency_that_no_fault_has_reached_is_a_doubt():
     coverage = after("kill@after_commit")
     coverage.note_requests("db", 0)
-    coverage.review_servers([], wants_errors=True)
+    coverage.review_dependencies(wants_errors=True)
     with pytest.raises(Unfinished, match=r"no fault was injected at db.*--allow untested-servers"):
         coverage.require_no_doubts()
 
@@ -71,7 +71,7 @@ def test_dependency_that_no_fault_has_reached_is_a_doubt():
 def test_requests_without_faults_are_listed(fault, requests, wants_errors, words):
     coverage = after(fault)
     coverage.note_requests("db", requests)
-    coverage.review_servers([], wants_errors=wants_errors)
+    coverage.review_dependencies(wants_errors=wants_errors)
     assert words in not_tried(coverage)
 
 
@@ -85,7 +85,7 @@ def test_excuse_accepts_only_its_own_doubt():
     coverage = after("kill@after_commit", allow=["idle-instances"])
     coverage.review_commands(ProgramState(commands={"billing": CommandState(unused=1)}))
     assert "1 of the instances of billing" in not_tried(coverage)
-    coverage.review_servers([DATABASE], wants_errors=True)
+    review([DATABASE], coverage, wants_errors=True)
     coverage.review_moments(["in_transaction"])
     with pytest.raises(Unfinished, match=r"(?s)untested-servers.*in_transaction"):
         coverage.require_no_doubts()

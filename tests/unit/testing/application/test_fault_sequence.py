@@ -26,7 +26,7 @@ def test_each_dependency_has_one_outage_in_a_part_with_errors_at_the_end_of_the_
 def test_dependency_without_a_known_error_is_not_called_unused():
     state, coverage = ProgramState(commands={"billing": CommandState(requests={"db": 1})}), Coverage()
     assert list(FaultSequence(lambda: state, coverage, 7).of_seed(0, ["fail_request"], ["before_request"]))
-    coverage.review_servers([], wants_errors=True)
+    coverage.review_dependencies(wants_errors=True)
     coverage.require_no_doubts()
     assert coverage.not_tried == []
 
