@@ -106,6 +106,9 @@ def test_data_directory_grows_into_a_cluster_that_survives_its_loss(release, tmp
     with Served(tmp_path, settings, brokers=3) as cluster:
         bootstrap = "--bootstrap", cluster.bootstrap
         assert command("cluster", "replicate", 3, *bootstrap)[0] == 0
+        # The directory has stored the former default of 1, for which health would advise this.
+        code, text = command("cluster", "config", "min.insync.replicas.auto=true", *bootstrap)
+        assert code == 0, text
         wait_for(lambda: [row["counts"] for row in document("cluster", "voters", *bootstrap)] == [True] * 3)
     shutil.rmtree(tmp_path / "data" / "1")
     with Served(tmp_path, settings, brokers=3) as cluster:

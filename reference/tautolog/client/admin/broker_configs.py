@@ -11,12 +11,14 @@ from tautolog.client.admin.configs import Changes, Config
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import Link
 from tautolog.common.passwords import has_value, only_name
+from tautolog.core.configs import min_insync
 from tautolog.core.configs.definitions import base_name
 from tautolog.core.configs.throttles import DIRECTORY_RATE, RATES
 from tautolog.core.metadata import displaced
 
 _UNLISTED: Final = (
     *RATES,
+    min_insync.AUTO,
     "log.damage.discard",
     "log.removals.paused",
     "log.scrub.bytes.per.second",
@@ -26,7 +28,7 @@ _UNLISTED: Final = (
     displaced.MAX_MOVES,
     DIRECTORY_RATE,
 )
-"""Kafka lists these configs only while they are set."""
+"""A broker lists these configs only while they are set."""
 
 
 def listed(link: Link, node_id: int | None, names: Sequence[str], *, defaults: bool) -> list[tuple[int, str, Config]]:
