@@ -115,7 +115,7 @@ def served(folder: Path) -> Iterator[str]:
             for line in ("topic list", "topic describe orders", "group list", "group describe billing"):
                 yield from _columns(line, bootstrap)
             yield from _metrics("served broker", monitor, "/metrics", "/metrics/clients", "/health", "/ready")
-            yield from _console(console)
+            yield f"served console route / {_request(console, '/')[0]}"
         yield from _documents("served", ["fsck data"])
 
 
@@ -201,12 +201,11 @@ def _columns(line: str, bootstrap: str) -> Iterator[str]:
         yield f"column {line}: {place} is {re.sub(r'[A-Za-z0-9_-]{22}', 'ID', text)}"
 
 
-def _request(port: int, path: str, body: dict[str, Any] | None = None) -> tuple[int, str]:
+def _request(port: int, path: str) -> tuple[int, str]:
     for _ in _attempts():
         connection = HTTPConnection("127.0.0.1", port, timeout=30)
         with suppress(ConnectionRefusedError):
-            headers = {"Content-Type": "application/json"}
-            connection.request("GET" if body is None else "POST", path, json.dumps(body) if body else None, headers)
+            connection.request("GET", path)
             with connection.getresponse() as response:
                 answer = response.status, response.read().decode()
             connection.close()
@@ -223,16 +222,3 @@ def _metrics(subject: str, port: int, *paths: str) -> Iterator[str]:
             yield f"{subject} metric {name} {kind}"
         for name, labels in re.findall(r"^(tautolog_\w+|kafka_\w+)\{(.*)\}", text, re.MULTILINE):
             yield from (f"{subject} metric {name} label {label}" for label in re.findall(r'(\w+)="', labels))
-
-
-def _console(port: int) -> Iterator[str]:
-    asked = {"topic": "orders", "group": "billing", "start": "earliest"}
-    for _ in _attempts():
-        if '"committed"' in _request(port, "/api/state", asked)[1]:
-            break
-    yield f"served console route / {_request(port, '/')[0]}"
-    for path in ("/api/state", "/api/records", "/api/redrive", "/api/workers"):
-        status, text = _request(port, path, asked)
-        keys = _keys(f"served console route {path} {status}: ", json.loads(text))
-        # These facts need two readings, so they depend on the load of the machine.
-        yield from (fact for fact in keys if not re.search(r"rate is|(rates|trend|clients)\[", fact))

@@ -260,6 +260,8 @@ def test_rolling_upgrade_from_an_old_release_is_refused_and_the_advice_works(bro
     last.launch()
     refusal = f"this controller cannot work with broker 3, {way_out}"
     wait_for(lambda: refusal in first.log_text() + second.log_text())
+    code, health = command("cluster", "health", "--bootstrap", first.bootstrap)
+    assert (code, "[release-too-old]" in health) == (1, True), health
 
     stop(brokers)
     start_upgraded(brokers)
