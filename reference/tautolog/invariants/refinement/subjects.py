@@ -56,5 +56,5 @@ class SubjectTrace:
 
 
 def in_order(lines: Sequence[Line]) -> list[Line]:
-    """Return the lines without their times. The validator would try each order of events with the same time."""
+    """Return the lines without their times. Their order is known, so the validator must not derive it from these."""
     return [{key: value for key, value in line.items() if key != "time"} for line in lines]

@@ -16,6 +16,7 @@ from tautolog.invariants.model_reports import ModelReport, combined
 from tautolog.invariants.refinement.lines import Line, shortened
 from tautolog.invariants.refinement.share.actions import actions_of
 from tautolog.invariants.refinement.share.terms import Term
+from tautolog.invariants.refinement.subjects import in_order
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
@@ -114,7 +115,7 @@ class ShareTrace(Check):
                 best_terms = terms
         if not best_ranks:
             return []
-        return _lines(best_terms, sorted(rank.offset for rank in best_ranks[:MAX_RECORDS]))
+        return in_order(_lines(best_terms, sorted(rank.offset for rank in best_ranks[:MAX_RECORDS])))
 
 
 def _offsets(terms: list[Term]) -> list[int]:
@@ -195,9 +196,7 @@ def _report(terms: list[Term], offset: int, lines: list[Line]) -> ModelReport:
 
 def _rejection(terms: list[Term], offset: int, lines: list[Line]) -> CheckFailed | None:
     """The failure for the first action of a record that the model does not allow, or None."""
-    # The order of the lines is known, so the validator must not derive it from their times.
-    untimed = [{name: value for name, value in line.items() if name != "time"} for line in lines]
-    recording = recording_of(untimed)
+    recording = recording_of(in_order(lines))
     result = _validator(**recording.bounds).run(recording)
     if result.verdict != "violated":
         return None
