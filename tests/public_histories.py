@@ -3,6 +3,7 @@
 import csv
 import gzip
 import json
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -39,9 +40,8 @@ def check_knossos_and_elle_cli_histories(folder):
         if entry.get("model") in models and "local" in entry:
             file = folder / "jepsen" / entry["local"]
             got = verdict(file, **models[entry["model"]])
-            assert got == VERDICTS[entry["expected_valid"]] or (got == "unknown" and ":read" not in file.read_text()), (
-                file
-            )
+            has_success = re.search(r'[:"]ok\b', file.read_text(encoding="utf-8"))  # Knossos accepts the others
+            assert got == (VERDICTS[entry["expected_valid"]] if has_success else "unknown"), file
             checked += 1
     assert checked > 120
 

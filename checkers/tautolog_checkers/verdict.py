@@ -17,6 +17,9 @@ from tautolog_checkers.history.values import spelled
 EXAMPLES = 64
 """How many examples of one class are kept. All anomalies are counted."""
 
+EXAMPLES_OF_LOSSES = dict.fromkeys(("unseen", "lost-write", "vanished", "unprocessed"), 1000)
+"""These classes keep more, because a user wants to look up each lost record."""
+
 QUOTED = "quoted from the run, and not checked again"
 
 
@@ -122,7 +125,7 @@ class Anomalies:
         if key is not None and not is_allowed:
             self.by_key.setdefault(key, set()).add(name)
         examples = (self.allowed_examples if is_allowed else self.examples).setdefault(name, [])
-        if len(examples) < EXAMPLES:
+        if len(examples) < EXAMPLES_OF_LOSSES.get(name, EXAMPLES):
             sentence = text.format(*map(spelled, values))
             unique = tuple(dict.fromkeys(operations))
             examples.append(Anomaly(name, key, unique, sentence, known, records, guarantee))

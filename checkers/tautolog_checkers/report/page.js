@@ -54,7 +54,7 @@
 
   // ---- state
   const view = { from: 0, to: size, key: -1, process: -1, anomaly: "", marked: new Map(), named: [], near: null };
-  const illegal = new Set(scene.illegal), supporting = new Set(scene.supporting);
+  let illegal = new Set(scene.illegal), supporting = new Set(scene.supporting);
   const option = (select, value, text) => { const o = document.createElement("option"); o.value = value; o.textContent = text; select.append(o); };
   option($("key"), -1, keys.length ? "every key" : "—");
   keys.forEach((key, k) => option($("key"), k, key));
@@ -446,8 +446,28 @@
   };
   const pan = (part) => { const d = (view.to - view.from) * part; look(view.from + d, view.to + d); };
   const all = () => { view.near = null; look(-0.01 * size, 1.02 * size); };
-  const show = ({ operations, key, offsets }) => {
-    const inOrder = [...new Set(operations)].sort((a, b) => a - b);
+  // The numbers in the drawing stand for the rows of the list above it, so both always show the same anomaly.
+  const list = (finding) => {
+    const isHeadline = finding === scene.headline, chosen = $("chosen");
+    if ($("evidence")) $("evidence").hidden = !isHeadline;
+    chosen.hidden = isHeadline;
+    illegal = new Set(isHeadline ? scene.illegal : []); supporting = new Set(isHeadline ? scene.supporting : []);
+    document.querySelector("button[aria-current]")?.removeAttribute("aria-current");
+    if (isHeadline) return;
+    finding.button.setAttribute("aria-current", "true");
+    chosen.querySelector("h2").textContent = `${finding.name}: ${finding.button.textContent}`;
+    const table = chosen.querySelector("table"), unlisted = finding.operations.length - finding.rows.length;
+    table.replaceChildren();
+    finding.rows.forEach((cells, number) => {
+      const row = table.insertRow();
+      row.insertCell().appendChild(document.createElement("i")).textContent = number + 1;
+      for (const cell of cells) row.insertCell().textContent = cell;
+    });
+    chosen.querySelector(".more").textContent = unlisted ? `${unlisted} more` : "";
+  };
+  const show = (finding) => {
+    const { operations: inOrder, key, offsets } = finding;
+    list(finding);
     view.marked = new Map(inOrder.map((i, number) => [i, number + 1]));
     view.key = key; $("key").value = key;
     view.named = offsets; view.near = null;
@@ -479,9 +499,9 @@
   };
   document.querySelectorAll("section[data-class]").forEach((section) => {
     const found = scene.classes.find((c) => c.name === section.dataset.class);
-    section.addEventListener("click", (e) => {
-      const button = e.target.closest("button[data-finding]");
-      if (button) show(found.findings[Number(button.dataset.finding)]);
+    section.querySelectorAll("button[data-finding]").forEach((button, number) => {
+      const finding = Object.assign(found.findings[number], { button, name: found.name });
+      button.onclick = () => show(finding);
     });
   });
   addEventListener("keydown", (e) => {

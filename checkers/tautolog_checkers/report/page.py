@@ -17,16 +17,13 @@ from tautolog_checkers.kafka.checks import final_read
 from tautolog_checkers.kafka.checks.run_events import is_of_drill
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.report.lanes import system_lane
-from tautolog_checkers.report.page_data import SHOWN, Report, page_data
+from tautolog_checkers.report.page_data import WITNESSES, Report, page_data
 from tautolog_checkers.report.shell import drawn_page, plain
-from tautolog_checkers.report.text import abridged, event_text, operation_text, shortened, text_of
-from tautolog_checkers.verdict import Anomaly, Verdict
+from tautolog_checkers.report.text import abridged, event_text, shortened, text_of
+from tautolog_checkers.verdict import EXAMPLES, Anomaly, Verdict
 
 FAULTS = 3
 """How many faults are in the text."""
-
-WITNESSES = 7
-"""How many operations of the witness are in the text. The drawing shows all."""
 
 SUPPORTING = 3
 """How many supporting operations are in the text."""
@@ -141,13 +138,9 @@ def _facts(report: Report) -> str:
         sentences.append(f"Records: {counts}.")
     faults = [(position, event) for position, event in report.marks if system_lane(event.process) == "faults"]
     if faults:
-        listed = ", ".join(f"{event_text(event, 40)} at {_when(report, at)}" for at, event in faults[:FAULTS])
+        listed = ", ".join(f"{event_text(event, 40)} at {report.when(at)}" for at, event in faults[:FAULTS])
         sentences.append(f"Faults: {listed}{f' and {len(faults) - FAULTS} more' if len(faults) > FAULTS else ''}.")
     return f"<p>{plain(' '.join(sentences))}</p>" if sentences else ""
-
-
-def _when(report: Report, position: int) -> str:
-    return f"event {position}" if report.times is None else f"{report.times[position] / 1e9:.3f} s"
 
 
 def _summary(verdict: Verdict) -> str:
@@ -185,15 +178,12 @@ def _witness(report: Report) -> str:
 
 def _row(report: Report, operation: Operation, number: int | None) -> str:
     """The row of one operation. Operations of the witness have a number, supporting ones have none."""
-    end = {"ok": "", "fail": "failed", "info": "unknown"}[operation.type]
-    name, badge = ("", f"<i>{number}</i>") if number is not None else (' class="supporting"', "")
-    end = end if number is not None else "supporting"
-    lane = shortened(report.lanes[operation.invoked.process], 40)
-    text = operation_text(operation, key=report.headline.key, offsets=report.headline.offsets)
-    return (
-        f"<tr{name}><td>{badge}</td><td>{plain(lane)}</td><td>{plain(text)}</td>"
-        f"<td>{end}</td><td>operation {operation.index}, at {_when(report, operation.call)}</td></tr>"
-    )
+    lane, text, end, when = report.cells(operation, report.headline)
+    if number is None:
+        start, end = '<tr class="supporting"><td></td>', "supporting"
+    else:
+        start = f"<tr><td><i>{number}</i></td>"
+    return start + "".join(f"<td>{plain(cell)}</td>" for cell in (lane, text, end, when)) + "</tr>"
 
 
 def _classes(verdict: Verdict) -> str:
@@ -206,8 +196,8 @@ def _classes(verdict: Verdict) -> str:
         count = verdict.anomalies[name]
         forbidden = "forbidden" if name in verdict.forbidden else "allowed"
         examples = verdict.examples.get(name, [])
-        items = "".join(_item(finding, number) for number, finding in enumerate(examples[:SHOWN]))
-        more = f"<p class=more>{count - SHOWN} more</p>" if len(examples) > SHOWN else ""
+        items = "".join(_item(finding, number) for number, finding in enumerate(examples))
+        more = f"<p class=more>{count - len(examples):,} more</p>" if count > len(examples) >= EXAMPLES else ""
         guarantee = f"<p class=guarantee>{plain(guarantee_of(examples[0]) if examples else GUARANTEES[name])}</p>"
         parts.append(
             f'<section class="{forbidden}" data-class="{plain(name)}">'

@@ -22,9 +22,9 @@ from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.logs import PartitionLog
 from tautolog_checkers.kafka.transactions import Transaction
 from tautolog_checkers.report.columns import packed
-from tautolog_checkers.report.focus import Focus, focus_of
+from tautolog_checkers.report.focus import Focus, Focuses
 from tautolog_checkers.report.lanes import client_lanes, system_lane
-from tautolog_checkers.report.text import cut, event_text, operation_text, text_of
+from tautolog_checkers.report.text import cut, event_text, operation_text, shortened, text_of
 from tautolog_checkers.verdict import Verdict
 
 LABELS = 1_200_000
@@ -52,8 +52,8 @@ CLAIMS = 100
 TYPES = ("ok", "fail", "info")
 
 
-SHOWN = 5
-"""How many anomalies of one class a reader can choose."""
+WITNESSES = 7
+"""How many operations of an anomaly are in the text. The drawing shows all."""
 
 SENT, POLLED, PROCESSED = KINDS = range(3)
 """What an operation did with a range of offsets."""
@@ -91,8 +91,22 @@ class Report:
             if not is_client(event.process) and event.f not in UNDRAWN
         ]
         self.times = _times(history.events)
-        focus = Focus(None, (), ()) if verdict.cause is None else focus_of(verdict.cause, self.kafka)
+        self.focuses = Focuses(self.kafka)
+        focus = Focus(None, (), ()) if verdict.cause is None else self.focuses.of(verdict.cause)
         self.headline = focus if self.kafka is not None else attrs.evolve(focus, operations=verdict.witness)
+
+    def when(self, position: int) -> str:
+        """The time of an event, or else its position."""
+        return f"event {position}" if self.times is None else f"{self.times[position] / 1e9:.3f} s"
+
+    def cells(self, operation: Operation, focus: Focus) -> list[str]:
+        """An operation in the numbered list: its lane, what it did, how it ended, and when it began."""
+        return [
+            shortened(self.lanes[operation.invoked.process], 40),
+            operation_text(operation, key=focus.key, offsets=focus.offsets),
+            {"ok": "", "fail": "failed", "info": "unknown"}[operation.type],
+            f"operation {operation.index}, at {self.when(operation.call)}",
+        ]
 
 
 def _as_checked(history: History, verdict: Verdict) -> History:
@@ -118,9 +132,7 @@ def page_data(report: Report) -> dict[str, Any]:
     verdict, operations, kafka = report.verdict, report.operations, report.kafka
     number = {operation.index: place for place, operation in enumerate(operations)}
     functions = list(dict.fromkeys(operation.invoked.f for operation in operations))
-    findings = {
-        name: [focus_of(found, kafka) for found in examples[:SHOWN]] for name, examples in verdict.examples.items()
-    }
+    findings = {name: list(map(report.focuses.of, examples)) for name, examples in verdict.examples.items()}
     shown = {index for examples in findings.values() for focus in examples for index in focus.operations}
     shown.update(report.headline.operations, verdict.supporting)
     rows = {name: row for row, name in enumerate(dict.fromkeys(report.lanes.values()))}
@@ -163,7 +175,9 @@ def page_data(report: Report) -> dict[str, Any]:
 
     def drawn(focus: Focus) -> dict[str, Any]:
         key = places.get(str(focus.key), -1)
-        return {"key": key, "offsets": focus.offsets, "operations": _numbers(focus.operations, number)}
+        numbers = sorted(set(_numbers(focus.operations, number)))
+        rows = [report.cells(operations[place], focus) for place in numbers[:WITNESSES]]
+        return {"key": key, "offsets": focus.offsets, "operations": numbers, "rows": rows}
 
     scene["headline"] = drawn(report.headline)
     scene["classes"] = [

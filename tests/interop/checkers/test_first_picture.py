@@ -94,6 +94,24 @@ def places(texts):
     return {one["text"]: (one["x"], one["y"]) for one in texts}
 
 
+def test_each_lost_record_can_be_chosen_and_gets_its_own_list(draw, tab):
+    events = []
+    for offset in range(200):
+        events.append((1, "invoke", "send", [["send", "orders-0", f"<b>{offset}"]]))
+        events.append((1, "ok", "send", [["send", "orders-0", [offset, f"<b>{offset}"]]]))
+    events += [(2, "invoke", "poll", [["poll"]]), (2, "ok", "poll", [["poll", {"orders-0": [[199, "<b>199"]]}]])]
+    draw(History([Event(index, *event) for index, event in enumerate(events)]))
+    tab.run("document.querySelector('[data-class=lost-write] li:last-child button').click()")
+    listed = tab.run("document.querySelector('main').innerText")
+    assert '1\tproducer\tsend orders-0: "<b>198" at 198' in listed
+    assert "but nothing at 198" in listed
+    assert '"<b>0"' not in listed
+    assert "offset 198" in places(tab.run(NEXT_FRAME)["grid"])
+    tab.run("witness.click()")
+    listed = tab.run("document.querySelector('main').innerText")
+    assert ('"<b>0" at 0' in listed, "<b>198" in listed) == (True, False)
+
+
 def test_axis_is_the_time(draw):
     rows = places(draw(demo())["rows"])
     assert {"time", "0 s", "4 s", "6 s"} <= set(rows)

@@ -232,6 +232,7 @@ def test_browser_shows_the_page_at_the_witness_without_errors(tmp_path):
     shown = in_browser(tmp_path, text)
     assert re.search(r'<output id="range">[\d.]+ s – [\d.]+ s of 0.0000110+ s', shown)
     scene = json.loads(re.search(r'id="scene">(.*?)</script>', text, re.DOTALL).group(1))
+    assert len(scene["headline"].pop("rows")) == 2
     assert scene["headline"] == {"key": 0, "offsets": [1], "operations": [1, 4]}, "the send of b, and the poll"
     assert '<option value="0">1</option>' in shown
 
