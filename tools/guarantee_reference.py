@@ -31,8 +31,8 @@ A test has failed, and you want to know what is broken. Search this page for the
 `vanished` in `found: vanished: …`. One lost record is `vanished` for the checkers and `RECORDS_SURVIVE` for the
 simulator. Both are under [`lost-record`](#lost-record).
 
-Each section begins with what you may rely on, given `acks=all`, idempotent producers and no unclean election. With
-another `--fsync` than the default `always`, a power cut can
+Each section begins with what you may rely on, given `acks=all`, idempotent producers and no unclean election.
+Without the default `--fsync always`, a power cut can
 [lose records and commits](losses.md#after-a-power-cut). The section
 then names the known exceptions, and lists the tools and any models that check the guarantee:
 

@@ -134,7 +134,7 @@ def test_guarantees_that_a_late_request_excuses_name_that_exception():
 
 def test_page_has_the_default_of_fsync():
     commands = PAGE.with_name("cli.md").read_text("utf-8")
-    default = re.search(r"## tautolog serve\n.*?`--fsync .*?\[default: (\w+)\]", commands, re.DOTALL)[1]
+    default = re.search(r"## tautolog serve\n.*?`--fsync .*?\[default: (\w+)", commands, re.DOTALL)[1]
     assert f"default `--fsync {default}`" in PAGE.read_text("utf-8")
 
 

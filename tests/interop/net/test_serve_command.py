@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from support.command import command
 from support.served import TIMEOUT_S, Program, wait_for
 from support.wire.raw_client import RawClient
 from tautolog.local.served import Served
@@ -51,6 +52,14 @@ def test_command_that_the_log_advises_names_this_broker(tmp_path):
     with Served(tmp_path, {"min.insync.replicas": 2}) as broker:
         wait_for(lambda: "tautolog cluster config" in broker.log_text())
     assert f"run: tautolog cluster config min.insync.replicas=2 --bootstrap {broker.bootstrap}\n" in broker.log_text()
+
+
+def test_command_returns_to_the_default_of_min_insync_replicas_although_no_broker_lists_its_config(tmp_path):
+    with Served(tmp_path, {"min.insync.replicas": 2}) as broker:
+        config = "cluster", "config", "--bootstrap", broker.bootstrap
+        assert "auto" not in command(*config)[1]
+        assert command(*config, "min.insync.replicas=1", "min.insync.replicas.auto=true")[0] == 0
+        assert "min.insync.replicas.auto\ttrue\tcluster" in command(*config)[1]
 
 
 def test_ends_on_sigint(tmp_path):

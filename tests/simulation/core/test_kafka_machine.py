@@ -166,7 +166,7 @@ class PowerCuts(only("power_off", "kill", "fail_over_and_inspect", "heal", "tran
 
 @pytest.mark.slow
 @pytest.mark.parametrize("brokers", size([3], [1, 3]))
-def test_power_cuts_with_the_shipped_syncs_tear_no_transaction_and_let_no_group_skip(brokers):
+def test_power_cuts_with_syncs_at_intervals_tear_no_transaction_and_let_no_group_skip(brokers):
     target = SimulatedKafka(brokers, fsync="interval", check_invariants=True)
     assert PowerCuts.search(target, examples=size(3, 8), steps=size(10, 30), seed=FIRST_SEED)["faults"]
 

@@ -58,7 +58,7 @@ def test_finding_and_picture_name_the_fetch_that_has_returned_an_aborted_record(
     assert "records 0–2, 2 markers, high watermark 4" in texts
 
 
-def test_loss_that_the_shipped_fsync_allows_says_how_to_accept_it():
+def test_loss_that_syncs_at_intervals_allow_says_how_to_accept_it():
     def lose_a_record(accepted):
         with Cluster(SimulatedKafka(1, fsync="interval", check_invariants=True)) as cluster:
             cluster.create_topic("orders")
