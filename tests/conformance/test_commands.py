@@ -361,7 +361,8 @@ def test_new_disk_gets_its_vote_and_a_stopped_broker_is_removed(operator):
         assert "node 3 does not count" in operator.run("cluster voters remove 2", 1)
         operator.brokers.replace_disk(3)
     if operator.brokers.needs_help_to_vote:
-        wait_for(lambda: operator.problems() == {"voter-disk-replaced"})
+        # An earlier test may have created the topic of the transactions, with two replicas.
+        wait_for(lambda: operator.problems() - {"few-internal-replicas"} == {"voter-disk-replaced"})
         assert "run: tautolog cluster voters add 3" in operator.run("cluster health", 1)
         assert operator.json("cluster voters add 3")["change"] == "replaced"
     else:  # the command competes with the node, and either may be faster

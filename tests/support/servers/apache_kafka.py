@@ -4,7 +4,11 @@ import os
 import signal
 from contextlib import contextmanager
 
+from support.served import wait_for
+from support.wire.raw_client import RawClient
 from tautolog.experiments.systems.kafka import ApacheKafka, cache_of, download, start_all
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.testing import ExternalKafka
 
 SETTINGS = {
@@ -53,6 +57,12 @@ class Release(ApacheKafka):
             os.kill(pid, number)
 
 
+def brokers_known_to(node):
+    """A node that has started learns of the others a little later."""
+    with RawClient(("127.0.0.1", node.port)) as client:
+        return client.ask(api_keys.METADATA, 9, MetadataRequest([])).brokers
+
+
 @contextmanager
 def running(version, folder, brokers=1, settings=SETTINGS):
     """Yield an `ExternalKafka` that can kill and pause the brokers."""
@@ -68,6 +78,7 @@ def running(version, folder, brokers=1, settings=SETTINGS):
         node.nodes = nodes
     try:
         start_all(nodes)
+        wait_for(lambda: all(len(brokers_known_to(node)) == brokers for node in nodes))
         yield ExternalKafka(
             ",".join(node.bootstrap for node in nodes),
             stop=lambda node_id: nodes[node_id - 1].kill(),
