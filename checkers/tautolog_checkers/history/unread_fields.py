@@ -1,7 +1,7 @@
 """Refuses a history that has a result or a key in a field which no check reads.
 
-A completion that is a copy of its invocation, with the result in `"result"`, would pass whatever that result is. Keys in
-`"register"` would make one object of several. Other fields, such as `node` and `error`, only describe an event.
+A completion that is a copy of its invocation, with the result in `"result"`, would pass whatever that result is.
+Keys in `"register"` would make one object of several. Other fields, such as `node` and `error`, only describe an event.
 """
 
 from __future__ import annotations

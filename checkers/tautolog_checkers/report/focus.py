@@ -69,8 +69,8 @@ class _Poll(NamedTuple):
 class _Polls:
     """The polls of one partition. A page asks about thousands of offsets, so they are sorted once.
 
-    Only the last read of the run counts if there is one, even if it got nothing, because an earlier poll may have seen a
-    record before it was lost.
+    Only the last read of the run counts if there is one, even if it got nothing, because an earlier poll may have
+    seen a record before it was lost.
     """
 
     def __init__(self, kafka: KafkaHistory, key: Any) -> None:

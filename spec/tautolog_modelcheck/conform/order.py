@@ -1,4 +1,4 @@
-"""Orders the events of a trace by their times, if these contradict its lines, as they do in the joined logs of nodes."""
+"""Orders the events of a trace by their times, if these contradict its lines, as they do in joined logs."""
 
 from __future__ import annotations
 

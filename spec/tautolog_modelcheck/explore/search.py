@@ -77,7 +77,8 @@ def explore(
         goals: other formulas to check instead of the invariants.
         watch_auxiliary: whether to note the auxiliary invariants that are false, even without `strict`.
         strict: whether the invariants count only if the search reaches each action, each effect of an action, each
-            premise of a guarantee and each `Reachable`, and no auxiliary invariant is false. It does not apply to `goals`.
+            premise of a guarantee and each `Reachable`, and no auxiliary invariant is false. It does not apply
+            to `goals`.
 
     """
     is_strict = strict and goals is None
@@ -162,7 +163,7 @@ def stated_unreached(model: Model, bounds: Mapping[str, int]) -> tuple[str, ...]
 
 
 def with_all_parts_reachable(model: Model, bounds: Mapping[str, int]) -> Model:
-    """Add the reachability properties of the actions, their effects and the premises, except those stated as unreached."""
+    """Add a reachability property for each action, effect and premise, except those that are stated as unreached."""
     model = _with_reachable_premises(_with_reachable_effects(_with_reachable_actions(model)))
     stated = stated_unreached(model, bounds)
     names = _without_implied_effects([goal.name for goal in model.reachable if goal.name not in stated], stated)

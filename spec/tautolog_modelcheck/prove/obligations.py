@@ -254,8 +254,8 @@ def prove(
         timeout_ms: a time limit for one obligation, instead of the limit on the solver's steps.
         progress: called after each obligation.
         stop_at_failure: whether to stop after the first failure.
-        strict: whether a proof that says too little fails. `Proof.failed` then has the answer `unknown` for each guarantee
-            that holds without any guard, and for each action whose guard is `FALSE`.
+        strict: whether a proof that says too little fails. `Proof.failed` then has the answer `unknown` for each
+            guarantee that holds without any guard, and for each action whose guard is `FALSE`.
 
     """
     prover = Prover(model, timeout_ms)

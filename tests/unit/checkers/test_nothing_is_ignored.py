@@ -1,4 +1,4 @@
-"""A checker ignores nothing that the user has recorded: a result, a time or a key is used, or the history is refused."""
+"""A checker ignores nothing that the user has recorded: each result, time and key is used or refused."""
 
 import re
 

@@ -42,7 +42,7 @@ class Warnings:
         if not (self._strict and self.count and verdict == "holds"):
             return verdict
         printing.line(
-            f"unknown, because of {printing.count(self.count, 'warning')}; to accept the result anyway, add --no-strict",
+            f"unknown, because of {printing.count(self.count, 'warning')}; to accept the result, add --no-strict",
             err=True,
         )
         return "unknown"
