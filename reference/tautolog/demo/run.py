@@ -91,7 +91,10 @@ def run(folder: Path, progress: Progress, defect: str | None = None, count: int 
         shutil.rmtree(target) if target.is_dir() else target.unlink(missing_ok=True)
     folder.mkdir(parents=True, exist_ok=True)
     program = TAUTOLOG if defect is None else (*module("tautolog.demo.defects"), defect)
-    return run_with(Served(folder, QUICK_GROUPS, brokers=count, program=program), kill_the_leader, progress)
+    # With `always`, the restarted broker would miss records that it has noted as synced, and wait for an operator.
+    fsync = "interval" if defect == "unsynced-ack" else "always"
+    brokers = Served(folder, QUICK_GROUPS, brokers=count, fsync=fsync, program=program)
+    return run_with(brokers, kill_the_leader, progress)
 
 
 def run_with(brokers: Served, fault: Fault, progress: Progress, orders: int = ORDERS, rate: int = RATE) -> Measurements:
