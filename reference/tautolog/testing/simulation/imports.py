@@ -1,7 +1,8 @@
 """Finds the modules that the test's code has imported and that a host has loaded afresh.
 
-The test may look at its own copy of such a module, see nothing of what the host did, and pass. Nobody can know whether it does, so this
-module does not guess. It reports two facts: the imports of the test's code, and the modules that the hosts have loaded.
+The test may look at its own copy of such a module, see nothing of what the host did, and pass. This module reports two
+facts: the imports of the test's code, and the modules that the hosts have loaded. `variables.py` decides whether the
+difference matters.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ _IMPORTING_FOR_CALLERS: Final = (
     "mock",
 )
 """The libraries that import a module whose name their caller has given them, so that the import is the caller's."""
+_OF_DJANGOS_DATABASE: Final = frozenset({"db", "transactional_db", "django_db_setup", "django_db_reset_sequences"})
+"""These fixtures of pytest-django only give the test a database, and `django_database.py` gives it to the hosts."""
 Namespace = dict[str, Any]
 """The variables of a module. Its name is not enough, because each `conftest.py` outside a package replaces the last one in `sys.modules`."""
 
@@ -95,30 +98,35 @@ class ModuleCopies:
         self._log = log
         self._test = test
 
-    def of_test(self, separate: Collection[str] = ()) -> list[str]:
+    def of_test(self, separate: Collection[str] = ()) -> dict[str, list[Namespace | None]]:
         """Return the modules that the test's code has imported, directly or through modules that no host has loaded.
+
+        Each has its importers. None stands for one whose source does not show what it does with the module: a library,
+        or code that has imported it with a call or with `*`.
 
         A library, and a plugin whose fixture the test does not request, import much for themselves. So of their imports, only the
         modules of the application count.
         """
         modules = self._modules
-        found: dict[str, None] = {}
-        waiting = [(name, is_direct) for code, is_direct in self._code() for name in self._imports_of(code)]
+        importers: dict[str, list[Namespace | None]] = {}
+        waiting = [(name, is_direct, by) for code, is_direct in self._code() for name, by in self._imports_of(code)]
         seen: set[tuple[str, bool]] = set()
-        for name, is_direct in waiting:
-            if (name, is_direct) in seen or is_among(name, separate):
+        for name, is_direct, importer in waiting:
+            if is_among(name, separate):
                 continue
-            seen.add((name, is_direct))
             kind, code = modules.kind(name), names_of(modules.of_test[name])
             whole = library_of(name) if kind is ModuleKind.LIBRARY and modules.is_own(name) else name
             if modules.has_second_copy(whole):
                 if is_direct or kind is ModuleKind.APPLICATION:
-                    found[whole] = None
+                    importers.setdefault(whole, []).append(importer)
+            elif (name, is_direct) in seen:
+                continue
             elif kind in _OF_THE_PROJECT:
-                waiting += [(inner, is_direct) for inner in self._imports_of(code)]
+                waiting += [(inner, is_direct, by) for inner, by in self._imports_of(code)]
             elif kind is ModuleKind.LIBRARY:  # parsing all of its files would take too long
-                waiting += [(inner, False) for inner in self._caused_by(code)]
-        return list(found)
+                waiting += [(inner, False, None) for inner in self._caused_by(code)]
+            seen.add((name, is_direct))
+        return importers
 
     def _code(self) -> Iterator[tuple[Namespace, bool]]:
         """The files of the test and of its fixtures, each with whether the test or a fixture of the project uses it."""
@@ -128,14 +136,19 @@ class ModuleCopies:
         for name, (code, arguments) in fixtures.items():
             if self._modules.kind(str(code.get("__name__"))) in _OF_THE_PROJECT:
                 requested |= {name, *arguments}
+        requested -= _OF_DJANGOS_DATABASE
         yield from ((code, name in requested) for name, (code, _) in fixtures.items())
 
-    def _imports_of(self, code: Namespace) -> Iterator[str]:
-        """The modules of the test's process that this module imports."""
+    def _imports_of(self, code: Namespace) -> Iterator[tuple[str, Namespace | None]]:
+        """The modules of the test's process that this module imports, each with its importer as in `of_test`."""
         loaded = self._modules.of_test
+        is_of_project = self._modules.kind(str(code.get("__name__"))) in _OF_THE_PROJECT
+        stated = []
         for module, name in _statements(str(code.get("__file__")), code.get("__package__") or ""):
-            yield from [found for found in (f"{module}.{name}", module) if found in loaded][:1]
-        yield from self._caused_by(code)
+            for imported in [candidate for candidate in (f"{module}.{name}", module) if candidate in loaded][:1]:
+                stated.append(imported)
+                yield imported, code if is_of_project and name != "*" else None
+        yield from ((name, None) for name in self._caused_by(code) if name not in stated)
 
     def _caused_by(self, code: Namespace) -> Iterator[str]:
         """The modules of the test's process that the module with this namespace was the first to import."""

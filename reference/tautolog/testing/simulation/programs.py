@@ -17,7 +17,7 @@ import attrs
 
 from tautolog.testing.application.check import BLIND_SPOTS
 from tautolog.testing.simulation.crossing import Crossing, received
-from tautolog.testing.simulation.imports import ImportLog, ModuleCopies
+from tautolog.testing.simulation.imports import ImportLog, ModuleCopies, Namespace, is_among
 from tautolog.testing.simulation.patches import Applied, Patches, find_patchers, mocks, unreadable_tools
 from tautolog.testing.simulation.runtime import loading
 from tautolog.testing.simulation.runtime.application import Launch
@@ -26,7 +26,8 @@ from tautolog.testing.simulation.runtime.libraries import library_of
 from tautolog.testing.simulation.runtime.modules import ModuleKind, Modules, Start, names_of
 from tautolog.testing.simulation.runtime.threads import running
 from tautolog.testing.simulation.sharing import Sharing
-from tautolog.testing.simulation.source import Usage, source_of
+from tautolog.testing.simulation.source import Usage, names_read_by, source_of
+from tautolog.testing.simulation.variables import Variables
 
 ACCEPT: Final = f"If no assertion depends on that, write @simulated(allow={BLIND_SPOTS!r})."
 _MOCK_CALL: Final = "_execute_mock_call"
@@ -294,7 +295,9 @@ class Launcher:
         return [*missed, *self._patches.unreached(), *unreadable, *captures, *files]
 
     def _two_copies(self) -> list[str]:
-        names = self._copies.of_test(self._separate)
+        variables = Variables(self.modules)
+        copies = self._copies.of_test(self._separate)
+        names = [name for name, importers in copies.items() if self._uses_variables(name, importers, variables)]
         if not names:
             return []
         scripts = [name for name in names if self.modules.of_hosts[name] is None]
@@ -306,6 +309,18 @@ class Launcher:
             f"If separate copies are meant, write @simulated(separate={names})."
         )
         return [text]
+
+    def _uses_variables(self, module: str, importers: list[Namespace | None], variables: Variables) -> bool:
+        """Whether the test may depend on the state of its own copy of a module."""
+        source = self._prepared.source
+        used = list(source.used)
+        for importer in importers:
+            if importer is None:
+                return True
+            if importer.get("__file__") not in source.files:
+                used += names_read_by(importer)
+        wanted = [name for name in used if is_among(name, [module]) and not is_among(name, self._separate)]
+        return any(map(variables.may_differ, dict.fromkeys(wanted)))
 
     def notes(self, *, restarted: bool) -> list[str]:
         """What may explain a failure that is no bug of the application."""

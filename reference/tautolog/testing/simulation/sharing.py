@@ -92,7 +92,7 @@ def _collects_results(value: Any) -> bool:
     return issubclass(type(value), list | set | dict | deque | int) and value is not False and not value
 
 
-def _changed_names(module: ModuleType, among: set[str] | None = None) -> set[str]:
+def changed_names(module: ModuleType, among: set[str] | None = None) -> set[str]:
     """The variables and attributes that the functions of a module, or those `among`, change after their objects are created."""
     found: set[str] = set()
     with suppress(OSError, SyntaxError, KeyError, ValueError):
@@ -186,10 +186,10 @@ class Sharing:
         for name in self._source.observed:
             module, parts, values = look_up(name, self._modules.of_test)
             if module == wanted:
-                changed = _changed_names(values[0]) if changed is None else changed
+                changed = changed_names(values[0]) if changed is None else changed
                 behind = _names_behind(values[0], parts, values[-1])
                 is_passed_on = type(values[-1]) is FunctionType and name not in self._source.called
-                if is_passed_on and behind & _changed_names(values[0], behind):
+                if is_passed_on and behind & changed_names(values[0], behind):
                     continue  # the test only passes this function on, and it changes state, so a host will run it
                 if changed & behind or (parts[1:] and parts[-1] in _CHANGING):
                     return name
@@ -219,7 +219,7 @@ class Sharing:
             self._share_library(library_of(module), reason, self._modules.of_test)
         elif module in self._modules.of_test:
             self._share_libraries_of(module)
-            if _changed_names(self._modules.of_test[module]):
+            if changed_names(self._modules.of_test[module]):
                 self.survives(f"the test's copy of {module}, because {reason}", module)
 
     def _libraries_of(self, name: str, loaded: Mapping[str, Any]) -> list[str]:

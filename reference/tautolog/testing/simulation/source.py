@@ -59,6 +59,8 @@ class Usage:
     assignments: tuple[Assignment, ...]
     read: tuple[str, ...]
     """The names that the test reads."""
+    used: tuple[str, ...]
+    """The names that the test, its fixtures and the top level of its files read outside of its programs."""
     observed: tuple[str, ...]
     """The names in `read` that the test reads outside of its programs, and whose value it uses or that it calls with
     arguments."""
@@ -196,12 +198,20 @@ class _Reader:
             if not (parent in self._names or is_changed or is_patched or _last_name(node) == "clear"):
                 yield node
 
-    def _observed(self) -> Iterator[ast.AST]:
+    def _outside_of_programs(self) -> list[ast.AST]:
         calls = [node for node in self._reach(self._test) if isinstance(node, ast.Call)]
         starts = [one for one in calls if isinstance(one.func, ast.Attribute) and one.func.attr == "run" and one.args]
         programs = {one.args[0] for one in starts if self._names.get(one.func) is None}  # not `asyncio.run`
         names = {one.id for one in programs if isinstance(one, ast.Name)}
-        nodes = self._reach(self._test, lambda node: node in programs or getattr(node, "name", None) in names)
+        return self._reach(self._test, lambda node: node in programs or getattr(node, "name", None) in names)
+
+    def _used(self) -> Iterator[ast.AST]:
+        decorators = [decorator for node in self._top for decorator in getattr(node, "decorator_list", ())]
+        registering = list(_walk(decorators, lambda _: False))
+        return self._read([*self._outside_of_programs(), *self._early(), *registering])
+
+    def _observed(self) -> Iterator[ast.AST]:
+        nodes = self._outside_of_programs()
         yield from (node for node in self._read(nodes) if self._has_arguments(node) or self._is_used(node))
         yield from (node for node in self._read(self._early()) if self._has_arguments(node))
 
@@ -232,6 +242,7 @@ class _Reader:
             files,
             tuple(early | dict.fromkeys(one for one in late if attrs.evolve(one, is_early=True) not in early)),
             tuple(dict.fromkeys(self._names[node] for node in self._read(during))),
+            tuple(dict.fromkeys(self._names[node] for node in self._used())),
             tuple(dict.fromkeys(self._names[node] for node in observed)),
             tuple(dict.fromkeys(self._names[node] for node in observed if self._is_called(node))),
             tuple(dict.fromkeys(filter(None, self._changed()))),
@@ -249,6 +260,12 @@ def _constant(node: ast.AST) -> Any:
 
 def _fixture_name(node: ast.AST) -> str:
     return node.arg if isinstance(node, ast.arg) else value if isinstance(value := _constant(node), str) else ""
+
+
+def names_read_by(code: Namespace) -> list[str]:
+    """The dotted names that any part of a module reads."""
+    file = _File(str(code.get("__file__")), code.get("__package__") or "")
+    return [name for node, name in file.names.items() if file.parents.get(node) not in file.names]
 
 
 def source_of(test: Callable[..., object], of_folders: Iterable[Namespace]) -> Usage:

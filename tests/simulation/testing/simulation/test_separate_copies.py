@@ -34,7 +34,7 @@ SHOP = """
 
 
 def explore(project, head, body="", program="shop:main", **settings):
-    project.write(shop=SHOP, ledger="rows = [0]", helpers="import ledger")
+    project.write(shop=SHOP, ledger="rows = [0]", helpers="import ledger\ncount = lambda: len(ledger.rows)")
     body = textwrap.indent(body, "    ")
     report = project.explore(
         f"{head}\ndef test(world):\n    world.host('a').run({program!r}).result()\n{body}", **settings
@@ -52,22 +52,25 @@ def named(report):
     [
         ("import json, httpx", "", []),
         ("import yaml", "", []),
-        ("import shop", "", ["shop"]),
-        ("from ledger import rows", "", ["ledger"]),
-        ("from blinker.base import signal", "", ["blinker"]),
-        ("import helpers", "", ["ledger"]),
-        ("", "import ledger", ["ledger"]),
+        ("import shop, ledger, blinker", "", []),
+        ("import shop", "assert shop.declined", ["shop"]),
+        ("from ledger import rows", "assert rows", ["ledger"]),
+        ("from ledger import *", "", ["ledger"]),
+        ("from blinker.base import signal", "signal('declined').connect(print, weak=False)", ["blinker"]),
+        ("import helpers", "assert helpers.count()", ["ledger"]),
+        ("", "import ledger; assert ledger.rows", ["ledger"]),
         ("import pytest", "pytest.importorskip('ledger')", ["ledger"]),
     ],
 )
-def test_each_module_that_the_test_imports_and_a_host_loads_afresh_is_named(project, head, body, copies):
+def test_each_module_whose_state_the_test_uses_and_a_host_loads_afresh_is_named(project, head, body, copies):
     assert named(explore(project, head, body)) == copies
 
 
 @pytest.mark.parametrize("option", ["shared", "separate"])
 def test_each_remedy_ends_the_warning_only_for_its_module(project, option):
     rows = {"shared": [0, 1], "separate": [0]}[option]
-    report = explore(project, "import ledger, blinker", f"assert ledger.rows == {rows}", **{option: ["ledger"]})
+    body = f"assert ledger.rows == {rows} and not blinker.signal('declined').receivers"
+    report = explore(project, "import ledger, blinker", body, **{option: ["ledger"]})
     assert named(report) == ["blinker"]
     assert f"{option}=['blinker']" in report.doubts[0]
 
@@ -108,7 +111,7 @@ def test_installed_application_counts_like_its_source(project, monkeypatch):
             pytest.MonkeyPatch().setattr(store.config, "price", 7)
             assert world.host("a").run(lambda: store.main()).result() == 7
     """)
-    assert (report.failure, named(report)) == ("", ["store"])
+    assert (report.failure, report.doubts) == ("", [])
 
 
 def test_failure_has_the_doubt_as_a_note_also_at_the_time_limit(project):
@@ -211,7 +214,7 @@ def test_code_that_pytest_runs_around_a_test_counts_and_no_other(pytester):
     result = pytester.runpytest_subprocess(*AS_A_USER, *options, "a/inner", "b", "c")
     result.assert_outcomes(failed=2)
     result.stdout.fnmatch_lines([
-        f"*{TWO_COPIES}fees, bank. *",
+        f"*{TWO_COPIES}bank. *",
         "*The fixture capsys captures nothing*",
         "*a/inner/conftest.py:* reads the calls of a mock after the seeds*",
         "*a/inner/conftest.py:* reads caplog after the seeds*",
@@ -421,3 +424,104 @@ def test_file_of_the_project_is_named_if_the_test_lists_the_folder_of_the_seed(p
     project.write(orders="def main(): open(__file__.replace('orders.py', 'declined.txt'), 'w').close()")
     test = "def test(world):\n    world.host('a').run('orders:main').result()\n    assert not list(world.folder.glob('*.txt'))"
     assert [text.partition(":")[0] for text in project.explore(test).doubts] == ["The run has two files declined.txt"]
+
+
+# the uses of a module that need no `separate=`
+
+BILLING = """
+    import dataclasses, enum, functools, json, logging, sqlite3, pydantic, yaml
+    from tautolog.worker import Worker
+
+    TOPIC, PRICES, LIMITS = "orders", {"apple": 3}, {"order": 9}
+    log, worker = logging.getLogger(__name__), Worker("billing")
+    declined, pending, last_error = ["none"], ["none"], None
+
+    class State(enum.Enum):
+        PAID = 1
+
+    class Order(pydantic.BaseModel):
+        id: int
+
+    @dataclasses.dataclass
+    class Settings:
+        database: str = "billing.db"
+
+    class Ledger:
+        total = 1
+
+        def __init__(self):
+            self.rows = [1]
+
+        def count(self):
+            return len(self.rows)
+
+    settings, ledger = Settings(), Ledger()
+
+    def encode(number):
+        log.info("encoding")
+        return json.dumps({"id": number, "price": PRICES["apple"]})
+
+    def tables():
+        return sqlite3.connect(settings.database).execute("SELECT * FROM sqlite_master").fetchall()
+
+    def count_declined():
+        return len(declined)
+
+    def _note(rows):
+        rows += [1]
+
+    def counter():
+        calls = []
+        return lambda: calls.append(1) or len(calls)
+
+    @functools.cache
+    def get_rows():
+        return []
+
+    count_calls = counter()
+
+    def main():
+        global last_error
+        last_error = None
+        _note(declined), _note(ledger.rows), _note(get_rows())
+        pending.append(1), pending.pop()
+        Ledger.total += 1
+"""
+
+
+def copies_named_for(project, *uses):
+    project.write(billing=BILLING)
+    lines = "".join(f"    {use}\n" for use in uses)
+    report = project.explore(
+        f"import billing, yaml\ndef test(world):\n{lines}    world.host('a').run(billing.main).result()"
+    )
+    assert not report.failure
+    return named(report)
+
+
+def test_programs_constants_classes_and_functions_without_state_are_no_doubt(project):
+    assert not copies_named_for(
+        project,
+        "world.host('b').run(lambda: billing.worker and billing.count_declined()).result()",
+        "assert billing.TOPIC and billing.PRICES['apple'] and billing.settings.database and billing.State.PAID",
+        "assert billing.encode(billing.Order(id=1).id) and not billing.tables() and billing.Settings()",
+        "assert yaml.safe_load('1') and billing.log",
+    )
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        "billing.count_declined()",
+        "billing.ledger.count()",
+        "billing.Ledger.total",
+        "billing.last_error",
+        "billing.pending",
+        "billing.get_rows()",
+        "billing.count_calls()",
+        "billing.LIMITS.update(order=1)",
+        "vars(billing)",
+    ],
+)
+def test_use_of_a_variable_that_is_not_the_same_in_a_host_is_a_doubt(project, use):
+    assert copies_named_for(project, use) == ["billing"]

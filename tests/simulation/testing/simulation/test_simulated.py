@@ -97,7 +97,7 @@ import os, pathlib, platform, time
 import prices
 from tautolog.testing import simulated
 
-@simulated(seeds=2, faults=(), separate=["prices"])
+@simulated(seeds=2, faults=())
 def test_first(world, order, server, name, patched, discounted):
     assert (order, server, os.environ["SERVER"]) == (("new", "eu"), {"port": 80}, "up")
     assert (platform.system(), prices.TABLE, time.tzname[0]) == ("Patched", {"tea": 1}, "UTC")
@@ -166,7 +166,7 @@ from tautolog.testing import simulated
 def first(db):
     Charge.objects.create(amount=1)
 
-@simulated(seeds=2, faults=(), limit_seconds=1, separate=["shop", "django"])
+@simulated(seeds=2, faults=(), limit_seconds=1)
 def test_charge(world, first):
     assert world.host("shop").run("shop.service:main").result() == [1]
     assert [charge.amount for charge in Charge.objects.all()] == [1, 2]

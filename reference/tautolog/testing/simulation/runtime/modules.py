@@ -168,6 +168,11 @@ class Modules:
         """Whether the test has this module, and a host has had another copy of it."""
         return name in self.of_test and self.of_hosts.get(name, self.of_test[name]) is not self.of_test[name]
 
+    def copies_of(self, name: str) -> list[object]:
+        """The copy of a module of each start that has imported it."""
+        copies = [module for module in self._imported.values() if names_of(module).get("__name__") == name]
+        return [module for module in copies if module is not self.of_test.get(name)]
+
     def add_program(self, name: str) -> None:
         """A host runs this module, so its package is an application even if it is installed."""
         package = name.partition(".")[0]
