@@ -15,6 +15,8 @@ from tautolog_checkers.kafka.logs import Logs, PartitionLog
 from tautolog_checkers.kafka.rules import AT_LEAST_ONCE, EXACTLY_ONCE, Rules, named_rules
 from tautolog_checkers.kafka.transactions import decode
 
+_OF_GROUPS = frozenset({"assigned", "commit", "committed"})
+
 
 class KafkaHistory:
     """The input of the checks.
@@ -76,13 +78,21 @@ class KafkaHistory:
         return (name, group) in self._excused
 
     def has_result(self) -> bool:
-        """Whether anything has succeeded. A client without a broker can still subscribe, and poll nothing."""
-        if any(event.type == OK for event in self.worker_events):
+        """Whether anything has succeeded. A client without a broker can still subscribe, and poll nothing.
+
+        A worker whose handlers all fail still joins its group. So the events of a group count only in a history that
+        is about nothing else.
+        """
+        succeeded = {event.f for event in self.worker_events if event.type == OK}
+        if succeeded - _OF_GROUPS:
             return True
         if any(operation.type == OK and (operation.writes or operation.reads) for operation in self.transactions):
             return True
         has_sends = any(operation.writes for operation in self.transactions)
-        return not has_sends and bool(self.system_events("final-read"))  # it has found each partition empty
+        has_work = any(event.f == "process" for event in self.worker_events) or self.system_events("guarantee")
+        if has_sends or has_work:
+            return False
+        return bool(succeeded or self.system_events("final-read"))  # that read has found each partition empty
 
     def system_events(self, f: str) -> list[Event]:
         """The events with this function from brokers, from faults and from the run itself, not from clients."""

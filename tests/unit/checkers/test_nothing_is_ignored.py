@@ -172,6 +172,13 @@ WITHOUT_SUCCESS = {
     "kafka has a wrong port": op("send", SEND, kind="info")
     + op("subscribe", ["x"], process=1)
     + op("poll", POLL, POLL),
+    "a member joins, and each send fails": op("send", SEND, kind="fail") + op("assigned", ["x"], process=1),
+    "a worker joins, and each handler fails": op("assigned", ["x"]) + op("process", ["x", 0], kind="fail"),
+    "a worker commits, and handles nothing": [
+        {"process": "cluster", "type": "info", "f": "guarantee", "value": "at-least-once"},
+        *op("assigned", ["x"]),
+        *op("commit", {"x": 5}),
+    ],
 }
 
 
@@ -217,3 +224,12 @@ def test_each_group_keeps_its_own_guarantee():
     assert check_history(named + worked([0, 1, 1], group="mail")).holds
     assert check_history(named + worked([0, 1, 1], group="billing")).forbidden == ("consumed-twice",)
     assert check_history(named + worked([0, 1, 1], group="mail"), "worker=exactly-once").forbidden
+
+
+def test_record_that_is_delivered_again_may_have_another_outcome():
+    first = op("process", ["x", 0], group="billing")
+    second = op("dead-letter", ["x", 0], process=1, group="billing")
+    takeover = op("assigned", ["x"], process=1, group="billing")
+    assert check_history(guarantee("at-least-once") + first + takeover + second).holds
+    for name, events in ("at-least-once", takeover + first + second), ("exactly-once", first + takeover + second):
+        assert check_history(guarantee(name) + events).forbidden == ("processed-and-dead-lettered",)

@@ -6,7 +6,8 @@ processing.
 
 * unprocessed: an acknowledged record was neither processed nor dead-lettered, not even by an operation of unknown
   outcome. Per group, key and offset, for all keys that the group was assigned, polled or processed.
-* processed-and-dead-lettered: a record was both. Per group, key and offset.
+* processed-and-dead-lettered: a record was both. Per group, key and offset. If the rules allow duplicates, a crash or
+  a rebalance between the two outcomes explains them.
 * effect-applied-twice: an effect was applied more than once. Per effect.
 * duplicates-beyond-window: more records were processed again than can have been in flight. Each crash, fault and
   rebalance allows as many as the rules say, of the records that were processed before and after it. Counted: the
@@ -18,10 +19,12 @@ processing.
 from __future__ import annotations
 
 import heapq
+from bisect import bisect
 from itertools import pairwise
 from typing import Any
 
-from tautolog_checkers.history.events import INFO, INVOKE, OK, is_client
+from tautolog_checkers.history.events import INFO, INVOKE, OK, Event, is_client
+from tautolog_checkers.kafka.checks.consumed_twice import ANOMALY as CONSUMED_TWICE
 from tautolog_checkers.kafka.checks.consumed_twice import commits_polled, group_readers, reporting_groups
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.worker_events import WorkerEvent
@@ -60,14 +63,37 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
         consumed, unclear = _in_transactions(history) if history.rules.processes_all else (set(), set())
         required = {group: keys for group, keys in _required_keys(history, events).items() if group not in unclear}
         _unprocessed(history, required, handled | consumed, anomalies)
-        for record in dead_lettered:
-            if record in processed:
-                anomalies.add(
-                    BOTH, record[1], (processed[record][0].index, dead_lettered[record][0].index),
-                    "offset {} of {} was processed and dead-lettered", record[2], record[1], offsets=(record[2],),
-                )  # fmt: skip
+        _both_outcomes(history, processed, dead_lettered, anomalies)
         _order([entry for entry in (*events, *uncertain) if entry.f == "process"], anomalies)
         _window(history, processed, anomalies)
+
+
+def _both_outcomes(
+    history: KafkaHistory,
+    processed: dict[Record, list[WorkerEvent]],
+    dead_lettered: dict[Record, list[WorkerEvent]],
+    anomalies: Anomalies,
+) -> None:
+    """A handler may succeed, lose its commit in a crash, and then fail for good when the record comes again."""
+    records = [record for record in dead_lettered if record in processed]
+    if not records:
+        return
+    restarts = [position for position, event in enumerate(history.events) if _may_redeliver(event)]
+    for record in records:
+        group, key, offset = record
+        outcomes = processed[record][0], dead_lettered[record][0]
+        first, second = sorted(outcome.call for outcome in outcomes)
+        allows_duplicates = CONSUMED_TWICE not in history.rules.forbidden or history.excuses(CONSUMED_TWICE, group)
+        if allows_duplicates and bisect(restarts, first) < bisect(restarts, second):
+            continue
+        anomalies.add(
+            BOTH, key, tuple(outcome.index for outcome in outcomes), "offset {} of {} was processed and dead-lettered",
+            offset, key, offsets=(offset,),
+        )  # fmt: skip
+
+
+def _may_redeliver(event: Event) -> bool:
+    return event.f in {"crash", "assigned"} and event.type != INVOKE
 
 
 def _unprocessed(
@@ -224,5 +250,5 @@ def interruptions(history: KafkaHistory) -> list[int]:
     return [
         position
         for position, event in enumerate(history.events)
-        if (event.f in {"crash", "assigned"} and event.type != INVOKE) or not is_client(event.process)
+        if _may_redeliver(event) or not is_client(event.process)
     ]
