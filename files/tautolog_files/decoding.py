@@ -22,10 +22,15 @@ _RATIO, _RATIO_FROM = 200, 256 << 20  # what people bring compresses less, or is
 _HEAD = 16  # enough for a signature
 
 _REFUSED = {
-    "it is UTF-32: save it as UTF-8": re.compile(rb"\xff\xfe\0\0|\0\0\xfe\xff|(\0\0\0)?([\t\r\n -~]\0\0\0){2}"),
-    "it is UTF-16 without a BOM: save it as UTF-8": re.compile(rb"\0?([\t\r\n -~]\0){2}"),
     "it is an archive, or is compressed twice or with lz4: unpack it first": re.compile(
-        rb"PK\x03\x04|7z\xbc\xaf|.{257}ustar[\0 ]|\x1f\x8b\x08|\x04\x22\x4d\x18", re.DOTALL
+        rb"PK\x03\x04|7z\xbc\xaf|.{257}ustar[\0 ]|\x04\x22\x4d\x18|\x1f\x8b\x08|BZh[1-9]1AY|\xfd7zXZ|\x28\xb5\x2f\xfd",
+        re.DOTALL,
+    ),
+    "it is UTF-32: save it as UTF-8": re.compile(
+        rb"\xff\xfe\0\0|\0\0\xfe\xff|.{0,256}([\t\r\n -~]\0\0\0){2}", re.DOTALL
+    ),
+    "it is UTF-16 without a BOM: save it as UTF-8": re.compile(
+        rb"(?!\xff\xfe|\xfe\xff).{0,256}([\t\r\n -~]\0){2}", re.DOTALL
     ),
 }
 """The beginnings of files that the libraries pass on unchanged. A parser would misread them, or blame their content."""
