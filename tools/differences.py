@@ -181,14 +181,19 @@ OTHERS: dict[str, list[Other]] = {
             "succeeds",
             Why.SECURITY,
         ),
-        Other("PLAIN without users in `sasl.jaas.config`", "accepts the SCRAM users", "accepts nobody", Why.RELEASE),
+        Other(
+            "PLAIN without users in `sasl.jaas.config`",
+            "accepts the SCRAM users, so that no file needs their passwords",
+            "accepts nobody",
+            Why.SECURITY,
+        ),
         Other("A frame before authentication", "is limited to 64 KB", "is limited to 512 KB by default", Why.SECURITY),
-        Other("A changed certificate file", "is used immediately", "is used after a config change", Why.RELEASE),
+        Other("A changed certificate file", "is used immediately", "is used after a config change", Why.SECURITY),
         Other(
             "Rare attributes in a certificate subject",
             "have a name, such as `emailAddress=`; deny ACLs work in both spellings",
             "have a number and a hex value",
-            Why.RELEASE,
+            Why.STORED,
         ),
     ],
     "Authorization and limits": [
@@ -305,13 +310,13 @@ OTHERS: dict[str, list[Other]] = {
             "A classic group would become a consumer group, but an assignment has user data",
             "rejected, except for the assignors `range`, `roundrobin`, `sticky` and `cooperative-sticky`",
             "rejected (KAFKA-18134)",
-            Why.RELEASE,
+            Why.MORE,
         ),
         Other(
             "A record in `__consumer_offsets` has a later version",
             "reads the fields that it knows (KIP-915)",
             "rejects the record (KAFKA-18672)",
-            Why.RELEASE,
+            Why.STORED,
         ),
     ],
     "Share groups": [
@@ -331,7 +336,7 @@ OTHERS: dict[str, list[Other]] = {
             "Topic `__share_group_state`",
             "is compacted",
             "is not compacted; old records are deleted in another way",
-            Why.RELEASE,
+            Why.STORED,
         ),
         Other(
             "A share session has the old id of a recreated topic",
@@ -364,7 +369,7 @@ OTHERS: dict[str, list[Other]] = {
             "`streams.rack.aware.assignment.tags`",
             "standby tasks prefer members with different tag values",
             "only reports missing tags",
-            Why.RELEASE,
+            Why.MORE,
         ),
         Other(
             "A heartbeat in a streams group has an old epoch or old tasks, because a response was lost",
@@ -432,9 +437,9 @@ OTHERS: dict[str, list[Other]] = {
         Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never responds", Why.HANG),
         Other(
             "A new thread count in a dynamic config",
-            "is accepted",
+            "is accepted, and has no effect",
             "must be between half and twice the old number",
-            Why.RELEASE,
+            Why.HARMLESS,
         ),
         Other(
             "A leader's process is killed",
@@ -567,7 +572,8 @@ HEADINGS = {
     Why.GUARANTEE: "For a proved guarantee",
     Why.SECURITY: "For security",
     Why.LIMIT: "Limits",
-    Why.RELEASE: "Kept for existing clusters and programs",
+    Why.STORED: "For stored data and ACLs",
+    Why.MORE: "Where Tautolog does what Kafka refuses or ignores",
     Why.MISSING: "Not built",
     Why.HARMLESS: "Harmless details",
 }

@@ -18,7 +18,8 @@ class Why(StrEnum):
     SECURITY = "security"
     GUARANTEE = "a proved guarantee"
     LIMIT = "a limit"
-    RELEASE = "earlier releases"
+    STORED = "stored data depends on it"
+    MORE = "Kafka refuses or ignores what a user asks for"
     INVALID = "only invalid requests"
     ALSO = "Kafka can respond so, too"
     MISSING = "not built"
@@ -126,7 +127,7 @@ IN_BETWEEN: list[Difference] = [
     ),
     *_in_between(
         "partition_moves",
-        Why.RELEASE,
+        Why.MORE,
         "CreatePartitions while the topic's first partition is being reassigned: new partitions get the target replication factor. "
         "Kafka counts the old and the new replicas together, and rejects the request if there are fewer brokers than that.",
         {"admin: CreatePartitions 3 *": "*"},
