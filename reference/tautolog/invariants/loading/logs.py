@@ -28,7 +28,6 @@ from tautolog.invariants.loading.recoveries import (
     is_cleaned,
     keep_only_batches,
     name_of,
-    recovered,
 )
 from tautolog.invariants.loading.sampling import Candidate, Sampler
 from tautolog.sim import probes
@@ -115,14 +114,14 @@ class LogsLoad(Check):
             return cost_of(self._check_recovery(broker, disk, partition))
         copy = disk.copy(log.folder)
         keep_only_batches(copy, log)
-        loaded = recovered(broker, log, copy, name_of(log))
+        loaded = self._recoveries.recover(broker, partition, copy, name_of(log))
         found = self._recoveries.difference(partition, log, loaded)
         _report(broker, log, found, "after a recovery from the batches alone")
         return cost_of(loaded)
 
     def _check_recovery(self, broker: Broker, disk: SimDisk, partition: Partition) -> Log:
         live = partition.log
-        loaded = recovered(broker, live, disk.copy(live.folder), name_of(live))
+        loaded = self._recoveries.recover(broker, partition, disk.copy(live.folder), name_of(live))
         # A deletion goes on without a snapshot if the disk refuses it.
         complete = live.checkpoints.written.snapshot >= 0 and (broker.node_id, live.folder) not in self._incomplete
         found = self._recoveries.difference(partition, live, loaded, same_files=complete)

@@ -24,7 +24,6 @@ from tautolog.invariants.loading.recoveries import (
     is_cleaned,
     keep_only_batches,
     name_of,
-    recovered,
 )
 from tautolog.invariants.loading.twin import loading, twin_of
 from tautolog.sim.disk import Event, SimDisk
@@ -123,7 +122,7 @@ class PowerCutsAreSurvived(Check):
             ):
                 raise CheckFailed(broker.node_id, f"{what} reports: {text}", Guarantee.DURABLE)
 
-        loaded = recovered(broker, live, copy, what, report)
+        loaded = self._recoveries.recover(broker, partition, copy, what, report)
         with disk.without_faults():
             synced = _synced_batches(disk, live, live)
         if lost := sorted(synced - _synced_batches(copy, loaded, live)):
@@ -133,7 +132,7 @@ class PowerCutsAreSurvived(Check):
         if is_cleaned(live) or is_cleaned(loaded) or not loaded.segments:
             return cost
         keep_only_batches(copy, loaded)
-        alone = recovered(broker, live, copy, what)
+        alone = self._recoveries.recover(broker, partition, copy, what)
         if found := self._recoveries.difference(partition, loaded, alone):
             raise CheckFailed(broker.node_id, found.text(what, "in its batches"), Guarantee.RESTORED)
         return cost + cost_of(alone)

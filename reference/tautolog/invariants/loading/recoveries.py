@@ -120,6 +120,8 @@ class Recoveries:
         self._without_indexes = Comparison(_WITHOUT_INDEXES)
         self._intervals: dict[bytes, set[int]] = {}
         """For each topic id, the values that `index.interval.bytes` has had."""
+        self._compacted: set[bytes] = set()
+        """The ids of the topics whose `cleanup.policy` has ever had `compact`."""
 
     def watch(self, broker: Broker) -> None:
         """Note the configs of the logs, and which producers may expire when retention runs."""
@@ -127,6 +129,8 @@ class Recoveries:
         def configured(log_config: Callable[[Topic], LogConfig], topic: Topic) -> LogConfig:
             config = log_config(topic)
             self._intervals.setdefault(topic.topic_id, set()).add(config.index_interval_bytes)
+            if config.compacts:
+                self._compacted.add(topic.topic_id)
             return config
 
         def noting(task: str, partition: Partition, *_: Any) -> None:
@@ -141,6 +145,33 @@ class Recoveries:
         for producer_id, known in log.producers.producers.items():
             if known.last_timestamp <= oldest_ms and known.current_txn_first_offset < 0:
                 self._expired.setdefault(log.folder, set()).add(producer_id)
+
+    def recover(
+        self,
+        broker: Broker,
+        partition: Partition,
+        copy: SimDisk,
+        what: str,
+        report: Report = lambda _level, _text: None,
+    ) -> Log:
+        """Recover a log from a copy of its folder, and read all its indexes. `what` names it if that fails.
+
+        A follower may copy a gap after its topic has stopped compacting. If only one batch follows the gap, a real
+        start takes its offset for corrupt, and fetches it again (`headers.has_wrong_offset`). Here that batch stays.
+        """
+        live = partition.log
+        config = live.config
+        if partition.topic_id in self._compacted and not config.compacts:
+            config = config._replace(cleanup_policy=("compact", *config.cleanup_policy))
+        log = Log(copy, live.folder, config, report, lambda _: None, RecoveryWork(live.local.limits))
+        with loading(broker.node_id, what):
+            log.open(broker.now)
+            log.local.config = live.config
+            log.check_invariants()
+            for segment in log.segments:
+                segment.load()
+                _ = segment.first_timestamp
+        return log
 
     def difference(self, partition: Partition, one: Log, other: Log, *, same_files: bool = False) -> Difference | None:
         """Compare two logs of this partition that were made from the same batches, or even from the `same_files`."""
@@ -167,20 +198,8 @@ class Recoveries:
         return found._replace(path=f"epochs{found.path}") if found else self._comparison.difference(*states)
 
 
-def recovered(broker: Broker, live: Log, copy: SimDisk, what: str, report: Report = lambda _level, _text: None) -> Log:
-    """Recover a log from a copy of its folder, and read all its indexes. `what` names it if that fails."""
-    log = Log(copy, live.folder, live.config, report, lambda _: None, RecoveryWork(live.local.limits))
-    with loading(broker.node_id, what):
-        log.open(broker.now)
-        log.check_invariants()
-        for segment in log.segments:
-            segment.load()
-            _ = segment.first_timestamp
-    return log
-
-
 def cost_of(log: Log) -> int:
-    """The cost of `recovered` and of a comparison."""
+    """The cost of `Recoveries.recover` and of a comparison."""
     return 500 + 200 * len(log.segments) + 20 * log.checkpoints.unscanned // BATCH_COST
 
 
