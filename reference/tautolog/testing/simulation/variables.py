@@ -50,7 +50,7 @@ def _is_a(value: object, kinds: Any) -> bool:
 
 def _content(value: Any, depth: int = 0) -> object:
     """Return something that is equal for two copies of a value, or raise `_IncomparableError`."""
-    kind = type(value)
+    kind: Any = type(value)
     if _is_a(value, _SCALARS):
         return repr(value)
     if _is_a(value, type | FunctionType | BuiltinFunctionType):

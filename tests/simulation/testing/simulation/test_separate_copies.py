@@ -426,7 +426,7 @@ def test_file_of_the_project_is_named_if_the_test_lists_the_folder_of_the_seed(p
     assert [text.partition(":")[0] for text in project.explore(test).doubts] == ["The run has two files declined.txt"]
 
 
-# the uses of a module that need no `separate=`
+# the uses of a module that need no `separate=`, and those that do
 
 BILLING = """
     import dataclasses, enum, functools, json, logging, sqlite3, pydantic, yaml
