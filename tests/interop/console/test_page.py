@@ -325,3 +325,14 @@ def test_many_partitions(tab, serve):
     tab.shows(f"key-{last}")
     tab.visit(f"{console_url(broker)}#records?name=wide&key=key-{middle}", f"key-{middle}")
     tab.visit("about:blank", "")
+
+
+def test_page_is_not_green_while_the_console_hangs(tab, url):
+    tab.visit(f"{url}#topics", "Create topic")
+    tab.run("""{
+        // A minute passes at once, and no request gets a response.
+        AbortSignal.timeout = (ms) => ms < 60_000 ? AbortSignal.abort() : new AbortController().signal;
+        window.fetch = (_, { signal }) => new Promise((_, fail) => signal.aborted && fail(signal.reason));
+    }""")
+    tab.shows("Not connected")
+    tab.shows("These numbers are from")

@@ -1,10 +1,10 @@
 // Requests to the console. A failed request throws an Error with a sentence for the user, and its `status`.
 
-export async function ask(method, body = {}) {
+export async function ask(method, body = {}, timeoutMs = 120_000) {
   const headers = { "Content-Type": "application/json", "X-Console-Token": sessionStorage.token ?? "" };
   let answer, data;
   try {
-    answer = await fetch(`api/${method}`, { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(120_000) });
+    answer = await fetch(`api/${method}`, { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) });
     data = await answer.json();
   } catch {
     throw new Error("The console does not answer.");

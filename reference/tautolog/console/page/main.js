@@ -5,6 +5,8 @@ import { badge, clock, h, patch } from "./parts.js";
 import { VIEWS } from "./views.js";
 
 const REFRESH_MS = 1000;
+// The console has its state at hand. If it or a tunnel hangs, the page must not go on showing "Healthy".
+const STATE_TIMEOUT_MS = 15_000;
 const [main, status, problems, about, theme] = ["main", "#status", "#problems", "#about", "#theme"].map((name) => document.querySelector(name));
 const sections = [...document.querySelectorAll("header nav a")];
 let current;
@@ -25,7 +27,8 @@ function navigate() {
 
 async function refresh(view) {
   if (view === current && !(document.hidden && view.reading)) {
-    const state = await ask("state", { ...view.wanted, known: view.reading?.time }).catch((error) => ({ failure: error.message, status: error.status }));
+    const state = await ask("state", { ...view.wanted, known: view.reading?.time }, STATE_TIMEOUT_MS)
+      .catch((error) => ({ failure: error.message, status: error.status }));
     if (view !== current) return;
     if (state.status === 401) return askForToken();
     show(view, state);
