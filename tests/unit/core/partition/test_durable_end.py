@@ -107,3 +107,13 @@ def test_sole_replica_that_gets_a_follower_still_hides_its_unsynced_record():
     assert not world.ask(OTHER, requests.reassign("t", 0, [1, 2]), 0, QUICK_MS).error_code
     assert world.run(QUICK_MS, lambda: world.replica(1).in_sync is not None)
     assert world.read(0) is None
+
+
+def test_new_follower_of_a_sole_replica_commits_only_what_its_leader_has_synced():
+    world = SlowDisks([1], slow=[1])
+    world.send_record(b"new")
+    world.run(5)
+    assert not world.ask(OTHER, requests.reassign("t", 0, [1, 2]), 0, QUICK_MS).error_code
+    world.run(3 * QUICK_MS)
+    assert world.replica(2).high_watermark < 2
+    assert world.run(SYNC_MS, lambda: world.replica(2).high_watermark == 2)

@@ -21,7 +21,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import failed
 from tautolog.core.partition.throttles import Throttle, is_listed
 from tautolog.core.remote import switching_off
-from tautolog.core.runtime.node import Token
+from tautolog.core.runtime.node import Durable, Token
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.errors import ErrorCode
@@ -98,7 +98,12 @@ class Followers:
         if self._runtime.now.monotonic_ms - session.compared_ms >= compare_ms:
             session.compare_offsets()  # beside a busy partition, no fetch ever times out
         if errors or session.dirty:
-            return FetchResponse(0, 0, 1, errors + session.read_dirty())
+            must_wait = session.has_unsynced_commit()
+            response = FetchResponse(0, 0, 1, errors + session.read_dirty())
+            if not must_wait:
+                return response
+            self._runtime.reply(token, response, Durable.DATA)
+            return None
         if session.expected:
             session.expected = {
                 partition: None for partition in session.expected if self._comes_soon(partition, node_id)

@@ -125,8 +125,17 @@ class FollowerSession:
         if self._waiting is not None:
             (token, timer), self._waiting = self._waiting, None
             timer.cancel()
+            after = Durable.DATA if self.has_unsynced_commit() else Durable.NOTHING
             topics = [] if superseded else self.read_dirty()
-            self._runtime.reply(token, FetchResponse(0, 0, 1, topics), Durable.NOTHING)  # see `produce/durable_end.py`
+            self._runtime.reply(token, FetchResponse(0, 0, 1, topics), after)
+
+    def has_unsynced_commit(self) -> bool:
+        """Whether the next response may have a high watermark that must wait for a sync (`produce/durable_end.py`)."""
+        for partition in islice(self.dirty, self._runtime.limits.follower_partitions_at_once):
+            durable_end = partition.durable_end
+            if durable_end is not None and durable_end.offset < partition.log.local.high_watermark:
+                return True
+        return False
 
     def read_dirty(self) -> list[FetchableTopicResponse]:
         """Read the dirty partitions within the follower's limits, which only the first batch of a partition may exceed."""

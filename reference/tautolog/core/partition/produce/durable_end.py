@@ -12,7 +12,8 @@ skip it:
 * That to a consumer, if the high watermark of each of its partitions is on this disk.
 
 A sole replica commits each record at once, as in the other modes, so its producers and its coordinators need no
-second step. Its consumers pass the barrier only until the sync of that record has ended.
+second step. Its consumers pass the barrier only until the sync of that record has ended. So does a follower that it
+gets just then, which would otherwise serve a record that the leader can still lose.
 """
 
 from __future__ import annotations
