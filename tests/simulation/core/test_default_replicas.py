@@ -10,7 +10,7 @@ from tautolog.core.configs import min_insync
 from tautolog.core.configs.broker import KAFKAS_REPLICAS
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.min_insync import AUTO, MIN_INSYNC
-from tautolog.core.metadata.records import ConfigRecord
+from tautolog.core.metadata.records import BrokerRegistrationChangeRecord, ConfigRecord
 from tautolog.net.monitor import health
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
@@ -96,6 +96,18 @@ def test_topic_gets_three_replicas_or_one_on_each_broker(brokers, settings, fact
     assert (factor_of(world, "orders"), factor_of(world, "events")) == (factor, factor)
     assert world.described(Resource.BROKER, "1")["default.replication.factor"] == str(factor)
     assert world.problems() == []
+
+
+@pytest.mark.parametrize("brokers", [2, 3, 4])
+def test_topic_that_is_created_while_a_broker_shuts_down_gets_all_its_replicas(brokers):
+    world = Defaults(brokers)
+    stopping_broker = world.image.brokers[2]
+    change = BrokerRegistrationChangeRecord(2, stopping_broker.epoch, in_controlled_shutdown=1)
+    world.act(1, lambda broker: broker.controller.write([change]))
+    world.create("orders")
+    assert len(world.state.replicas) == min(brokers, 3)
+    assert world.state.leader != 2
+    assert brokers < 4 or 2 not in world.state.replicas, "it is the last choice"
 
 
 def test_health_names_the_topics_that_were_created_too_early():

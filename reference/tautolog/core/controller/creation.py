@@ -115,12 +115,15 @@ def _partition_records(image: Image, topic_id: bytes, first: int, placed: list[l
     return records
 
 
-def _candidates(image: Image) -> list[Candidate]:
-    """The brokers that can get replicas: all except cordoned ones and those in a controlled shutdown. Fenced brokers may come back."""
+def _candidates(image: Image, *, with_stopping: bool = False) -> list[Candidate]:
+    """The brokers that can get replicas: all except cordoned ones. Fenced brokers may come back.
+
+    Kafka leaves out those in a controlled shutdown. `with_stopping` counts them as fenced, which they will soon be.
+    """
     return [
-        Candidate(broker.node_id, broker.rack, broker.fenced)
+        Candidate(broker.node_id, broker.rack, not broker.active)
         for broker in image.brokers.values()
-        if (broker.fenced or not broker.in_controlled_shutdown) and not is_cordoned(image, broker.node_id)
+        if (with_stopping or broker.fenced or broker.active) and not is_cordoned(image, broker.node_id)
     ]
 
 
@@ -167,7 +170,8 @@ def _placement(image: Image, config: BrokerConfig, topic: CreatableTopic, chance
     if count <= 0:
         text = "Number of partitions was set to an invalid non-positive value."
         return Refusal(ErrorCode.INVALID_PARTITIONS, text)
-    return _place(image, count, min(factor, config.get_int(MAX_FACTOR) or factor), chance)
+    factor = min(factor, config.get_int(MAX_FACTOR) or factor)
+    return _place(image, count, factor, chance, with_stopping=not _is_factor_chosen(config, topic))
 
 
 def wanted_factor(image: Image, config: BrokerConfig, topic: CreatableTopic) -> int:
@@ -178,17 +182,20 @@ def wanted_factor(image: Image, config: BrokerConfig, topic: CreatableTopic) -> 
 
 
 def default_factor(image: Image, config: BrokerConfig) -> int:
-    """Return the number of replicas for a topic that names none."""
+    """Return the number of replicas for a topic that names none. A rolling restart does not lower it."""
     if config.is_set(DEFAULT_FACTOR):
         return config.get_int(DEFAULT_FACTOR)
-    return min(USUAL_FACTOR, max(len(_candidates(image)), 1))
+    return min(USUAL_FACTOR, max(len(_candidates(image, with_stopping=True)), 1))
+
+
+def _is_factor_chosen(config: BrokerConfig, topic: CreatableTopic) -> bool:
+    return topic.replication_factor != -1 or bool(topic.assignments) or config.is_set(DEFAULT_FACTOR)
 
 
 def _early_factor(config: BrokerConfig, topic: CreatableTopic, factor: int) -> int:
     """Return `TopicRecord.early_factor` for a topic that gets `factor` replicas."""
-    is_chosen = topic.replication_factor != -1 or bool(topic.assignments) or config.is_set(DEFAULT_FACTOR)
     is_capped = config.get_int(MAX_FACTOR) > 0
-    return 0 if is_chosen or is_capped or factor == USUAL_FACTOR else factor
+    return 0 if _is_factor_chosen(config, topic) or is_capped or factor == USUAL_FACTOR else factor
 
 
 def _capped(image: Image, brokers: list[int], most: int) -> list[int]:
@@ -201,9 +208,15 @@ def _capped(image: Image, brokers: list[int], most: int) -> list[int]:
 
 
 def _place(
-    image: Image, count: int, factor: int, chance: Chance, existing: Sequence[Sequence[int]] = ()
+    image: Image,
+    count: int,
+    factor: int,
+    chance: Chance,
+    existing: Sequence[Sequence[int]] = (),
+    *,
+    with_stopping: bool = False,
 ) -> list[list[int]] | Refusal:
-    candidates = _candidates(image)
+    candidates = _candidates(image, with_stopping=with_stopping)
     if all(candidate.fenced for candidate in candidates):
         text = f"Unable to replicate the partition {factor} time(s): All brokers are currently fenced"
         text += ", or have all their log directories cordoned." if len(candidates) < len(image.brokers) else "."
