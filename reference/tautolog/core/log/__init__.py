@@ -10,10 +10,11 @@ watermark. No method waits for the disk, except a recovery. Where the order of t
 **How a record becomes durable**
 
 1. `Log.append` writes its batch to the active segment. It is now in the page cache, and survives a kill of the process.
-2. The node syncs all files that were written (`net/server/durability.py`). Now the record survives a power cut. By default this
-   happens once a second, and the producer does not wait for it, so a power cut of all replicas can lose acknowledged records. With
-   `--fsync always`, a leader holds its response until the sync, and a follower its next fetch. Transactions and `flush.messages` wait
-   for a sync, too (`core/partition/produce/flushes.py`). The log itself does not ask for this sync.
+2. The node syncs all files that were written (`net/server/durability.py`). Now the record survives a power cut.
+   With the default `--fsync always`, a leader holds its response until the sync, and a follower its next fetch. With
+   `interval`, the sync comes once a second, so a power cut of all replicas can lose acknowledged records. Only
+   transactions and `flush.messages` then wait for one (`core/partition/produce/flushes.py`). The log itself does not
+   ask for this sync.
 3. When all in-sync replicas have the record, the owner moves the high watermark past it: it is committed. This may come before step 2.
 4. Soon after the record is both synced and committed, the node's *manifest* moves the log's *synced end* past it. If the disk loses the
    record from now on, a recovery reports the loss.

@@ -54,7 +54,7 @@ from tautolog.protocol.messages.api_keys import ENVELOPE
 
 
 class Fsync(StrEnum):
-    """When data is synced: never, at intervals, or before each answer."""
+    """When data is synced: never, at intervals, or before each response that depends on it."""
 
     NEVER = "never"
     INTERVAL = "interval"
