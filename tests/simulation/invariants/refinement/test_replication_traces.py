@@ -137,13 +137,15 @@ def test_loss_without_a_fault_is_a_violation():
 
 
 @pytest.mark.parametrize("is_committed", [False, True])
-def test_follower_that_syncs_always_has_not_acknowledged_what_it_loses(is_committed):
+@pytest.mark.parametrize(("before_cut", "after_cut"), [(True, True), (True, False), (False, True)])
+def test_follower_that_syncs_always_has_not_acknowledged_what_it_loses(is_committed, before_cut, after_cut):
     story = Story()
+    story.change(2, syncs_always=before_cut)
     story.append(1, 1)
     story.fetch(2, 3)
     story.change(1, high_watermark=3 if is_committed else 2)
-    story.change(2, process=1, end=2, faults=Cause.POWER_CUT, syncs_always=True)
-    assert story.rejection().partition("(")[0] == ("advance_high_watermark" if is_committed else "")
+    story.change(2, process=1, end=2, faults=Cause.POWER_CUT, syncs_always=after_cut)
+    assert story.rejection().partition("(")[0] == ("advance_high_watermark" if is_committed and before_cut else "")
 
 
 def test_damage_ends_a_part():

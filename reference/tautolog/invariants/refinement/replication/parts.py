@@ -128,8 +128,10 @@ def _without_unheard_records(observed: Sequence[ReplicaView]) -> list[ReplicaVie
     for place, view in enumerate(views):
         lane = lanes.setdefault(view.node_id, [])
         is_restart = bool(lane) and views[lane[-1]].process != view.process
-        is_after_cut = is_restart and view.syncs_always and view.faults == Cause.POWER_CUT
-        if is_after_cut and (longer := _last_longer(views, lane, view.end)):
+        is_after_cut = is_restart and view.faults == Cause.POWER_CUT
+        longer = _last_longer(views, lane, view.end) if is_after_cut else []
+        # The processes that had the records count, because the new one may have another mode.
+        if longer and all(views[earlier].syncs_always for earlier in longer):
             losses.append((any(views[earlier].leader == view.node_id for earlier in longer), view.end, longer))
         lane.append(place)
     for has_led, end, places in sorted(losses):
