@@ -14,9 +14,9 @@ This is the life of a record:
     5. that offset acknowledges the batch, and the high watermark moves  `Followers.fetch`, `Partition.advance_high_watermark`
     6. the producer and the waiting consumers get their responses        `Purgatory.committed`, `Purgatory.wake_fetches`
 
-A sole replica commits in step 1. With the default `--fsync always`, no producer or consumer hears of a commit before the
-record is durable (`produce/durable_end.py`). With `interval`, only transactions and a few other batches wait for a sync
-(`produce/flushes.py`).
+A sole replica commits in step 1. With the default `--fsync always`, no producer or consumer hears of a commit before
+the record is durable (`produce/durable_end.py`). With `interval`, only transactions and a few other batches wait for a
+sync (`produce/flushes.py`).
 
 Read in this order:
 
