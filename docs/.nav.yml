@@ -82,7 +82,6 @@ nav:
           - reference/limits.md
           - explanation/scaling.md
           - reference/older-releases.md
-          - upgrading
       - The worker:
           - explanation/workers.md
           - reference/handlers.md

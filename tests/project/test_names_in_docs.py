@@ -16,7 +16,7 @@ PATHS = "".join(f"/{name}\n" for name in FILES)
 LISTED = sorted(
     str(page.relative_to(ROOT / "docs"))
     for page in ROOT.glob("docs/*/*.md")
-    if page.parent.name not in ("decisions", "upgrading")  # the menu has these as whole folders
+    if page.parent.name != "decisions"  # the menu has these as a whole folder
 )
 
 
