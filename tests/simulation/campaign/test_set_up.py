@@ -14,7 +14,11 @@ def test_topic_that_comes_before_the_last_broker_is_created_later(monkeypatch):
     topics, create, place = run.participants.topics(), Admin.create_topic, creation._place
     early = creation.Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, "too few brokers")
     monkeypatch.setattr(Admin, "create_topic", lambda *arguments: asked.append(arguments[2]) or create(*arguments))
-    monkeypatch.setattr(creation, "_place", lambda *arguments: place(*arguments) if asked[len(topics) :] else early)
+    monkeypatch.setattr(
+        creation,
+        "_place",
+        lambda *arguments, **options: place(*arguments, **options) if asked[len(topics) :] else early,
+    )
     run._set_up()
     assert sorted(asked) == sorted([*topics, *topics])
     assert set(topics) <= set(run.participants.brokers[0].node.metadata.image.topics)

@@ -2,6 +2,7 @@
 
 import json
 import re
+from itertools import islice
 
 import attrs
 import pytest
@@ -12,6 +13,7 @@ from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import make_run
 from tautolog.campaign.swarm.features import Focus, draw_mix
+from tautolog.campaign.tries import variations
 from tautolog.cli.evidence.conform import conform
 from tautolog.cli.evidence.replay import replay
 from tautolog.invariants.refinement.cluster import DEFAULT_MODELS, ClusterTraces
@@ -140,8 +142,10 @@ def test_rejection_shrinks():
 
 
 def test_trace_of_a_client_is_rejected_without_a_broker():
-    result = run_plan(with_settings(known_bug("KIP_106_CLEAN_ELECTION"), models=["idempotence"], checks="clients"))
-    assert re.search(r"model idempotence: .*; this is a step at \d", result.verdict.reason)
+    """The model notices the loss only if the same producer goes on writing, so the test searches for such a run."""
+    plan = with_settings(known_bug("KIP_106_CLEAN_ELECTION"), models=["idempotence"], checks="clients")
+    reasons = (run_plan(variation).verdict.reason for variation in islice(variations(plan), 30))
+    assert any(re.search(r"model idempotence: .*; this is a step at \d", reason) for reason in reasons)
 
 
 def test_other_finding_comes_first_and_keeps_its_text_and_its_digest(replayed):

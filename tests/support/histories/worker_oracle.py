@@ -147,8 +147,17 @@ def is_effect_applied_twice(events):
 
 
 def is_processed_and_dead_lettered(events):
-    processed, buried = ({(group(op), *op.value[:2]) for op in all_of(events, f)} for f in ("process", "dead-letter"))
-    return len(processed & buried)
+    """Duplicates are allowed here, so a crash or a rebalance between the first calls of both kinds explains a record."""
+    calls = {"process": {}, "dead-letter": {}}
+    for op in all_of(events, *calls):
+        calls[op.f].setdefault((group(op), *op.value[:2]), []).append(op.call)
+    count = 0
+    for record in calls["process"].keys() & calls["dead-letter"].keys():
+        first, second = sorted(min(of_kind[record]) for of_kind in calls.values())
+        between = events[first:second]
+        is_delivered_again = any(event["f"] in {"crash", "assigned"} and event["type"] != "invoke" for event in between)
+        count += not is_delivered_again
+    return count
 
 
 def is_order_per_key(events):
