@@ -40,7 +40,7 @@ class Metadata(RuleBasedStateMachine):
     def start(self):
         self.world = WholeBroker()
         self.topics = {}
-        self.configs = {(Resource.BROKER, ""): {"min.insync.replicas": "1"}}
+        self.configs = {(Resource.BROKER, ""): {"min.insync.replicas": "1", "min.insync.replicas.auto": "true"}}
         self.epochs = 0
         self.producer_ids = []
 
