@@ -9,7 +9,6 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Replica, Rule
 from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse
@@ -26,8 +25,11 @@ class SyncedReads(Rule):
     requests = (FetchRequest, ShareFetchRequest, ListOffsetsRequest)
 
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
-        """All records below the offsets that a consumer learns are durable when it gets the response."""
-        if not node.broker.syncs_always or asked.peer.listener == CONTROLLERS:
+        """All records below the offsets that a consumer learns are durable when it gets the response.
+
+        The high watermark for a follower counts too, because consumers may read there.
+        """
+        if not node.broker.syncs_always:
             return
         for replica, end_offset in _named_ends(node, asked, answer):
             if replica is not None and (entry := _last_before(replica, end_offset)) is not None:
