@@ -64,9 +64,9 @@ def measure(seconds: float, seed: int) -> dict[str, float]:
 
         def teardown(self) -> None:
             super().teardown()
-            cluster = vars(self).get("_started_cluster") or vars(self).get("_cluster")  # its name up to 0.7
+            cluster = vars(self).get("_started_cluster")
             if cluster is not None:
-                counts.update(_count(cluster._session.history.lines()))  # noqa: SLF001  # 0.6 has no other way
+                counts.update(_count(cluster._session.history.lines()))  # noqa: SLF001  # the lines have the counts
             if time.process_time() - began > seconds:
                 raise _TimeOver
 
@@ -85,7 +85,7 @@ def _measure_in(checkout: Path, seconds: float, seed: int) -> Counter[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.stateful", description=__doc__)
-    parser.add_argument("commit", nargs="?", default="5d0d0964", help="default: release 0.6")
+    parser.add_argument("commit", nargs="?", default="f9755ddc", help="default: release 0.13")
     parser.add_argument("--seconds", type=float, default=60, help="CPU time of each round (default: 60)")
     parser.add_argument("--rounds", type=int, default=2, help="each has another seed (default: 2)")
     options = parser.parse_args()

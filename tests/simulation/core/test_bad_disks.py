@@ -241,7 +241,7 @@ def test_reads_and_the_deletion_of_a_topic_work_if_all_disks_are_full(count):
 
 
 def test_last_replica_hands_over_when_another_has_caught_up():
-    with Brokers(3) as lab:
+    with Brokers(3, {"min.insync.replicas": "1"}) as lab:
         bad = lab.controller
         fill(*(one for one in lab.brokers if one is not bad))
         assert lab.until(lambda: all(state.isr == [bad.node.node_id] for state in lab.states(bad)), 3000)

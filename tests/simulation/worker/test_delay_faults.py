@@ -84,7 +84,7 @@ async def test_mover_that_was_paused_moves_nothing_again(world):
 @simulated(seeds=seeds(1, 4), faults=())
 async def test_two_movers_at_the_same_time_move_each_message_once(world):
     move = Delays.move
-    pytest.MonkeyPatch().setattr(Delays, "move", lambda self, _, fencing: move(self, [TopicPartition(DUE, 0)], fencing))
+    pytest.MonkeyPatch().setattr(Delays, "move", lambda self, _: move(self, [TopicPartition(DUE, 0)]))
     shop = await Shop.create(world)
     shop.start(2)
     await asyncio.sleep(5)

@@ -38,6 +38,7 @@ DESCRIBED = {
     Machine: lambda machine: machine.leads,
 }
 IGNORED = {
+    "MetadataLog.opened_timestamp_ms",  # a clock
     *("Quorum._addresses", "Quorum._attempts", "Quorum._configured", "Quorum._failures", "Quorum.timing"),
     "Follower._heard_ms",  # only an observer uses it
     *("Election.attempt", "Leader._began", "Leader._granted", "MetadataLog.unsnapshotted_bytes"),
