@@ -21,7 +21,7 @@ from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog_modelcheck.conform.trace_file import recording_of
-from tautolog_modelcheck.conform.validate import Validator
+from tautolog_modelcheck.conform.validate import Conformance, Validator
 from tautolog_spec.models import load
 
 MAX_RECORDS: Final = 8
@@ -129,16 +129,24 @@ def _rank(terms: list[Term], offset: int) -> _Rank:
 
 
 def _lines(terms: list[Term], offsets: list[int]) -> list[Line]:
-    """The trace of some records. The model numbers the terms, the records and the members from 0."""
+    """The trace of some records. It ends early only if the model rejects it, and a late write may be the reason."""
+    for epoch in range(1, len(terms) - 1):
+        if _lets_a_late_write_pass(terms[epoch - 1], terms[epoch]):
+            whole = _lines_of_terms(terms, offsets, len(terms))
+            if _conformance(whole).verdict == "holds":
+                return whole
+            return _lines_of_terms(terms, offsets, epoch + 1) + shortened(_READ_AGAIN)
+    return _lines_of_terms(terms, offsets, len(terms))
+
+
+def _lines_of_terms(terms: list[Term], offsets: list[int], count: int) -> list[Line]:
+    """The trace of the first `count` terms. The model numbers the terms, the records and the members from 0."""
     members: dict[str, int] = {}
     lines: list[Line] = []
-    for epoch, (term, next_term) in enumerate(zip(terms, [*terms[1:], None], strict=True)):
+    for epoch, (term, next_term) in enumerate(zip(terms[:count], [*terms[1:], None], strict=False)):
         if epoch:
             lines.append(_change_of_leader(term, epoch))
         lines += _lines_of_term(term, next_term, epoch, offsets, members)
-        if epoch and next_term is not None and _lets_a_late_write_pass(terms[epoch - 1], term):
-            lines += shortened(_READ_AGAIN)
-            break
     bounds = {
         "Member": max(len(members), _MIN_MEMBERS),
         "Offset": len(offsets),
@@ -196,14 +204,18 @@ def _report(terms: list[Term], offset: int, lines: list[Line]) -> ModelReport:
 
 def _rejection(terms: list[Term], offset: int, lines: list[Line]) -> CheckFailed | None:
     """The failure for the first action of a record that the model does not allow, or None."""
-    recording = recording_of(in_order(lines))
-    result = _validator(**recording.bounds).run(recording)
+    result = _conformance(lines)
     if result.verdict != "violated":
         return None
     node_id = int(lines[result.line - 1]["node"].removeprefix("broker-"))
     allowed = ", ".join(line["action"] for line in lines[1 : result.line - 1])
     text = f"{terms[0].name}, offset {offset}, after [{allowed}]: model share: {result.reason}"
     return CheckFailed(node_id, text, Guarantee.SHARED_RECORDS)
+
+
+def _conformance(lines: list[Line]) -> Conformance:
+    recording = recording_of(in_order(lines))
+    return _validator(**recording.bounds).run(recording)
 
 
 @lru_cache
