@@ -101,6 +101,15 @@ def test_power_cut_without_a_loss_changes_no_offset(offset):
     assert world.position() == offset
 
 
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_commit_beyond_the_end_is_exact_after_a_power_cut_of_brokers_that_sync_always(brokers):
+    world = Orders(brokers, brokers, interval=False, synced=True)
+    world.commit(15, 0)
+    world.lose(new_records=1)
+    world.commit(1000, 0)
+    assert world.position() == 1000
+
+
 @pytest.mark.slow
 def test_restart_of_another_leader_changes_no_offset_beyond_the_log():
     world = Orders(3)

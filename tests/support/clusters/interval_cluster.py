@@ -14,12 +14,12 @@ class _LosesAll:
 class IntervalCluster(ClusterWorld):
     """Each topic has one partition."""
 
-    def __init__(self, brokers=1, *, interval=True, **options):
+    def __init__(self, brokers=1, *, interval=True, synced=False, **options):
         self._interval = interval
         settings = {"default_replication_factor": brokers, "min_insync_replicas": 1}
         for topic in ("offsets_topic", "transaction_state_log", "share_coordinator_state_topic"):
             settings |= {f"{topic}_num_partitions": 1, f"{topic}_replication_factor": brokers}
-        super().__init__(0, brokers, synced=False, **settings | options)
+        super().__init__(0, brokers, synced=synced, **settings | options)
         self.start()
 
     def make_broker(self, *arguments, **options):

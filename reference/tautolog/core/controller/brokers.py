@@ -444,6 +444,7 @@ class Brokers:
         controller = self._controller
         known = controller.image.brokers.get(node_id)
         before = [] if known is None else [one for one in known.log_dirs if one not in controller.quorum.voters.lost]
+        synced = known is not None and known.has(SYNCS_FEATURE)
         replaced = has_new_disk(before, log_dirs)
         if Protection.ONLY_REPLICA_WAITS in controller.without:
             replaced = False
@@ -461,10 +462,12 @@ class Brokers:
             if replaced and not doubts.has_lost(node_id):
                 lost.append(LostReplica(node_id, before[0]))
             doubts = doubts._replace(lost=lost, losses=losses)
-            complete = len(partition.replicas) > 1 and (node_id in partition.isr or node_id in partition.elr)
+            complete = node_id in partition.isr or node_id in partition.elr
+            # A sole replica is elected anyway. Its crash is noted only to show that its next epoch is not unclean.
+            matters = len(partition.replicas) > 1 or synced
             min_isr = rules(topic).of(partition.replicas, partition.adding).min_isr
-            if crashed and complete and not has_min_isr(others, partition.replicas, min_isr):
-                doubts = doubts.with_crashed(node_id, synced=known is not None and known.has(SYNCS_FEATURE))
+            if crashed and complete and matters and not has_min_isr(others, partition.replicas, min_isr):
+                doubts = doubts.with_crashed(node_id, synced=synced)
             if doubts != partition.doubts:
                 records.append(PartitionDoubtsRecord(topic.topic_id, index, doubts))
         return records

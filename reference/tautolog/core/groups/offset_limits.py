@@ -5,6 +5,7 @@ a group that resumed from its commit would skip them. Many clients do not valida
 
 * A commit stores the leader epoch in which the log has reached its offset (`stamped`). That needs no sync and no request.
 * The metadata has the *unclean epochs*, whose leaders may have lacked committed records (`PartitionImage.unclean_epochs`).
+  A leader that has crashed with `--fsync always` begins none, unless its log shows a loss.
 * OffsetFetch returns at most the offset at which the next unclean epoch began (`limit`). The leader of the partition knows it.
 
 The stored offset never changes. An ordinary election or restart limits nothing, and neither does a power cut that the records have survived.

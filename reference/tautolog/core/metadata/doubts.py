@@ -103,6 +103,12 @@ class Doubts(NamedTuple):
             crashed_synced=[node for node in self.crashed_synced if node in node_ids],
         )
 
+    def has_synced_all(self, node_id: int, leader_epoch: int) -> bool:
+        """Whether the leader of a new epoch had synced all committed records before its crash, and shows no loss."""
+        if node_id not in self.crashed_synced or self.has_lost(node_id) or self.disputed:
+            return False
+        return all(election.seemed_complete for election in self.elections if election.leader_epoch == leader_epoch)
+
     def has_lost(self, node_id: int) -> bool:
         """Whether this replica has lost its log."""
         return any(one.node_id == node_id for one in self.lost)

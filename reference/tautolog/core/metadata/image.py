@@ -344,6 +344,7 @@ class Image:
         partition.partition_epoch += 1
         isr_before = partition.isr
         was_complete = record.leader in {*isr_before, *partition.elr} and not partition.doubts.has_lost(record.leader)
+        has_synced_all = partition.doubts.has_synced_all(record.leader, partition.leader_epoch)
         for name, value in (
             ("isr", record.isr),
             ("replicas", record.replicas),
@@ -360,6 +361,8 @@ class Image:
             partition.doubts = partition.doubts.remaining(partition.replicas, partition.isr, joined=joined)
         if record.leader_recovery_state >= 0:
             partition.recovering = record.leader_recovery_state == 1
+        if has_synced_all:
+            return  # its crash has taken no committed record
         # A sole replica never reports its recovery, so `recovering` alone would make all its later elections unclean.
         if partition.recovering and record.leader >= 0 and (record.leader_recovery_state == 1 or not was_complete):
             partition.unclean_epochs = (*partition.unclean_epochs, partition.leader_epoch)[-MOST_UNCLEAN_EPOCHS:]
