@@ -196,7 +196,7 @@ def test_all_nodes_use_what_the_first_controller_has_stored():
     assert world.described(Resource.BROKER, "") == {MIN_INSYNC: "1", AUTO: "true"}
 
 
-@pytest.mark.parametrize(("choice", "needed"), [({AUTO: "true"}, 2), ({MIN_INSYNC: "1"}, 1)])
+@pytest.mark.parametrize(("choice", "needed"), [({"min.insync.replicas.auto": "true"}, 2), ({MIN_INSYNC: "1"}, 1)])
 def test_upgraded_cluster_keeps_its_value(choice, needed):
     world = Defaults()
     world.act(1, lambda broker: broker.controller.write([ConfigRecord(Resource.BROKER, "", AUTO, None)]))
