@@ -20,17 +20,18 @@ import shutil
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from benchmarks.brokers import budget, librdkafka, loads, results, servers, tables
+from benchmarks.brokers import budget, columns, disk, librdkafka, loads, results, servers, tables
+from benchmarks.brokers.columns import BARE_LOOP, Column
 from benchmarks.brokers.results import Result
-from benchmarks.brokers.rows import ONE, QUEUES, THREE, Row, rows
+from benchmarks.brokers.rows import TABLES, Row, rows
 from benchmarks.framework import OURS, CommandLine, positive, scratch
 from tautolog.experiments.systems.comparison import SYSTEMS
-from tautolog.experiments.systems.harness import Plan, Sample, Series, compare
+from tautolog.experiments.systems.harness import Plan, Sample, Series, Turn, compare
 from tautolog.experiments.systems.kafka import ApacheKafka, Tautolog
 
 OTHERS = {kind.__name__.lower(): kind for kind in SYSTEMS.values() if kind is not Tautolog}
@@ -43,13 +44,13 @@ def _command_line() -> CommandLine:
     parser = CommandLine("benchmarks", __doc__, seconds=SECONDS)
     parser.epilog = "rows:\n" + "\n".join(f"  {row.name:23}{row.titles[row.name]}" for row in rows())
     parser.add_argument("--quick", action="store_true", help="one short round and no long warm-up, to try the rows")
-    parser.add_argument("--minutes", type=positive(float), default=17.0, help="for the whole run (%(default)s)")
+    parser.add_argument("--minutes", type=positive(float), default=30.0, help="for the whole run (%(default)s)")
     parser.add_argument("--missing", action="store_true", help="skip the rows that the file has without a failure")
     peers = parser.add_mutually_exclusive_group()
     peers.add_argument("--without", nargs="+", default=[], choices=OTHERS, help="leave these out")
     peers.add_argument("--alone", action="store_true", help="only Tautolog")
     peers.add_argument("--commits", nargs="+", metavar="COMMIT", help="OLD [NEW]; NEW is by default the working tree")
-    parser.add_argument("--fsync", choices=["never", "always"], default="never", help="for all brokers (never)")
+    parser.add_argument("--fsync", choices=["always", "interval"], default="always", help="of Tautolog (always)")
     parser.add_argument("--dir", type=Path, help="where the brokers' data lies (the temporary folder)")
     return parser
 
@@ -64,7 +65,7 @@ def main() -> int:
     if options.quick:
         options.rounds, options.seconds = 1, min(options.seconds, 0.5)
     if options.json is None:  # a trial must not replace a row that is to be published
-        trial = options.quick or options.alone or options.commits or options.fsync != "never"
+        trial = options.quick or options.alone or options.commits or options.fsync != "always"
         options.json = results.SAVED.with_name("trial.json") if trial else results.SAVED
     try:
         saved = results.load(options.json) if options.json.exists() else {}
@@ -78,7 +79,7 @@ def main() -> int:
     with scratch(options.dir) as folder:
         run = Run(options, folder, _makers(parser, options, folder), saved)
         run.measure(chosen)
-    for table in (ONE, QUEUES, THREE):
+    for table in TABLES:
         if shown := [row for row in chosen if row.table == table]:
             print(f"\n{table}\n\n{tables.figures(shown, run.found)}")
     print(f"\n{tables.costs(chosen, run.found)}\n\n{tables.conditions(chosen, run.found)}\n\nsaved in {options.json}")
@@ -86,7 +87,7 @@ def main() -> int:
 
 
 def _makers(parser: CommandLine, options: argparse.Namespace, folder: Path) -> dict[str, Maker]:
-    """The columns. The ratio is the first one divided by the second one."""
+    """The servers. A ratio divides the first one by another. The peers have their defaults, and do not sync."""
     sources = {OURS: servers.working_tree()}
     if options.commits:
         exported = []
@@ -102,14 +103,17 @@ def _makers(parser: CommandLine, options: argparse.Namespace, folder: Path) -> d
     for name, kind in OTHERS.items():
         if options.alone or options.commits or name in options.without:
             continue
-        cannot_sync = options.fsync == "always" and not kind.can_sync
-        if why := "it has no setting for --fsync always" if cannot_sync else kind.missing():
+        if why := kind.missing():
             print(f"without {kind.name}: {why}")
         elif kind is ApacheKafka:
-            makers[kind.name] = partial(servers.Kafka, fsync=options.fsync)
+            makers[kind.name] = servers.Kafka
         else:
-            makers[kind.name] = lambda place, _, kind=kind: kind(place, options.fsync)
+            makers[kind.name] = lambda place, _, kind=kind: kind(place)
     return makers
+
+
+def _load(row: Row, server: Any) -> AbstractContextManager[Turn]:
+    return server.load(row.record_bytes) if isinstance(server, disk.BareLoop) else row.load(server)
 
 
 class Run:
@@ -120,18 +124,19 @@ class Run:
     ) -> None:
         self.found: dict[str, Result] = {}
         self._options = options
+        self._folder = folder
         self._folders = (folder / str(number) for number in itertools.count(1))
         self._makers = makers
         self._saved = saved
         self._running: dict[tuple[str, int], Any] = {}
-        """The servers by their column and their number of brokers."""
+        """The servers by their name and their number of brokers."""
         self._began = time.monotonic()
 
     def measure(self, chosen: Sequence[Row]) -> None:
         options = self._options
         try:
             for place, row in enumerate(chosen):
-                needed = {(name, later.brokers) for later in chosen[place:] for name in self._columns(later)}
+                needed = {(column.server, later.brokers) for later in chosen[place:] for column in self._columns(later)}
                 self._stop([key for key in self._running if key not in needed])
                 left_s = 60 * options.minutes - (time.monotonic() - self._began)
                 plan = budget.plan(
@@ -148,42 +153,44 @@ class Run:
         finally:
             self._stop(list(self._running))
 
-    def _columns(self, row: Row) -> list[str]:
-        """Only the rows of `QUEUES` do not need Kafka's protocol."""
-        if row.slow_disk or row.secure:
-            return [name for name in self._makers if all(name != kind.name for kind in OTHERS.values())]
-        other_protocols = {kind.name for kind in OTHERS.values() if kind is not ApacheKafka}
-        return [name for name in self._makers if row.table == QUEUES or name not in other_protocols]
+    def _columns(self, row: Row) -> list[Column]:
+        return columns.of(row, self._makers)
 
     def _measure(self, row: Row, plan: Plan) -> Result:
         series: dict[str, Series] = {}
         ready, versions = {}, {}
+        sync_ms = disk.sync_ms(self._folder)
         with ExitStack() as stack:
-            for name in self._columns(row):
+            for column in self._columns(row):
                 try:
-                    server = self._server(name, row.brokers)
-                    versions[name] = server.version()
+                    server = self._server(column.server, row.brokers)
+                    versions[column.server] = server.version()
                     if row.slow_disk or row.secure:
-                        variant = server.variant(row.fsync, tls=row.tls, can_slow=row.slow_disk, secure=row.secure)
+                        variant = server.variant(column.fsync, tls=row.tls, can_slow=row.slow_disk, secure=row.secure)
                         server = stack.enter_context(variant)
-                    elif row.fsync or row.tls:
-                        server = stack.enter_context(server.variant(row.fsync, tls=row.tls))
-                    ready[name] = server
+                    elif column.fsync or row.tls:
+                        server = stack.enter_context(server.variant(column.fsync, tls=row.tls))
+                    ready[column.name] = server
                 except Exception as error:  # noqa: BLE001  # whatever keeps one server from starting, the run continues
-                    series[name] = Series(error=str(error))
-            series |= compare(row.load, row.figures[0], ready, plan, partial(self._report, row))
+                    series[column.name] = Series(error=str(error))
+            if row.record_bytes is not None:
+                ready[BARE_LOOP] = disk.BareLoop(self._folder / "bare", row.brokers)
+            series |= compare(partial(_load, row), row.figures[0], ready, plan, partial(self._report, row))
+        server_names = {column.name: column.server for column in self._columns(row)}
         for name, one in series.items():
+            key = server_names.get(name, name), row.brokers
             if one.error is not None:
                 self._say(f"  {name} FAILED: {one.error}")
-                if not self._answers(self._running.get((name, row.brokers))):
-                    self._stop([(name, row.brokers)])  # the next row starts a new one
+                if not self._answers(self._running.get(key)):
+                    self._stop([key])  # the next row starts a new one
             elif one.steady is False:
                 self._say(f"  {name} was not steady after {len(one.warm_up)} turns of warm-up")
         versions["librdkafka"] = librdkafka.version()
         today = dt.datetime.now(dt.UTC).date().isoformat()
-        ordered = {name: series[name] for name in self._columns(row)}
+        ordered = {name: series[name] for name in [*server_names, BARE_LOOP] if name in series}
+        options = self._options
         return Result(
-            row.figures[0], today, results.machine(), versions, self._options.fsync, self._options.seconds, ordered
+            row.figures[0], today, results.machine(), versions, options.fsync, options.seconds, ordered, sync_ms
         )
 
     def _server(self, name: str, brokers: int) -> Any:
@@ -213,7 +220,7 @@ class Run:
             "others": sample.other_s,
         }
         cores = ", ".join(f"{who} {seconds / sample.seconds:.2f}" for who, seconds in used.items())
-        self._say(f"  {name:15}{phase:8}{figure}; cores: {cores}")
+        self._say(f"  {name:34}{phase:8}{figure}; cores: {cores}")
 
     def _say(self, text: str) -> None:
         minutes, seconds = divmod(int(time.monotonic() - self._began), 60)

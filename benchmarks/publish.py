@@ -15,12 +15,11 @@ from pathlib import Path
 
 from benchmarks.brokers import results, tables
 from benchmarks.brokers.results import Result
-from benchmarks.brokers.rows import ONE, QUEUES, THREE, Row, rows
+from benchmarks.brokers.rows import TABLES, Row, rows
 from benchmarks.framework import OURS
 
 PUBLISHED = Path(__file__).parent / "brokers" / "published.json"
 PAGES = [Path(__file__).parents[1] / "docs/explanation/benchmarks.md"]
-TABLES = (ONE, THREE, QUEUES)
 MARKED = re.compile(r"(<!-- generated: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
@@ -62,8 +61,8 @@ def merge(published: Mapping[str, Result], files: list[Path]) -> dict[str, Resul
     merged = dict(published)
     for path in files:
         for name, result in results.load(path).items():
-            if OURS not in result.series or result.fsync != "never":
-                raise ValueError(f"{path}: the row {name} was measured with --commits or --fsync always")
+            if OURS not in result.series or result.fsync != "always":
+                raise ValueError(f"{path}: the row {name} was measured with --commits or another --fsync")
             merged[name] = result
     for table in TABLES:
         _require_one_machine(table, merged)

@@ -5,7 +5,7 @@ and leads to its load, which says what it times and checks. `servers` has the se
 until its last row; only Tautolog starts a second process, for TLS or another `--fsync`.
 
 The values of librdkafka's loads are JSON with random ids. A turn ends early after 2 GB, or after 500 MB among the five queues. So the data
-stays in the page cache, and the speed of the disk matters only in the rows that call `fsync`. CPU times include the kernel's, and are
+stays in the page cache, and the speed of the disk matters only to the systems that call `fsync`. CPU times include the kernel's, and are
 added up over three brokers. Gigabytes count uncompressed values.
 
 These rows show what limits Tautolog. To profile one, run `perf record -e cpu-clock -p PIDS` during its turn.
@@ -14,7 +14,8 @@ These rows show what limits Tautolog. To profile one, run `perf record -e cpu-cl
   one append to the log.
 * `everyday`: each record causes more than three requests, which can rarely be processed together. A single thread delivers the record
   to each consumer in turn.
-* `three-1mb`, `three-100b`: most of the time is spent in the kernel, zeroing and copying pages. The leader reads each batch again for
+* `produce-1mb`, `defaults`: the disk, as the bare loop beside them shows.
+* `three-1mb`, `three-100b`: the disk, too. Most of the time is spent in the kernel, zeroing and copying pages. The leader reads each batch again for
   each follower, because fetches copy their records (`tautolog.core.partition.fetch`).
 
 The time of the row `start` is almost entirely imports, and no module takes more than 2 % of it. To halve it, a broker would have to load its

@@ -21,7 +21,10 @@ SAVED = Path(__file__).parents[1] / "results" / "brokers.json"
 
 @attrs.frozen
 class Result:
-    """One row. `figure` is its first figure, and `versions` has those of the servers and of the client."""
+    """One row. `figure` is its first figure, and `versions` has those of the servers and of the client.
+
+    `fsync` is Tautolog's option, and `sync_ms` the time that the disk needed for a sync before the row.
+    """
 
     figure: str
     date: str
@@ -30,6 +33,7 @@ class Result:
     fsync: str
     seconds: float
     series: Mapping[str, Series]
+    sync_ms: float
 
     @property
     def complete(self) -> bool:

@@ -14,11 +14,12 @@ from benchmarks.brokers import coordinators, failover, loads
 from benchmarks.brokers.everyday import everyday
 from benchmarks.brokers.neighbours import slow_neighbours
 from benchmarks.brokers.sessions import sessions
-from benchmarks.brokers.slow_disk import transactions_on_slow_disk
+from benchmarks.brokers.slow_disk import on_slow_disk, transactions_on_slow_disk
 from tautolog.experiments.systems import loads as queue_loads
 from tautolog.experiments.systems.harness import CORES, Load
 
-ONE, THREE, QUEUES = "one-broker", "three-brokers", "queues"
+ONE, THREE, QUEUES, SLOW_DISK = "one-broker", "three-brokers", "queues", "slow-disk"
+TABLES = (ONE, THREE, SLOW_DISK, QUEUES)
 DELAYS = ("p50, ms", "p99, ms", "p99.9, ms")
 EVERYDAY = ("p50, ms", "p99, ms", CORES)
 
@@ -27,14 +28,16 @@ class Row(NamedTuple):
     """One load.
 
     Attributes:
-        table: `ONE`, `THREE`, or `QUEUES`, which all five systems get.
+        table: one of `TABLES`. All five systems get `QUEUES`. The loads of `SLOW_DISK` slow down the syncs inside of
+            the broker, so only Tautolog runs them.
         figures: what the table shows. The warm-up watches the first one.
         length: of a turn, as a part of `--seconds`.
         overhead_s: about the time that a turn needs besides its load. It serves to divide the time of a run.
         warm_share: its share of the time that is left for warm-ups. With 0 there is no warm-up.
         optional: no time is kept for it, so it runs only if the other rows leave some.
         fsync: the sync policy of Tautolog, if it is not that of the run.
-        slow_disk: the load slows down the syncs inside of the broker, so only Tautolog runs it.
+        awaits_syncs: whether syncs are part of what it measures. Then Apache Kafka also runs it with syncs.
+        record_bytes: the size of the records, if the disk limits the row. Then a bare loop takes turns, too.
         secure: the broker has metrics, TLS, SASL and ACLs. Only Tautolog runs it, because Kafka would be cold.
 
     """
@@ -50,13 +53,18 @@ class Row(NamedTuple):
     optional: bool = False
     fsync: str | None = None
     tls: bool = False
-    slow_disk: bool = False
+    awaits_syncs: bool = True
+    record_bytes: int | None = None
     secure: bool = False
 
     @property
     def titles(self) -> dict[str, str]:
         """For `--only`."""
         return {self.name: f"{self.table}: {self.title}"}
+
+    @property
+    def slow_disk(self) -> bool:
+        return self.table == SLOW_DISK
 
     @property
     def brokers(self) -> int:
@@ -88,24 +96,24 @@ def rows(scale: float = 1.0) -> list[Row]:
     return [
         Row("single", ONE, single, _single("1"), requests, warm_share=12),
         Row("produce-16kb", ONE, "batches of 16 KB", _batches(1000, 16_384, "1")),
-        Row("produce-1mb", ONE, "batches of 1 MB, records of 1 KB", _batches(1000, 1_000_000, "1")),
-        Row("produce-100b", ONE, "batches of 1 MB, records of 100 B", _batches(100, 1_000_000, "1"), records),
+        Row("produce-1mb", ONE, "batches of 1 MB, records of 1 KB", _batches(1000, 1_000_000, "1"), record_bytes=1000),
+        Row(
+            "produce-100b",
+            ONE,
+            "batches of 1 MB, records of 100 B",
+            _batches(100, 1_000_000, "1"),
+            records,
+            record_bytes=100,
+        ),
         Row("delay", ONE, delay, loads.delay(1000, 1000), DELAYS, warm_share=3),
         Row("everyday", ONE, many, everyday(500), EVERYDAY, overhead_s=2, warm_share=5),
         Row("everyday-2000", ONE, "the same, 2,000 records/s", everyday(2000), EVERYDAY, overhead_s=2, warm_share=3),
-        Row("consume-1kb", ONE, "consume, records of 1 KB", loads.consume(1000, stored)),
-        Row("defaults", ONE, "default settings of librdkafka", _defaults()),
+        Row("consume-1kb", ONE, "consume, records of 1 KB", loads.consume(1000, stored), awaits_syncs=False),
+        Row("defaults", ONE, "default settings of librdkafka", _defaults(), record_bytes=1000),
         Row("partitions", ONE, "defaults, 100 partitions", _defaults(partitions=100), overhead_s=1.2, warm_share=2),
         Row("compression", ONE, "defaults, lz4", _defaults({"compression.type": "lz4"})),
         Row("tls", ONE, "defaults, TLS", _defaults(tls=True), warm_share=2, tls=True),
-        Row("fsync-interval", ONE, "defaults, and only Tautolog syncs each second", _defaults(), fsync="interval"),
-        Row(
-            "fsync-always",
-            ONE,
-            "batches of 16 KB, synced before the response",
-            _batches(1000, 16_384, "all"),
-            fsync="always",
-        ),
+        Row("fsync-interval", ONE, "defaults, and Tautolog has `--fsync interval`", _defaults(), fsync="interval"),
         Row(
             "connections",
             ONE,
@@ -122,17 +130,7 @@ def rows(scale: float = 1.0) -> list[Row]:
             ("p50, ms", "longest, ms"),
             overhead_s=2,
         ),
-        Row(
-            "slow-disk",
-            ONE,
-            "a transaction beside 300 busy partitions, 10 ms for each `fsync`",
-            transactions_on_slow_disk,
-            ("mean, ms",),
-            overhead_s=6,
-            warm_share=0,
-            fsync="interval",
-            slow_disk=True,
-        ),
+        *_on_slow_disk(single, many),
         Row("queues-requests", QUEUES, single, queue_loads.requests, requests, 0.5, 0.3),
         Row(
             "queues-latency",
@@ -145,7 +143,17 @@ def rows(scale: float = 1.0) -> list[Row]:
         ),
         Row("queues-write", QUEUES, "write records of 1 KB, 16 at once", queue_loads.write, ("MB/s",), 0.5),
         Row("queues-read", QUEUES, "read records of 1 KB", queue_loads.read, ("MB/s",), 0.5, 0.4),
-        Row("start", ONE, "start until the first response", loads.start, ("s",), 0, 2.5, warm_share=0),
+        Row(
+            "start",
+            ONE,
+            "start until the first response",
+            loads.start,
+            ("s",),
+            0,
+            2.5,
+            warm_share=0,
+            awaits_syncs=False,
+        ),
         Row("three-single", THREE, single, _single("all"), requests, overhead_s=1.5, warm_share=20),
         Row("three-delay", THREE, delay, loads.delay(1000, 1000), DELAYS, overhead_s=1, warm_share=3),
         Row("three-everyday", THREE, many, everyday(500), EVERYDAY, overhead_s=2.5, warm_share=5),
@@ -156,6 +164,7 @@ def rows(scale: float = 1.0) -> list[Row]:
             _batches(1000, 1_000_000, "all"),
             overhead_s=1,
             warm_share=3,
+            record_bytes=1000,
         ),
         Row(
             "three-100b",
@@ -165,6 +174,7 @@ def rows(scale: float = 1.0) -> list[Row]:
             records,
             overhead_s=1,
             warm_share=2,
+            record_bytes=100,
         ),
         Row(
             "transactions",
@@ -172,16 +182,6 @@ def rows(scale: float = 1.0) -> list[Row]:
             "transactions of 100 records, one producer",
             coordinators.transactions,
             ("transactions/s",),
-            overhead_s=1,
-            optional=True,
-        ),
-        Row(
-            "transactions-interval",
-            THREE,
-            "the same, and only Tautolog syncs them",
-            coordinators.transactions,
-            ("transactions/s",),
-            fsync="interval",
             overhead_s=1,
             optional=True,
         ),
@@ -203,6 +203,7 @@ def rows(scale: float = 1.0) -> list[Row]:
             0,
             3,
             optional=True,
+            awaits_syncs=False,
         ),
         Row(
             "leader-killed",
@@ -213,6 +214,7 @@ def rows(scale: float = 1.0) -> list[Row]:
             0,
             12,
             warm_share=0,
+            awaits_syncs=False,
         ),
         Row(
             "leader-stopped",
@@ -223,9 +225,34 @@ def rows(scale: float = 1.0) -> list[Row]:
             0,
             7,
             warm_share=0,
+            awaits_syncs=False,
             optional=True,
         ),
         *_variants_of_everyday(),
+    ]
+
+
+def _on_slow_disk(single: str, many: str) -> list[Row]:
+    row = partial(Row, table=SLOW_DISK, warm_share=0, overhead_s=2)
+    return [
+        row(
+            "slow-latency",
+            title="one record of 100 B at a time",
+            load=on_slow_disk(queue_loads.latency),
+            figures=("p50, µs",),
+            length=0.3,
+        ),
+        row("slow-single", title=single, load=on_slow_disk(_single("all")), figures=("requests/s",), length=0.5),
+        row("slow-defaults", title="default settings of librdkafka", load=on_slow_disk(_defaults()), length=0.5),
+        row("slow-everyday", title=many, load=on_slow_disk(everyday(500)), figures=("p50, ms", "p99, ms")),
+        row(
+            "slow-transaction",
+            title="with `--fsync interval`: a transaction beside 300 busy partitions",
+            load=transactions_on_slow_disk,
+            figures=("mean, ms",),
+            overhead_s=6,
+            fsync="interval",
+        ),
     ]
 
 

@@ -267,16 +267,15 @@ class Kafka(Brokers):
 
     compiles = True
 
-    def __init__(self, folder: Path, count: int, fsync: str) -> None:
-        super().__init__(folder, count, fsync)
+    def __init__(self, folder: Path, count: int) -> None:
+        super().__init__(folder, count, "never")
         settings = dict(kafka.FOR_MEASUREMENTS)
         if count > 1:
             settings |= CLUSTER | {"offsets.topic.replication.factor": "3"}
             for topic in ("transaction.state.log", "share.coordinator.state.topic"):
                 settings |= {f"{topic}.replication.factor": "3", f"{topic}.min.isr": "2"}
         self._nodes = [
-            kafka.ApacheKafka(folder / str(number), fsync, settings=settings, node_id=number)
-            for number in range(1, count + 1)
+            kafka.ApacheKafka(folder / str(number), settings=settings, node_id=number) for number in range(1, count + 1)
         ]
         for node in self._nodes:
             node.nodes = self._nodes

@@ -1,24 +1,49 @@
-"""Transactions on a slow disk, beside so many busy partitions that the periodic sync never pauses."""
+"""Loads on an imitated hard disk (`serve_on_slow_disk.py`)."""
 
 from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 from confluent_kafka import Producer
 
 from benchmarks.brokers.servers import Ours
 from benchmarks.brokers.topics import new_topic, wait_for
 from tautolog.experiments.systems.client import TIMEOUT_S
-from tautolog.experiments.systems.harness import Meter, Work, without_preparation
+from tautolog.experiments.systems.harness import Load, Meter, Turn, Work, without_preparation
 
 PARTITIONS = 300
 INTERVAL_S = 1.0
 """Between two records in each of these partitions, and between two periodic syncs."""
 COMMIT_TIMEOUT_S = 60
 VALUE = bytes(100)
+
+
+def on_slow_disk(load: Load) -> Load:
+    """Let the disk be slow while another load is measured, but not while it prepares or checks its topic."""
+
+    @contextmanager
+    def slowed(brokers: Ours) -> Iterator[Turn]:
+        with load(brokers) as turn:
+            yield lambda seconds, meter: turn(seconds, _SlowMeter(brokers, meter))
+
+    return slowed
+
+
+class _SlowMeter:
+    def __init__(self, brokers: Ours, meter: Meter) -> None:
+        self._parts = brokers.slow_disk(), meter
+        self._stack = ExitStack()
+
+    def __enter__(self) -> None:
+        for part in self._parts:
+            self._stack.enter_context(part)
+
+    def __exit__(self, *error: object) -> None:
+        self._stack.close()
 
 
 def _keep_busy(bootstrap: str, topic: str, done: threading.Event) -> int:
@@ -34,7 +59,7 @@ def _keep_busy(bootstrap: str, topic: str, done: threading.Event) -> int:
 
 @without_preparation
 def transactions_on_slow_disk(brokers: Ours, seconds: float, meter: Meter) -> Work:
-    """One producer commits transactions of one record."""
+    """One producer commits transactions of one record, beside so many busy partitions that syncs never pause."""
     with new_topic(brokers, PARTITIONS) as busy, new_topic(brokers) as topic, ExitStack() as stack:
         done, pool = threading.Event(), stack.enter_context(ThreadPoolExecutor(1))
         neighbours = pool.submit(_keep_busy, brokers.bootstrap, busy.name, done)

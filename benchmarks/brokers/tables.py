@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 
 from tools.markdown import table
 
+from benchmarks.brokers.columns import BARE_LOOP
 from benchmarks.brokers.results import Result
-from benchmarks.brokers.rows import Row
+from benchmarks.brokers.rows import QUEUES, Row
 from benchmarks.framework import OURS
 from tautolog.experiments.systems.harness import Sample, Series, Spread, leaders
 
@@ -29,49 +31,80 @@ def _measured(rows: Sequence[Row], results: Results) -> Iterator[tuple[Row, str,
             yield row, name, series
 
 
-def _cell(series: Series | None, figure: str) -> str:
+def _cell(all_series: Mapping[str, Series], name: str, figure: str) -> str:
+    series = all_series.get(name)
     if series is None:
-        return NOT_MEASURED
+        return "" if all_series else NOT_MEASURED
     if series.error is not None:
         return "failed"
     median, low, high = map(shown, series.spread(figure))
     return f"{median} ({low}–{high}){COLD if series.steady is False else ''}"
 
 
-def _verdict(measured: Mapping[str, Series], columns: Sequence[str], figure: str) -> list[str]:
-    """The ratio of the first column to the second, and the best system. A lead needs ranges that part, and a tie narrow ones.
+def _spreads(measured: Mapping[str, Series], names: Sequence[str], figure: str) -> dict[str, Spread] | None:
+    """None if one of these systems has no figure. A system that was not warm yet is compared with nothing."""
+    if any(name not in measured or measured[name].steady is False for name in names):
+        return None
+    return {name: measured[name].spread(figure) for name in names}
 
-    A system that was not warm yet is compared with nothing.
-    """
-    spreads = {name: series.spread(figure) for name, series in measured.items()}
-    if len(spreads) < 2 or any(series.steady is False for series in measured.values()):
-        return ["", ""]
-    ratio = ""
-    if all(name in spreads for name in columns[:2]):
-        ratio = f"{spreads[columns[0]].median / spreads[columns[1]].median:.2f}"
+
+def _ratio(measured: Mapping[str, Series], first: str, other: str, figure: str) -> str:
+    """The median of one system divided by that of another. A lead needs ranges that part, and a tie narrow ones."""
+    spreads = _spreads(measured, [first, other], figure)
+    if spreads is None:
+        return ""
+    ratio = f"{spreads[first].median / spreads[other].median:.2f}"
     best = leaders(spreads, figure)
-    return [ratio, "unclear" if best is None else "tie" if len(best) == len(spreads) else ", ".join(best)]
+    if best is None:
+        return f"{ratio}, unclear"
+    return f"{ratio}, tie" if len(best) == 2 else ratio
+
+
+def _best(measured: Mapping[str, Series], figure: str) -> str:
+    spreads = _spreads(measured, list(measured), figure)
+    if spreads is None or len(spreads) < 2:
+        return ""
+    best = leaders(spreads, figure)
+    if best is None:
+        return "unclear"
+    return "tie" if len(best) == len(spreads) else "; ".join(best)
 
 
 def figures(rows: Sequence[Row], results: Results) -> str:
-    """The median and the range of each figure, and why a system failed."""
-    found = [results[row.name] for row in rows if row.name in results]
-    columns = list(dict.fromkeys(name for result in found for name in result.series)) or [OURS]
-    heads = {1: [], 2: ["ratio", "better"]}.get(len(columns), ["best"])
+    """The median and the range of each figure, and why a system failed.
+
+    Each broker after the first has its ratio. The table of queues names the best system instead.
+    """
+    measured_results = [results[row.name] for row in rows if row.name in results]
+    names = list(dict.fromkeys(name for result in measured_results for name in result.series)) or [OURS]
+    names.sort(key=lambda name: name == BARE_LOOP)
+    names_best = len(names) > 1 and all(row.table == QUEUES for row in rows)
+    compared = [] if names_best else [name for name in names[1:] if name != BARE_LOOP]
+
+    def line(cell: Callable[[str], str], ratio: Callable[[str], str], best: str) -> list[str]:
+        cells = []
+        for name in names:
+            cells.append(cell(name))
+            if name in compared:
+                cells.append(ratio(name))
+        return [*cells, best] if names_best else cells
+
     lines, failures = [], []
     for row in rows:
         result = results.get(row.name)
         series, measured = (result.series, result.measured) if result else ({}, {})
         for number, figure in enumerate(row.figures):
-            cells = [_cell(series.get(name), figure) for name in columns]
-            verdict = _verdict(measured, columns, figure)[2 - len(heads) :]
-            lines.append([*(("", "") if number else (f"`{row.name}`", row.title)), figure, *cells, *verdict])
+            cell = partial(_cell, series, figure=figure)
+            ratio = partial(_ratio, measured, names[0], figure=figure)
+            title = ("", "") if number else (f"`{row.name}`", row.title)
+            lines.append([*title, figure, *line(cell, ratio, _best(measured, figure))])
         failures += [f"- `{row.name}`, {name}: {one.error}" for name, one in series.items() if one.error is not None]
-    memory = [largest_memory_mb(rows, results, name) for name in columns]
-    if any(memory):
-        cells = [shown(megabytes) if megabytes else NOT_MEASURED for megabytes in memory]
-        lines.append(["", "largest memory of all processes in these rows", "MB", *cells, *[""] * len(heads)])
-    return "\n\n".join(filter(None, [table(["row", "load", "unit", *columns, *heads], lines), "\n".join(failures)]))
+    memory = {name: largest_memory_mb(rows, results, name) for name in names}
+    if any(memory.values()):
+        cells = line(lambda name: shown(memory[name]) if memory[name] else "", lambda _: "", "")
+        lines.append(["", "largest memory of all processes in these rows", "MB", *cells])
+    heads = ["row", "load", "unit", *line(str, lambda _: "ratio", "best")]
+    return "\n\n".join(filter(None, [table(heads, lines), "\n".join(failures)]))
 
 
 def largest_memory_mb(rows: Sequence[Row], results: Results, system: str) -> float:
@@ -136,9 +169,11 @@ def conditions(rows: Sequence[Row], results: Results) -> str:
         turns = [turn for _, _, series in _measured(members, results) for turn in series.turns]
         rounds = min(max(len(one.turns) for one in results[row.name].series.values()) for row in members)
         others = statistics.median([turn.other_s / turn.seconds for turn in turns] or [0])
+        sync_ms = statistics.median(results[row.name].sync_ms for row in members)
         which = "" if len(runs) == 1 else ", ".join(f"`{row.name}`" for row in members) + ": "
         lines.append(
             f"- {which}{date}, {machine}. {', '.join(f'{name} {version}' for name, version in versions.items())}. "
-            f"Measured with `--rounds {rounds} --seconds {seconds}`. Other programs used {others:.2f} cores in the median turn."
+            f"Measured with `--rounds {rounds} --seconds {seconds}`. Other programs used {others:.2f} cores in the median turn. "
+            f"The disk needed {sync_ms:.2f} ms to append a record and sync it."
         )
     return "\n".join(lines) or f"{NOT_MEASURED.capitalize()}."

@@ -14,7 +14,7 @@ from tautolog.experiments.systems.harness import Meter, without_preparation
 
 @pytest.fixture(scope="module")
 def brokers(tmp_path_factory):
-    made = servers.Ours(tmp_path_factory.mktemp("brokers"), 1, "never", servers.working_tree())
+    made = servers.Ours(tmp_path_factory.mktemp("brokers"), 1, "always", servers.working_tree())
     made.start()
     yield made
     made.stop()
@@ -76,9 +76,15 @@ def test_the_load_with_slow_neighbours_has_its_figures(brokers, monkeypatch):
 def test_the_slow_disk_delays_each_sync_of_a_transaction(brokers, monkeypatch):
     monkeypatch.setattr(slow_disk, "PARTITIONS", 2)
     monkeypatch.setattr(slow_disk, "INTERVAL_S", 0.01)
-    (row,) = (row for row in rows() if row.slow_disk)
+    (row,) = (row for row in rows() if row.name == "slow-transaction")
     with brokers.variant(row.fsync, tls=False, can_slow=True) as slow, row.load(slow) as turn:
         assert turn(0.01, Meter(slow)).figures["mean, ms"] >= 30
+
+
+def test_slow_disk_delays_each_record_of_a_default_broker(brokers):
+    (row,) = (row for row in rows() if row.name == "slow-latency")
+    with brokers.variant(row.fsync, tls=False, can_slow=True) as slow, row.load(slow) as turn:
+        assert turn(0.01, Meter(slow)).figures["p50, µs"] >= 10_000
 
 
 def test_a_run_survives_a_dead_broker_and_measures_the_missing_row_later(tmp_path, monkeypatch):

@@ -3,8 +3,8 @@
 import attrs
 import pytest
 from benchmarks import publish
-from benchmarks.brokers import budget, results, tables
-from benchmarks.brokers.rows import QUEUES, rows
+from benchmarks.brokers import budget, columns, results, tables
+from benchmarks.brokers.rows import rows
 
 from tautolog.experiments.systems.harness import Sample, Series, Work
 
@@ -17,9 +17,9 @@ def series(*megabytes, **more):
     return Series(turns=turns, **more)
 
 
-def result(ours, kafka):
-    found = {"Tautolog": ours, "Apache Kafka": kafka}
-    return results.Result("MB/s", "2030-01-01", results.machine(), {"Tautolog": "1.0"}, "never", 3.0, found)
+def result(ours, kafka, others=None):
+    found = {"Tautolog": ours, "Apache Kafka": kafka, **(others or {})}
+    return results.Result("MB/s", "2030-01-01", results.machine(), {"Tautolog": "1.0"}, "always", 3.0, found, 0.1)
 
 
 def line(name, ours, kafka):
@@ -29,20 +29,45 @@ def line(name, ours, kafka):
 @pytest.mark.parametrize(
     ("name", "kafka", "cells"),
     [
-        ("tls", series(40, 50, 60), "50 (40–60) | 2.00 | Tautolog"),
-        ("tls", series(400, 500, 600), "500 (400–600) | 0.20 | Apache Kafka"),
-        ("tls", series(40, 50, 95), "50 (40–95) | 2.00 | unclear"),
-        ("tls", series(40, 50, 60, steady=False), "50 (40–60) † |  | "),
-        ("tls", series(40, error="lost a record"), "failed |  | "),
-        ("start", series(40, 50, 60), "50 (40–60) | 2.00 | Apache Kafka"),
+        ("tls", series(40, 50, 60), "50 (40–60) | 2.00"),
+        ("tls", series(400, 500, 600), "500 (400–600) | 0.20"),
+        ("tls", series(40, 50, 95), "50 (40–95) | 2.00, unclear"),
+        ("tls", series(40, 50, 60, steady=False), "50 (40–60) † | "),
+        ("tls", series(40, error="lost a record"), "failed | "),
     ],
 )
-def test_a_line_has_medians_ranges_and_the_better_system(name, kafka, cells):
+def test_a_line_has_medians_ranges_and_a_ratio(name, kafka, cells):
     assert line(name, series(300, 90, 100), kafka).endswith(f"| 100 (90–300) | {cells} |")
 
 
 def test_only_narrow_ranges_that_overlap_are_a_tie():
-    assert line("tls", series(98, 100, 104), series(96, 101, 103)).endswith("| 0.99 | tie |")
+    assert line("tls", series(98, 100, 104), series(96, 101, 103)).endswith("| 0.99, tie |")
+
+
+def test_each_kafka_has_its_own_ratio_and_the_bare_loop_has_none():
+    others = {columns.SYNCED_KAFKA: series(50), columns.BARE_LOOP: series(120)}
+    text = tables.figures([ROWS["defaults"]], {"defaults": result(series(100), series(200), others)})
+    assert text.splitlines()[2].endswith("| 100 (100–100) | 200 (200–200) | 0.50 | 50 (50–50) | 2.00 | 120 (120–120) |")
+
+
+def test_table_of_queues_names_the_best_system():
+    measured = result(series(100), series(50), {"RabbitMQ": series(300)})
+    assert tables.figures([ROWS["queues-write"]], {"queues-write": measured}).splitlines()[2].endswith("| RabbitMQ |")
+
+
+@pytest.mark.parametrize(
+    ("name", "policies"),
+    [
+        ("single", [("Tautolog", None), ("Apache Kafka", None), ("Apache Kafka", "always")]),
+        ("consume-1kb", [("Tautolog", None), ("Apache Kafka", None)]),
+        ("fsync-interval", [("Tautolog", "interval"), ("Apache Kafka", None)]),
+        ("slow-single", [("Tautolog", None)]),
+        ("queues-write", [("Tautolog", None), ("Tautolog", "interval"), ("Apache Kafka", None), ("RabbitMQ", None)]),
+    ],
+)
+def test_default_is_measured_beside_kafka_with_and_without_syncs(name, policies):
+    chosen = columns.of(ROWS[name], ["Tautolog", "Apache Kafka", "RabbitMQ"])
+    assert [(column.server, column.fsync) for column in chosen] == policies
 
 
 def test_a_table_has_the_rows_without_a_result_and_the_reason_of_a_failure():
@@ -73,7 +98,7 @@ def test_publishing_writes_the_tables_between_the_marks(tmp_path, monkeypatch):
     publish.main()
     text = page.read_text("utf-8")
     assert list(results.load(published)) == ["defaults", "tls"]
-    assert "| 1 (1–1) | 2 (2–2) | 0.50 | Apache Kafka |" in text
+    assert "| 1 (1–1) | 2 (2–2) | 0.50 |" in text
     assert "stale" not in text
     assert text.endswith("<!-- end -->\nafter\n")
 
@@ -134,7 +159,7 @@ def test_details_have_the_costs_and_the_warm_up_of_the_published_rows(tmp_path, 
     assert warm_ups.endswith("| yes |\n")
 
 
-@pytest.mark.parametrize("change", [{"fsync": "always"}, {"series": {"new": series(1), "old": series(1)}}])
+@pytest.mark.parametrize("change", [{"fsync": "interval"}, {"series": {"new": series(1), "old": series(1)}}])
 def test_other_comparisons_are_not_published(tmp_path, change):
     results.save(tmp_path / "trial.json", {"tls": attrs.evolve(result(series(1), series(2)), **change)})
     with pytest.raises(ValueError, match="was measured with"):
@@ -150,9 +175,9 @@ def test_a_file_with_something_else_is_refused(tmp_path, text):
 
 def test_a_default_run_has_time_for_each_required_row_if_each_warm_up_takes_its_whole_share():
     def servers(row):
-        return 5 if row.table == QUEUES else 2
+        return len(columns.of(row, ["Tautolog", "Apache Kafka", "Redis Streams", "RabbitMQ", "NATS JetStream"]))
 
-    every, left_s = rows(), 17 * 60 - budget.CLUSTER_START_S
+    every, left_s = rows(), 30 * 60 - budget.CLUSTER_START_S
     for place, row in enumerate(every):
         plan = budget.plan(every[place:], left_s, 3.0, 3, servers)
         assert plan is not None or row.optional, row.name

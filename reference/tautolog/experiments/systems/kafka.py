@@ -169,7 +169,7 @@ class Tautolog(KafkaSystem):
         return tautolog.__version__
 
     def _command(self) -> list[str]:
-        served = Served(self.folder, fsync=self.fsync, arguments=("--log-level", "warning"))
+        served = Served(self.folder, fsync="interval", arguments=("--log-level", "warning"))
         served.port = self.port
         return served.command()
 
@@ -186,14 +186,13 @@ class ApacheKafka(KafkaSystem):
     def __init__(
         self,
         folder: Path,
-        fsync: str = "never",
         *,
         settings: Mapping[str, str] | None = None,
         heap: str = "1g",
         node_id: int = 1,
         levels: Mapping[str, str] | None = None,
     ) -> None:
-        super().__init__(folder, fsync)
+        super().__init__(folder)
         self.settings = settings or {}
         self.heap = heap
         self.node_id = node_id
@@ -236,7 +235,6 @@ class ApacheKafka(KafkaSystem):
             "transaction.state.log.min.isr": "1",
             "share.coordinator.state.topic.replication.factor": "1",
             "share.coordinator.state.topic.min.isr": "1",
-            **({"log.flush.interval.messages": "1"} if self.fsync == "always" else {}),
             **self.settings,
         }
         self._properties.write_text("".join(f"{name}={value}\n" for name, value in lines.items()), encoding="utf-8")

@@ -63,7 +63,6 @@ class Nats(System):
     name = "NATS JetStream"
     program = "nats-server"
     install = "apt-get install nats-server"
-    can_sync = False
 
     def connect(self, queue: str, size: int = 100, together: int = 1) -> NatsClient:
         """A client with a new stream."""

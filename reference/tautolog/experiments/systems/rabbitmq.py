@@ -24,10 +24,9 @@ class RabbitMQ(System):
     name = "RabbitMQ"
     program = "rabbitmq-server"
     install = "apt-get install rabbitmq-server"
-    can_sync = False
 
-    def __init__(self, folder: Path, fsync: str = "never") -> None:
-        super().__init__(folder, fsync)
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
         self._names_port = free_port()
 
     @classmethod

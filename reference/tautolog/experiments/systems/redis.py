@@ -73,8 +73,7 @@ class Redis(System):
         return RedisClient(self.port, queue, size, together)
 
     def _command(self) -> list[str]:
-        sync = {"never": "no", "always": "always"}[self.fsync]
-        settings = {"port": self.port, "dir": self.folder, "appendonly": "yes", "appendfsync": sync, "save": ""}
+        settings = {"port": self.port, "dir": self.folder, "appendonly": "yes", "appendfsync": "no", "save": ""}
         settings["bind"] = "127.0.0.1"
         settings["auto-aof-rewrite-percentage"] = 0  # a stream only grows, so a rewrite under load would be wasted
         return [self.find() or "", *(part for name, value in settings.items() for part in (f"--{name}", str(value)))]

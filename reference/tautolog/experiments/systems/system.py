@@ -23,23 +23,20 @@ from tautolog.local.process import ChildProcess
 class System(ABC):
     """One server.
 
-    With `fsync="always"` it confirms a message when the disk has it, else when the operating system has it.
+    It confirms a message when the operating system has it, because not all systems can wait for the disk.
     """
 
     name: ClassVar[str]
     program: ClassVar[str]
     install: ClassVar[str]
     """The instruction for installing the server."""
-    can_sync: ClassVar[bool] = True
-    """Whether the server has a setting for `fsync="always"`."""
     start_s: ClassVar[float] = 60.0
     """The start has failed if the server does not answer within this time."""
     compiles: ClassVar[bool] = False
     """Whether load makes it faster: a Java virtual machine compiles what it runs often."""
 
-    def __init__(self, folder: Path, fsync: str = "never") -> None:
+    def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.fsync = fsync
         self.port = free_port()
         self.process: ChildProcess | None = None
 
