@@ -15,7 +15,7 @@ These rows show what limits Tautolog. To profile one, run `perf record -e cpu-cl
 * `everyday`: each record causes more than three requests, which can rarely be processed together. A single thread delivers the record
   to each consumer in turn.
 * `produce-1mb`, `defaults`: the disk, as the bare loop beside them shows.
-* `three-1mb`, `three-100b`: the disk, too. Most of the time is spent in the kernel, zeroing and copying pages. The leader reads each batch again for
+* `three-1mb`, `three-100b`: the disk, too. Most of the CPU time is spent in the kernel, zeroing and copying pages. The leader reads each batch again for
   each follower, because fetches copy their records (`tautolog.core.partition.fetch`).
 
 The time of the row `start` is almost entirely imports, and no module takes more than 2 % of it. To halve it, a broker would have to load its
