@@ -59,7 +59,8 @@ class SyncThreads:
         try:
             failures = _write_back_each(*arguments)
         finally:
-            # A helper that has not begun waits behind another sync. The others still use descriptors that the caller may close.
+            # A helper that has not begun waits behind another sync. The others still use descriptors that the caller
+            # may close.
             helpers = [helper for helper in helpers if not helper.cancel()]
             if helpers:
                 wait(helpers)
