@@ -13,7 +13,8 @@ from typing import Any
 
 from aiokafka import AIOKafkaConsumer
 
-from tautolog.worker.connections import kafka, partitioners
+from tautolog.client import partitioners
+from tautolog.worker.connections import kafka
 from tautolog.worker.connections.connection import IDLE_MS
 from tautolog.worker.connections.credentials import Credentials
 from tautolog.worker.connections.limits import SMALL_BYTES

@@ -16,7 +16,7 @@ from aiokafka.admin import NewTopic
 from support.served import TIMEOUT_S
 from support.wire.admin import Admin
 from support.workers import QUICK, Environment, running, until
-from tautolog.sim.clients.batches import murmur2
+from tautolog.protocol.murmur2 import murmur2
 from tautolog.worker import SendError, Worker
 from tautolog.worker.connections import cluster
 from tautolog.worker.sending import delivering

@@ -9,12 +9,13 @@ from aiokafka import AIOKafkaConsumer
 from aiokafka.partitioner import DefaultPartitioner
 
 from support.sizes import seeds, size, sweep
+from tautolog.client import partition_queue
 from tautolog.core.controller import from_clock
 from tautolog.protocol.messages.api_keys import INIT_PRODUCER_ID, METADATA, PRODUCE
 from tautolog.protocol.records import codecs
 from tautolog.testing import assert_holds, simulated
 from tautolog.worker import SendError, Worker
-from tautolog.worker.connections import batches, producer
+from tautolog.worker.connections import producer
 from tautolog.worker.connections.connection import BrokerConnection
 
 pytestmark = pytest.mark.slow
@@ -93,10 +94,10 @@ async def test_slow_broker_gets_each_request_once(world):
     assert await numbers(cluster) == [0, 1]
 
 
-@pytest.mark.parametrize("epochs", [batches.EPOCHS, 2])
+@pytest.mark.parametrize("epochs", [partition_queue.EPOCHS, 2])
 @calm
 async def test_refused_records_take_no_others_with_them(world, epochs, monkeypatch):
-    monkeypatch.setattr(batches, "EPOCHS", epochs)
+    monkeypatch.setattr(partition_queue, "EPOCHS", epochs)
     cluster = await world.kafka(1, {})
     await cluster.create_topic("orders", 1, {"cleanup.policy": "compact"})
     web, requests, keyless = Worker("web", bootstrap=cluster.bootstrap), requests_of_test(world), {0, 7, 8, 19}

@@ -9,11 +9,11 @@ import pytest
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions
 
 from support.sizes import every, size
+from tautolog.client.partitioners import partition_of_key
 from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.testing import simulated
 from tautolog.worker import Worker
-from tautolog.worker.connections.partitioners import partition_of_key
 
 pytestmark = pytest.mark.slow
 calm = simulated(seeds=1, faults=())

@@ -26,11 +26,12 @@ from tautolog.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
+from tautolog.protocol.murmur2 import murmur2
 from tautolog.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, parse
 from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.record import Record, build
 from tautolog.protocol.topic_partition import TopicPartition
-from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending, murmur2
+from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.errors import INDEFINITE, RETRIABLE, name_of_code
 from tautolog.sim.clients.link import Destination, Failure, Outcome

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import count
 from typing import Any, Final
 
-from tautolog.sim.clients.batches import murmur2
+from tautolog.protocol.murmur2 import murmur2
 from tautolog.testing.application import placeholders
 from tautolog.testing.application.comparison import Id, id_of
 from tautolog.testing.application.passwords import short_repr

@@ -13,9 +13,9 @@ from typing import Any
 from aiokafka import AIOKafkaClient, AIOKafkaProducer
 from aiokafka.errors import KafkaConnectionError, KafkaError, NodeNotReadyError
 
+from tautolog.client import partitioners
 from tautolog.client.protocol import METADATA
 from tautolog.protocol.messages.api_keys import PRODUCE
-from tautolog.worker.connections import partitioners
 from tautolog.worker.connections.cluster import ONLY_BROKERS, KnownCluster
 from tautolog.worker.connections.connection import Address, BrokerConnection, never_long_idle
 from tautolog.worker.connections.credentials import CREDENTIALS, Credentials

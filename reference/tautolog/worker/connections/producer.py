@@ -1,7 +1,8 @@
 """An idempotent producer on the worker's own connections, for all records outside of transactions and of the outbox.
 
-It stops waiting for a leader that the cluster has fenced, and repeats the same batch at the next leader, which recognizes it if it has
-it already (`batches.py`). aiokafka's producer cannot be told to do that, and a new producer could write the records twice.
+It stops waiting for a leader that the cluster has fenced, and repeats the same batch at the next leader, which
+recognizes it if it has it already (`client/partition_queue.py`). aiokafka's producer cannot be told to do that, and a
+new producer could write the records twice.
 
 | Kafka | `write` |
 |---|---|
@@ -18,32 +19,33 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import logging
 import math
 import random
 import time
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 from aiokafka.errors import KafkaError
 
-from tautolog.client.protocol import Api
-from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import api_keys
-from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from tautolog.protocol.records.codecs import Codec
-from tautolog.worker.connections.batches import (
-    Delivery,
-    OnRefused,
-    OnWritten,
+from tautolog.client.partition_queue import (
+    FORGOTTEN,
+    INIT_PRODUCER_ID,
+    PRODUCE,
+    REQUEST_BYTES,
+    WRITTEN,
     PartitionQueue,
     ProducerId,
     QueuedRecord,
-    size_in_batch,
+    for_one_request,
+    produce_request,
 )
+from tautolog.client.partitioners import partition_of_key
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.protocol.records.codecs import Codec
 from tautolog.worker.connections.cluster import GRACE_SECONDS, WARN_SECONDS, KnownCluster
+from tautolog.worker.connections.delivery import Delivery, OnRefused, OnWritten
 from tautolog.worker.connections.limits import (
     MIN_RETRY_SECONDS,
     TOO_LARGE,
@@ -51,13 +53,10 @@ from tautolog.worker.connections.limits import (
     RequestLimit,
     may_be_too_large,
 )
-from tautolog.worker.connections.partitioners import partition_of_key
 from tautolog.worker.connections.refusals import (
     DENIED,
-    OF_RECORD,
     DisconnectedError,
     MissingTopicError,
-    RecordRefusedError,
     describe,
     error_of,
     topic_error,
@@ -68,23 +67,8 @@ from tautolog.worker.monitoring.logs import new_context
 
 log = logging.getLogger("tautolog.worker")
 
-PRODUCE = Api(api_keys.PRODUCE, 3, 11)
-"""Later versions name a topic by its id, or belong to another protocol for transactions."""
-INIT_PRODUCER_ID = Api(api_keys.INIT_PRODUCER_ID, 0, 4)
-FORGOTTEN = {
-    ErrorCode.INVALID_PRODUCER_EPOCH,
-    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
-    ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-    ErrorCode.PRODUCER_FENCED,
-    ErrorCode.UNKNOWN_PRODUCER_ID,
-}
-"""The leader has another state for this producer id: its log was truncated, or another process has the same id."""
-UNKNOWN_TRIES = 6
-"""UNKNOWN_SERVER_ERROR usually passes. If it does not, a record may be its cause."""
 SLOW_SECONDS = 3.0
 """Records that have waited this long cause a warning."""
-REQUEST_BYTES = 16 << 20
-"""The limit for a request with several batches. Above `socket.request.max.bytes` (100 MiB), a broker just closes the connection."""
 NO_ANSWER = "no answer"
 
 
@@ -163,7 +147,7 @@ class Producer:
                 await self._learn(lookups)
                 delivery = Delivery(len(records), written, refused)
                 due = self._loop.time() + self._settings["linger_ms"] / 1000
-                self._enqueue(QueuedRecord(record, delivery, size_in_batch(record), due) for record in records)
+                self._enqueue(delivery.entry(record, due) for record in records)
             if records:
                 await delivery.result
 
@@ -279,13 +263,13 @@ class Producer:
         topics, available = self._cluster.topics, dict[str, list[int]]()
         max_size = self._settings["max_request_size"]
         for entry in entries:
-            name, fields = entry.record.topic, entry.record.fields
+            record, delivery = entry.token, cast("Delivery", entry.delivery)
+            name, fields = record.topic, record.fields
             if name not in topics:  # it was deleted after its lookup
-                entry.delivery.fail(MissingTopicError(name))
+                delivery.fail(MissingTopicError(name))
                 continue
             if entry.size > max_size:
-                error = RecordRefusedError(name, entry.record.size, f"max_request_size is {max_size}")
-                entry.delivery.refuse(entry.record, error)
+                delivery.reject(record, f"max_request_size is {max_size}")
                 continue
             leaders, number = topics[name].leaders, fields.get("partition")
             if number is None:
@@ -295,8 +279,7 @@ class Producer:
                     available[name] = [index for index, leader in leaders.items() if leader.node >= 0] or [*leaders]
                 number = random.choice(available[name])  # noqa: S311  # no secret
             elif number not in leaders:
-                error = RecordRefusedError(name, entry.record.size, f"it has no partition {number}")
-                entry.delivery.refuse(entry.record, error)
+                delivery.reject(record, f"it has no partition {number}")
                 continue
             if (queue := self._queues.get((name, number))) is None:
                 queue = self._queues[name, number] = PartitionQueue(name, number, self._settings["max_batch_size"])
@@ -326,7 +309,7 @@ class Producer:
                 ready.setdefault(node, []).append(queue)
         for node, candidates in ready.items():
             self._busy_nodes.add(node)
-            queues = _for_one_request(candidates, self._limit.max_bytes)
+            queues = for_one_request(candidates, self._limit.max_bytes)
             for queue in queues:
                 queue.is_busy = True
                 self._unfinished[queue] = self._unfinished.pop(queue)  # those that did not fit come first next time
@@ -347,7 +330,7 @@ class Producer:
         except Exception as error:  # noqa: BLE001  # the callers get it, who would otherwise wait for ever
             failed = []
             for queue in queues:
-                _fail(queue, error)
+                queue.fail(error)
         finally:
             self._busy_nodes.discard(node)
             for queue in queues:
@@ -364,14 +347,10 @@ class Producer:
         failed = [queue for queue in queues if not queue.adopt(self._id)]
         if not (queues := [queue for queue in queues if queue.adopt(self._id)]):
             return failed
-        now_ms, topics = int(time.time() * 1000), dict[str, list[PartitionProduceData]]()
-        size, max_bytes = 0, self._limit.max_bytes
-        for queue in queues:
-            batch = queue.next_batch(self._codec, now_ms, max_bytes)
-            size += len(batch)
-            topics.setdefault(queue.topic, []).append(PartitionProduceData(queue.number, batch))
-        data = [TopicProduceData(name, partition_data=batches) for name, batches in topics.items()]
-        request = ProduceRequest(None, -1, int(self._settings["request_timeout_ms"]), data)
+        now_ms = int(time.time() * 1000)
+        batches = {queue: queue.next_batch(self._codec, now_ms, self._limit.max_bytes) for queue in queues}
+        size = sum(map(len, batches.values()))
+        request = produce_request(batches, -1, int(self._settings["request_timeout_ms"]))
         asked_at = self._loop.time()
         try:
             _, response = await self._cluster.ask(node, PRODUCE, request, GRACE_SECONDS, is_long_poll=False)
@@ -390,25 +369,20 @@ class Producer:
 
     def _settle(self, queue: PartitionQueue, code: int, base_offset: int, asked_at: float) -> bool:
         """Act on the response to a batch. Return whether the next batch may follow at once."""
-        queue.unknown_errors += code == ErrorCode.UNKNOWN_SERVER_ERROR
-        if code in {ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER}:
-            queue.acknowledge(base_offset)
-            self._violations.note_accepted(queue)
-        elif code == ErrorCode.POLICY_VIOLATION and not self._is_final(queue, asked_at):
+        if code == ErrorCode.POLICY_VIOLATION and not self._is_final(queue, asked_at):
             self.problem = f"{describe(topic_error(code, queue.topic))}, and may be throttling"
             return False
-        elif code in OF_RECORD or code == ErrorCode.INVALID_TOPIC_EXCEPTION or queue.unknown_errors >= UNKNOWN_TRIES:
-            queue.refuse(describe(error_of(code)))
-        elif code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            _fail(queue, topic_error(code, queue.topic))
+        if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            queue.fail(topic_error(code, queue.topic))
         elif code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            _fail(queue, error_of(code))
-        else:
+            queue.fail(error_of(code))
+        elif not queue.settle(code, base_offset):
             self.problem = describe(topic_error(code, queue.topic))
             if code in FORGOTTEN:
-                queue.retire_producer_id()
                 self._id = None  # even if it is another one, it may come from the same earlier cluster
             return False
+        elif code in WRITTEN:
+            self._violations.note_accepted(queue)
         return True
 
     def _is_final(self, queue: PartitionQueue, asked_at: float) -> bool:
@@ -434,17 +408,7 @@ class Producer:
         queue.drop_abandoned_batch()
         topic = self._cluster.topics.get(queue.topic)
         if error:
-            _fail(queue, error)
+            queue.fail(error)
         elif topic and queue.number not in topic.leaders:  # the topic was created again with fewer partitions
             self._enqueue(queue.take_all())
         self._wake()
-
-
-def _for_one_request(queues: list[PartitionQueue], max_bytes: float) -> list[PartitionQueue]:
-    totals = itertools.accumulate(queue.next_size() for queue in queues)
-    return queues[: max(1, sum(total <= max_bytes for total in totals))]
-
-
-def _fail(queue: PartitionQueue, error: Exception) -> None:
-    for entry in queue.take_all():
-        entry.delivery.fail(error)

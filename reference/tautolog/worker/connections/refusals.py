@@ -30,15 +30,6 @@ _NEEDED = {
 }
 DENIED = tuple(_NEEDED)
 """The errors for a missing permission."""
-OF_RECORD = {
-    ErrorCode.CORRUPT_MESSAGE,
-    ErrorCode.INVALID_RECORD,
-    ErrorCode.INVALID_TIMESTAMP,
-    ErrorCode.MESSAGE_TOO_LARGE,
-    ErrorCode.POLICY_VIOLATION,
-    ErrorCode.RECORD_LIST_TOO_LARGE,
-}
-"""The errors whose cause may be one record of a batch."""
 
 
 class AnswerError(KafkaError):  # type: ignore[misc]  # aiokafka has no types

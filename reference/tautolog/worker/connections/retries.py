@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from tautolog.client.partition_queue import OF_RECORD
 from tautolog.protocol.errors import ErrorCode
-from tautolog.worker.connections.refusals import OF_RECORD
 
 LONGEST_BACKOFF_SECONDS = 1.0
 """As `retry.backoff.max.ms` of Kafka's Java client."""

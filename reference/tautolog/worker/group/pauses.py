@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from tautolog.worker.connections import partitioners
+from tautolog.client import partitioners
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import AnswerError

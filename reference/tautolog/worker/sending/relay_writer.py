@@ -13,6 +13,8 @@ from typing import Protocol
 from aiokafka.errors import KafkaError
 from attrs import Factory, define
 
+from tautolog.client.partition_queue import OF_RECORD, PRODUCE
+from tautolog.client.partitioners import partition_of_key
 from tautolog.client.protocol import name_of_code
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -20,9 +22,7 @@ from tautolog.protocol.records import batch, codecs, record
 from tautolog.worker.connections.cluster import ASK_SECONDS, KnownCluster
 from tautolog.worker.connections.kafka import MAX_REQUEST_BYTES
 from tautolog.worker.connections.limits import RequestLimit, may_be_too_large
-from tautolog.worker.connections.partitioners import partition_of_key
-from tautolog.worker.connections.producer import PRODUCE
-from tautolog.worker.connections.refusals import OF_RECORD, AnswerError, describe, topic_error
+from tautolog.worker.connections.refusals import AnswerError, describe, topic_error
 from tautolog.worker.handling.times import now_ms
 from tautolog.worker.store.outbox import Row
 

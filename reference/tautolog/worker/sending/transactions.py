@@ -33,14 +33,14 @@ from aiokafka.errors import (
     UnknownTopicOrPartitionError,
 )
 
+from tautolog.client.partition_queue import OF_RECORD, RECORD_BYTES
 from tautolog.common import descriptors
 from tautolog.protocol.errors import ErrorCode
 from tautolog.worker.connections import kafka
-from tautolog.worker.connections.batches import RECORD_BYTES
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.connections.limits import MIN_RETRY_SECONDS, LastingRefusals, RequestLimit
-from tautolog.worker.connections.refusals import DENIED, OF_RECORD, DisconnectedError, describe
+from tautolog.worker.connections.refusals import DENIED, DisconnectedError, describe
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.pauses import FIRST_DELAY, LONGEST_DELAY, Pause, PauseChecks
 from tautolog.worker.handling.dead_letters import one_line

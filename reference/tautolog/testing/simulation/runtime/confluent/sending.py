@@ -14,7 +14,8 @@ from typing import Any, Final, NamedTuple
 from confluent_kafka import KafkaError
 
 from tautolog.protocol.errors import ErrorCode
-from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending, murmur2
+from tautolog.protocol.murmur2 import murmur2
+from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending
 from tautolog.sim.clients.producer import Producer
 from tautolog.testing.simulation.runtime.confluent import statistics
 from tautolog.testing.simulation.runtime.confluent.background import Node

@@ -1,4 +1,4 @@
-"""Chooses the partition for a key. All writers of a worker use the same rule, or one key would reach two partitions.
+"""Chooses the partition for a key. The worker and the commands use the same rule, or a key would reach two partitions.
 
 The names are those of librdkafka's `partitioner`. `murmur2_random` is the rule of Kafka's Java client and of aiokafka,
 and `consistent_random` is the default of librdkafka, and so of confluent-kafka.
@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Sequence
 from functools import lru_cache
 
-from aiokafka.partitioner import DefaultPartitioner
+from tautolog.protocol.murmur2 import murmur2
 
 DEFAULT = "murmur2_random"
 NAMES = (DEFAULT, "consistent_random")
@@ -27,7 +27,7 @@ def partition_of_key(key: bytes | None, partitions: int, partitioner: str = DEFA
     if key is None:
         return None
     if partitioner == DEFAULT:
-        return int(DefaultPartitioner()(key, range(partitions), ()))
+        return (murmur2(key) & 0x7FFFFFFF) % partitions
     return zlib.crc32(key) % partitions if key else None
 
 

@@ -1,5 +1,8 @@
 """The records that a producer has for one partition, and their sequence numbers. This module does no I/O.
 
+The worker drives these queues on asyncio (`worker/connections/producer.py`), and the commands in a thread
+(`delivering.py`).
+
 A partition has one batch under way, which is repeated unchanged until Kafka acknowledges or refuses it, or no call waits for it. So
 any leader recognizes a repetition, and no record overtakes another. If a batch is given up, the next one has a higher producer epoch
 (KIP-360). Otherwise Kafka could take it for a repetition of the old one, or accept a late copy of the old one after it.
@@ -12,23 +15,46 @@ would acknowledge the batches of one as repetitions of the other's, without writ
 
 from __future__ import annotations
 
-import asyncio
+import itertools
 import math
 from collections import deque
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, Protocol
 
+from tautolog.client.protocol import Api
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records import batch, codecs, record
-from tautolog.worker.connections.refusals import RecordRefusedError
-from tautolog.worker.message import NULL, Record
 
+PRODUCE = Api(api_keys.PRODUCE, 3, 11)
+"""Later versions name a topic by its id, or belong to another protocol for transactions."""
+INIT_PRODUCER_ID = Api(api_keys.INIT_PRODUCER_ID, 0, 4)
 SEQUENCES, EPOCHS = 2**31, 2**15
 RECORD_BYTES, HEADER_BYTES = 21, 5
 """The most that a record and a header of usual size need in a batch, besides their content."""
-
-OnWritten = Callable[[Record, int, int], None]
-"""Gets an acknowledged record with its partition and its offset."""
-OnRefused = Callable[[Record, RecordRefusedError], None]
+REQUEST_BYTES = 16 << 20
+"""The limit for a request with several batches. A broker closes the connection above `socket.request.max.bytes`."""
+WRITTEN = {ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER}
+OF_RECORD = {
+    ErrorCode.CORRUPT_MESSAGE,
+    ErrorCode.INVALID_RECORD,
+    ErrorCode.INVALID_TIMESTAMP,
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.POLICY_VIOLATION,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+}
+"""The errors whose cause may be one record of a batch."""
+FORGOTTEN = {
+    ErrorCode.INVALID_PRODUCER_EPOCH,
+    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+    ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    ErrorCode.PRODUCER_FENCED,
+    ErrorCode.UNKNOWN_PRODUCER_ID,
+}
+"""The leader has another state for this producer id: its log was truncated, or another process has the same id."""
+UNKNOWN_TRIES = 6
+"""UNKNOWN_SERVER_ERROR usually passes. If it does not, a record may be its cause."""
 
 
 class ProducerId(NamedTuple):
@@ -38,44 +64,36 @@ class ProducerId(NamedTuple):
     epoch: int
 
 
-class Delivery:
-    """The records of one call. Once `result` is done or cancelled, those that have not been sent yet are dropped."""
+NO_PRODUCER = ProducerId(batch.NO_PRODUCER_ID, -1)
+"""The id of a producer that is not idempotent."""
 
-    def __init__(self, count: int, written: OnWritten | None, refused: OnRefused | None) -> None:
-        self.result: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._left = count
-        self._written = written
-        self._refused = refused
 
-    def acknowledge(self, acknowledged: Record, partition: int, offset: int) -> None:
-        if self._written:
-            self._written(acknowledged, partition, offset)
-        self._count()
+class Delivery(Protocol):
+    """Waits for some records. It knows each of them by its token."""
 
-    def refuse(self, refused: Record, error: RecordRefusedError) -> None:
-        if self._refused:
-            self._refused(refused, error)
-            self._count()
-        else:
-            self.fail(error)
+    def is_over(self) -> bool:
+        """Whether nobody waits any more. The records that have not been sent yet are then dropped."""
 
-    def fail(self, error: Exception) -> None:
-        if not self.result.done():
-            self.result.set_exception(error)
+    def acknowledge(self, token: Any, partition: int, offset: int, /) -> None: ...
 
-    def _count(self) -> None:
-        self._left -= 1
-        if not self._left and not self.result.done():
-            self.result.set_result(None)
+    def refuse(self, entry: QueuedRecord, code: int, message: str | None, /) -> None:
+        """Kafka has refused this record when it was alone in its batch."""
+
+    def fail(self, error: Any, /) -> None:
+        """Get an error that has ended a whole queue."""
 
 
 class QueuedRecord(NamedTuple):
-    """A record in a queue. `due` is the time of the event loop at which `linger_ms` ends."""
+    """A record in a queue. Without a `timestamp`, it gets the time of its batch. `linger_ms` ends at `due`."""
 
-    record: Record
-    delivery: Delivery
+    key: bytes | None
+    value: bytes | None
+    headers: Any
+    timestamp: int | None
     size: int
     due: float
+    delivery: Delivery
+    token: Any
 
 
 class PartitionQueue:
@@ -84,7 +102,6 @@ class PartitionQueue:
     Attributes:
         is_busy: A request has its batch, or it waits for new metadata.
         failures: The number of failed requests since the last acknowledgement or refusal.
-        unknown_errors: How often Kafka has answered the current batch with UNKNOWN_SERVER_ERROR.
         violates_since: The time of the first POLICY_VIOLATION for the current batch.
 
     """
@@ -92,7 +109,8 @@ class PartitionQueue:
     def __init__(self, topic: str, number: int, batch_bytes: int) -> None:
         self.topic, self.number = topic, number
         self.is_busy = False
-        self.failures = self.unknown_errors = 0
+        self.failures = 0
+        self._unknown_errors = 0  # of the current batch
         self.violates_since = math.inf
         self._room = batch_bytes - batch.HEADER_SIZE
         self._waiting: deque[QueuedRecord] = deque()
@@ -106,7 +124,7 @@ class PartitionQueue:
 
     @property
     def can_split(self) -> bool:
-        """Whether `refuse` would only halve the current batch, and give up no record."""
+        """Whether a refusal would only halve the current batch, and give up no record."""
         return len(self._sent) > 1
 
     def has_retired(self, producer: ProducerId | None) -> bool:
@@ -119,7 +137,7 @@ class PartitionQueue:
             self._producer, self._epoch, self._sequence = producer, producer.epoch, 0
         return self._producer is not None
 
-    def retire_producer_id(self) -> None:
+    def _retire_producer_id(self) -> None:
         """Send the current batch and all later ones with another producer id."""
         self._retired, self._producer = self._producer, None
         self._put_back(self._end_batch())
@@ -130,7 +148,7 @@ class PartitionQueue:
 
     def due(self) -> float | None:
         """The time from which the next batch may be sent, or None if there is none."""
-        while self._waiting and self._waiting[0].delivery.result.done():
+        while self._waiting and self._waiting[0].delivery.is_over():
             self._waiting_bytes -= self._waiting.popleft().size
         if self._sent or self._waiting_bytes >= max(self._room, 1):
             return 0.0
@@ -149,26 +167,44 @@ class PartitionQueue:
         while waiting and len(sent) < self._most_records and (not sent or waiting[0].size <= room):
             entry = waiting.popleft()
             self._waiting_bytes -= entry.size
-            if not entry.delivery.result.done():
+            if not entry.delivery.is_over():
                 sent.append(entry)
                 room -= entry.size
+        is_idempotent = self._producer != NO_PRODUCER
         built = record.build(
-            [_on_the_wire(entry.record, now_ms) for entry in sent],
+            [
+                record.Record(0, now_ms if timestamp is None else timestamp, key, value, headers)
+                for key, value, headers, timestamp, _, _, _, _ in sent
+            ],
             producer_id=self._producer.id,
-            producer_epoch=self._epoch,
-            base_sequence=self._sequence,
+            producer_epoch=self._epoch if is_idempotent else NO_PRODUCER.epoch,
+            base_sequence=self._sequence if is_idempotent else batch.NO_SEQUENCE,
         )
         self._encoded = bytes(codecs.packed(built, batch.parse(built), codec)[0] if codec else built)
         return self._encoded
 
-    def acknowledge(self, base_offset: int) -> None:
+    def settle(self, code: int, base_offset: int, message: str | None = None) -> bool:
+        """Act on the response to the current batch. Return False if its records must be repeated after a pause."""
+        if code == ErrorCode.UNKNOWN_SERVER_ERROR:
+            self._unknown_errors += 1
+        if code in WRITTEN:
+            self._acknowledge(base_offset)
+            return True
+        if code in OF_RECORD or code == ErrorCode.INVALID_TOPIC_EXCEPTION or self._unknown_errors >= UNKNOWN_TRIES:
+            self._refuse(code, message)
+            return True
+        if code in FORGOTTEN:
+            self._retire_producer_id()
+        return False
+
+    def _acknowledge(self, base_offset: int) -> None:
         sent, self.failures = self._end_batch(), 0
         self._sequence = (self._sequence + len(sent)) % SEQUENCES
         self._most_records = max(self._most_records, 2 * len(sent))
         for offset, entry in enumerate(sent, base_offset):
-            entry.delivery.acknowledge(entry.record, self.number, offset)
+            entry.delivery.acknowledge(entry.token, self.number, offset)
 
-    def refuse(self, why: str) -> None:
+    def _refuse(self, code: int, message: str | None) -> None:
         """Kafka refuses a batch as a whole, so it is halved until the record that is the cause is alone."""
         self.failures = 0
         if self.can_split:
@@ -176,12 +212,17 @@ class PartitionQueue:
             self._put_back(self._give_up_batch())
         else:
             (entry,) = self._give_up_batch()
-            entry.delivery.refuse(entry.record, RecordRefusedError(self.topic, entry.record.size, why))
+            entry.delivery.refuse(entry, code, message)
 
     def drop_abandoned_batch(self) -> None:
         """Do not repeat a batch for which no call waits. It may be the cause of the failure, and would then block the partition for ever."""
-        if all(entry.delivery.result.done() for entry in self._sent):
+        if all(entry.delivery.is_over() for entry in self._sent):
             self._give_up_batch()
+
+    def fail(self, error: Exception) -> None:
+        """Give up all records."""
+        for entry in self.take_all():
+            entry.delivery.fail(error)
 
     def take_all(self) -> list[QueuedRecord]:
         entries = [*self._give_up_batch(), *self._waiting]
@@ -201,27 +242,29 @@ class PartitionQueue:
         return self._end_batch()
 
     def _end_batch(self) -> list[QueuedRecord]:
-        sent, self._sent, self._encoded, self.unknown_errors = self._sent, [], b"", 0
+        sent, self._sent, self._encoded, self._unknown_errors = self._sent, [], b"", 0
         self.violates_since = math.inf
         return sent
 
 
-def size_in_batch(sent: Record) -> int:
+def size_in_batch(key: bytes | None, value: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> int:
     """An upper bound for the bytes of a record, before compression."""
-    fields = sent.fields
-    size = RECORD_BYTES + len(fields["key"] or b"") + len(fields["value"] or b"")
-    for name, content in fields.get("headers") or ():
+    size = RECORD_BYTES + len(key or b"") + len(value or b"")
+    for name, content in headers:
         size += HEADER_BYTES + len(name.encode()) + len(content or b"")
     return size
 
 
-def _on_the_wire(sent: Record, now_ms: int) -> record.Record:
-    fields = sent.fields
-    timestamp, value = fields.get("timestamp_ms"), fields["value"]
-    return record.Record(
-        0,
-        now_ms if timestamp is None else timestamp,
-        fields["key"],
-        None if value is NULL else value,
-        fields.get("headers") or [],
-    )
+def for_one_request(queues: list[PartitionQueue], max_bytes: float) -> list[PartitionQueue]:
+    """Return the first of these queues whose next batches fit into a request, and at least one."""
+    totals = itertools.accumulate(queue.next_size() for queue in queues)
+    return queues[: max(1, sum(total <= max_bytes for total in totals))]
+
+
+def produce_request(batches: Mapping[PartitionQueue, bytes], acks: int, timeout_ms: int) -> ProduceRequest:
+    """Return the request for these results of `next_batch`."""
+    topics: dict[str, list[PartitionProduceData]] = {}
+    for queue, encoded in batches.items():
+        topics.setdefault(queue.topic, []).append(PartitionProduceData(queue.number, encoded))
+    data = [TopicProduceData(name, partition_data=partitions) for name, partitions in topics.items()]
+    return ProduceRequest(None, acks, timeout_ms, data)
