@@ -1,0 +1,205 @@
+"""Translates between the code's ids and the model's elements, which are numbers.
+
+Most sorts have *given* ids, such as "job0" and "job1", and any other id in the state is a bug. The ids of the remaining
+sorts are *learned*: if `state()` shows a new UUID, it becomes the first element that has no id. That choice cannot
+matter, because the model cannot tell the elements of such a sort apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+
+import attrs
+
+from tautolog_modelcheck.conform.transitions import Transitions
+from tautolog_modelcheck.drive.interface import Interface
+from tautolog_modelcheck.traces import element
+from tautolog_spec.language import LanguageError, Relation, Sort
+from tautolog_spec.language.relations import Kind
+
+Sizes = Mapping[str, int | Sequence[Hashable]]
+Rows = frozenset[tuple[int, ...]]
+
+
+class DifferenceError(Exception):
+    """The code has done something that the model does not. The arguments are the lines of the explanation."""
+
+
+class OutOfElementsError(Exception):
+    """The code has made more ids than their sort has elements. The argument is the name of the sort."""
+
+
+@attrs.frozen
+class Naming:
+    """How the elements of a sort get their ids.
+
+    Attributes:
+        size: the number of elements.
+        given: their ids, or nothing if these are learned.
+        is_unbounded: whether the code may make more ids than there are elements.
+        is_recycled: whether an element gets a new id after its old one has left the state.
+
+    """
+
+    size: int
+    given: tuple[Hashable, ...]
+    is_unbounded: bool
+    is_recycled: bool
+
+
+def bounds_of(sizes: Sizes) -> dict[str, int]:
+    """The number of elements for each name."""
+    bounds = {}
+    for name, size in sizes.items():
+        if isinstance(size, int):
+            bounds[name] = size
+        elif _is_row(size) and all(isinstance(id_, Hashable) for id_ in size) and len(set(size)) == len(size):
+            bounds[name] = len(size)
+        else:
+            raise LanguageError(f"the size of {name} is {size!r}: expected a number, or a list of different ids")
+    return bounds
+
+
+def namings_of(
+    transitions: Transitions, interface: Interface, sizes: Sizes, own_ids: Collection[str]
+) -> dict[str, Naming]:
+    """The naming of each sort."""
+    model = transitions.model
+    sorts = [sort.name for sort in model.sorts]
+    if isinstance(own_ids, str) or any(name not in sorts for name in own_ids):
+        raise LanguageError(f"own_ids is {own_ids!r}: expected a list with some of {sorts}")
+    listed = {name: tuple(ids) for name, ids in sizes.items() if not isinstance(ids, int)}
+    for name, ids in listed.items():
+        if len(ids) != transitions.sizes.get(name):
+            raise LanguageError(f"{name} is a `Bound`, so its size must be a number")
+    passed = {sort for method in interface.methods for sort in method.parameters.values()}
+    rigid = _sorts_in(relation for relation in model.relations if relation.kind is Kind.RIGID)
+    stored = [relation for relation in model.relations if relation.kind is not Kind.CHOICE]
+    hidden = _sorts_in(relation for relation in stored if relation not in interface.shown)
+    namings = {}
+    for sort in model.sorts:
+        size = transitions.sizes[sort.name]
+        is_own = sort.name in own_ids
+        given: tuple[Hashable, ...] = ()
+        if sort.name in listed:
+            given = listed[sort.name]
+        elif sort.ordered or sort in rigid:
+            given = tuple(range(size))
+        elif sort in passed and not is_own:
+            given = tuple(element(sort, number) for number in range(size))
+        if is_own and given and not (sort.ordered and isinstance(given[-1], int)):
+            raise LanguageError(f"{sort} has the ids {list(given)}, so it cannot be in own_ids")
+        # An id that calls can pass is kept, because the code must refuse it when it is stale.
+        is_recycled = not given and sort not in passed and sort not in hidden
+        namings[sort.name] = Naming(size, given, is_unbounded=is_own, is_recycled=is_recycled)
+    return namings
+
+
+def _sorts_in(relations: Iterable[Relation]) -> set[Sort]:
+    return {sort for relation in relations for sort in relation.sorts}
+
+
+def _is_row(value: object) -> bool:
+    return isinstance(value, Sequence) and not isinstance(value, str | bytes)
+
+
+class Ids:
+    """The ids of one run."""
+
+    def __init__(self, namings: Mapping[str, Naming]) -> None:
+        self._namings = namings
+        self._ids = {sort: dict(enumerate(naming.given)) for sort, naming in namings.items()}
+        self._numbers = {sort: {id_: number for number, id_ in ids.items()} for sort, ids in self._ids.items()}
+
+    def counts(self) -> tuple[int, ...]:
+        """The number of ids of each sort. They decide which calls can be made, and when a run is cut."""
+        return tuple(map(len, self._ids.values()))
+
+    def has(self, sort: Sort, number: int) -> bool:
+        """Whether an element has an id."""
+        return number in self._ids[sort.name]
+
+    def of(self, sort: Sort, number: int) -> Hashable:
+        """The id of an element, or else its name in the model."""
+        return self._ids[sort.name].get(number, element(sort, number))
+
+    def text(self, relation: Relation, row: tuple[int, ...]) -> str:
+        """A row with the code's ids."""
+        ids = tuple(map(self.of, relation.sorts, row))
+        if not ids:
+            return "True"
+        return repr(ids[0]) if len(ids) == 1 else repr(ids)
+
+    def rows(self, relation: Relation, shown: object) -> Rows:
+        """The rows of a relation, from what `state()` has returned for it."""
+        if not relation.sorts:
+            if shown not in (True, False):
+                raise DifferenceError(f"state() shows {shown!r} for {relation.name}: expected True or False.")
+            return frozenset([()] if shown else [])
+        if not isinstance(shown, Iterable) or isinstance(shown, str | bytes):
+            raise DifferenceError(f"state() shows {shown!r} for {relation}: expected a list or a set of rows.")
+        rows = [_row_of(relation, row) for row in shown]
+        if any(not self._namings[sort.name].given for sort in relation.sorts):
+            rows.sort(key=lambda row: self._known_part(relation, row))  # so the same calls give the same numbers
+        numbered: set[tuple[int, ...]] = set()
+        for row in rows:
+            numbers = tuple(self._number(relation, sort, id_) for sort, id_ in zip(relation.sorts, row, strict=True))
+            if numbers in numbered:
+                raise DifferenceError(
+                    f"{relation.name}: the code has {self.text(relation, numbers)} twice. "
+                    "If that is right, return a set from state()."
+                )
+            numbered.add(numbers)
+        return frozenset(numbered)
+
+    def recycle(self, state: Iterable[tuple[Relation, Rows]]) -> None:
+        """Free the elements that are in no row, so that code which makes an id for each call never runs out."""
+        recycled = [sort for sort, naming in self._namings.items() if naming.is_recycled]
+        if not recycled:
+            return
+        used = {
+            (sort.name, number)
+            for relation, rows in state
+            for row in rows
+            for sort, number in zip(relation.sorts, row, strict=True)
+        }
+        for sort in recycled:
+            self._ids[sort] = {number: id_ for number, id_ in self._ids[sort].items() if (sort, number) in used}
+            self._numbers[sort] = {id_: number for number, id_ in self._ids[sort].items()}
+
+    def _known_part(self, relation: Relation, row: Sequence[Hashable]) -> list[int]:
+        return [self._numbers[sort.name].get(id_, -1) for sort, id_ in zip(relation.sorts, row, strict=True)]
+
+    def _number(self, relation: Relation, sort: Sort, id_: Hashable) -> int:
+        numbers = self._numbers[sort.name]
+        if id_ in numbers:
+            return numbers[id_]
+        naming = self._namings[sort.name]
+        unknown = f"{relation.name}: the code has {id_!r}, which is no {sort}"
+        if id_ is None:
+            raise DifferenceError(f"{unknown}.")
+        if naming.given:
+            last = naming.given[-1]
+            if not naming.is_unbounded:
+                advice = f"If the code makes these ids, add own_ids=[{sort.name!r}]."
+                raise DifferenceError(f"{unknown}: expected one of {list(naming.given)}.", advice)
+            if isinstance(id_, int) and isinstance(last, int) and id_ > last:
+                raise OutOfElementsError(sort.name)
+            raise DifferenceError(f"{unknown}: expected one of {list(naming.given)}, or a larger number.")
+        number = next((number for number in range(naming.size) if not self.has(sort, number)), None)
+        if number is None:
+            raise OutOfElementsError(sort.name)
+        numbers[id_] = number
+        self._ids[sort.name][number] = id_
+        return number
+
+
+def _row_of(relation: Relation, row: object) -> Sequence[Hashable]:
+    """A row with one column may be the id itself."""
+    columns = len(relation.sorts)
+    ids = row if isinstance(row, Sequence) and _is_row(row) and len(row) == columns else (row,)
+    if len(ids) != columns or not all(isinstance(id_, Hashable) for id_ in ids):
+        raise DifferenceError(
+            f"state() shows the row {row!r} for {relation}: expected a tuple with an id of each sort."
+        )
+    return ids

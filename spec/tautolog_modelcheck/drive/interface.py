@@ -1,0 +1,157 @@
+"""What a system offers: its methods with their actions, and the relations that `state()` shows.
+
+Each mistake here is an error before the first call, because most of them would let wrong code pass.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import Final, TypeVar
+
+import attrs
+
+from tautolog_spec.language import Action, LanguageError, Model, Relation, Sort
+from tautolog_spec.language.formulas import relations_in
+from tautolog_spec.language.relations import Kind
+
+_Function = TypeVar("_Function", bound=Callable[..., object])
+_MARK: Final = "_tautolog_takes"
+
+Alternative = tuple[str, ...]
+"""The names of the actions that one call takes, in order."""
+
+
+def takes(*alternatives: str | Sequence[str]) -> Callable[[_Function], _Function]:
+    """Name the actions of a method, as in `@takes("skip", ("process", "commit"))`.
+
+    The code chooses among the arguments that the model allows. A tuple stands for several steps in one call, and `()`
+    lets the call do nothing.
+    """
+    if not any(alternatives) or not all(isinstance(names, str | tuple | list) for names in alternatives):
+        raise LanguageError('@takes needs the names of actions, as in @takes("skip", ("process", "commit"))')
+    listed = tuple((names,) if isinstance(names, str) else tuple(names) for names in alternatives)
+
+    def mark(method: _Function) -> _Function:
+        setattr(method, _MARK, (*listed, *getattr(method, _MARK, ())))
+        return method
+
+    return mark
+
+
+@attrs.frozen(eq=False)
+class Method:
+    """A method of the system. `parameters` has those of its actions that it names; the code chooses the others."""
+
+    name: str
+    alternatives: tuple[Alternative, ...]
+    parameters: Mapping[str, Sort]
+
+    @property
+    def actions(self) -> tuple[str, ...]:
+        """The names of all its actions."""
+        return tuple(dict.fromkeys(name for alternative in self.alternatives for name in alternative))
+
+
+@attrs.frozen
+class Interface:
+    """The parts of a model that a system offers.
+
+    Attributes:
+        methods: in the order of the model's actions.
+        shown: the relations that `state()` returns.
+        invisible_actions: those that change nothing which is shown, now or later. Only a returned bool tests them.
+
+    """
+
+    methods: tuple[Method, ...]
+    shown: tuple[Relation, ...]
+    invisible_actions: frozenset[str]
+
+
+def interface_of(model: Model, target: object, state: Callable[[], object]) -> Interface:
+    """Read the interface of a system, and check it against the model."""
+    if not model.actions:
+        raise LanguageError(f"model {model.name} lists no `actions`, so there is nothing to test")
+    if not callable(getattr(target, "state", None)):
+        raise LanguageError(
+            f"the factory must return an object with a method state(), or a context manager that gives one, "
+            f"but the system is {target!r}"
+        )
+    shown = _shown(model, state())
+    methods = tuple(_methods(model, target))
+    offered = {name for method in methods for name in method.actions}
+    if missing := [action.name for action in model.actions if action.name not in offered]:
+        raise LanguageError(
+            f"{type(target).__name__} has no method for {', '.join(missing)}: "
+            "name a method after each action, or list the action in @takes"
+        )
+    visible = _visible(model, shown)
+    stored = [relation.name for relation in model.relations if relation.kind is Kind.STATE]
+    if unchecked := [name for name in stored if name not in visible]:
+        raise LanguageError(
+            f"state() must also show {', '.join(unchecked)}, because no call could reveal a wrong row there; "
+            "if the code does not store a relation, make it a ghost"
+        )
+    invisible = frozenset(action.name for action in model.actions if visible.isdisjoint(_updated(action)))
+    return Interface(methods, shown, invisible)
+
+
+def _shown(model: Model, state: object) -> tuple[Relation, ...]:
+    relations = {relation.name: relation for relation in model.relations if relation.kind is not Kind.CHOICE}
+    if not isinstance(state, Mapping) or not state:
+        raise LanguageError(f"state() returns {state!r}: expected a dict with the rows of {', '.join(relations)}")
+    for name in state:
+        if name not in relations:
+            raise LanguageError(f"state() shows {name!r}, but the relations of {model.name} are {', '.join(relations)}")
+    return tuple(relation for name, relation in relations.items() if name in state)
+
+
+def _methods(model: Model, target: object) -> Iterator[Method]:
+    actions = [action.name for action in model.actions if action.name != "state"]
+    for name in dict.fromkeys([*actions, *dir(target)]):
+        # A property may query the database, so only the names of actions are looked up in the usual way.
+        member = getattr(target, name, None) if name in actions else inspect.getattr_static(target, name, None)
+        if not callable(member):
+            continue
+        alternatives = inspect.getattr_static(getattr(member, "__func__", member), _MARK, None)
+        if alternatives is None and name in actions:
+            alternatives = ((name,),)
+        if alternatives is not None:
+            listed = [model.action(action) for alternative in alternatives for action in alternative]
+            yield Method(name, alternatives, _parameters(name, getattr(target, name), listed))
+
+
+def _parameters(name: str, method: Callable[..., object], actions: Collection[Action]) -> dict[str, Sort]:
+    offered = [variable for action in actions for variable in action.parameters]
+    named: dict[str, Sort] = {}
+    for parameter in inspect.signature(method).parameters.values():
+        sorts = {variable.sort for variable in offered if variable.name == parameter.name}
+        if len(sorts) > 1:
+            raise LanguageError(f"the parameter {parameter.name} has different sorts in the actions of {name}")
+        if sorts:
+            named[parameter.name] = sorts.pop()
+        elif parameter.default is parameter.empty:
+            known = ", ".join(dict.fromkeys(variable.name for variable in offered)) or "none"
+            raise LanguageError(f"the method {name} has the parameter {parameter.name}, but its actions have {known}")
+    return named
+
+
+def _visible(model: Model, shown: Collection[Relation]) -> set[str]:
+    """The relations in which a wrong row can be noticed: those that are shown, and those on which these depend."""
+    visible = {relation.name for relation in shown}
+    for action in model.actions:
+        if all(update.relation.kind is Kind.GHOST for update in action.updates):  # its method must return a bool
+            visible.update(relations_in(action.guard))
+    known = 0
+    while known < len(visible):
+        known = len(visible)
+        for action in model.actions:
+            for update in action.updates:
+                if update.relation.name in visible:
+                    visible.update(relations_in(action.guard), relations_in(update.condition))
+    return visible
+
+
+def _updated(action: Action) -> set[str]:
+    return {update.relation.name for update in action.updates}

@@ -1,0 +1,257 @@
+"""Judges each call of a run: the new state must result from an allowed action, or be unchanged if none is allowed.
+
+`state()` may hide some relations, and the code chooses some arguments. So a run keeps each state of the model that
+agrees with everything that it has seen, and fails when none is left.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+import attrs
+
+from tautolog_modelcheck.conform.transitions import Stored, Transitions
+from tautolog_modelcheck.drive.ids import DifferenceError, Ids, Naming, Rows
+from tautolog_modelcheck.drive.interface import Alternative, Interface, Method
+from tautolog_modelcheck.drive.systems import RunningLoopError, System
+from tautolog_modelcheck.traces import element
+from tautolog_spec.language import LanguageError
+
+
+@attrs.frozen(eq=False)
+class Call:
+    """A method with an element for each of its parameters. `name` stands for it in `replay`."""
+
+    method: Method
+    values: Mapping[str, int]
+    name: str
+
+
+class Outcome(NamedTuple):
+    """What the model lets a call do.
+
+    Attributes:
+        state: the state after the call.
+        steps: the actions that lead there. It is empty if the call is refused.
+        effective: those that prove that the code can take them. One whose updates change nothing here does not.
+
+    """
+
+    state: Stored
+    steps: Alternative
+    effective: frozenset[str] = frozenset()
+
+
+class Judge:
+    """The rules for the calls of a system, and the evidence of all its runs."""
+
+    def __init__(self, transitions: Transitions, interface: Interface, namings: Mapping[str, Naming]) -> None:
+        self.transitions = transitions
+        self.interface = interface
+        self.namings = namings
+        self.calls = tuple(call for method in interface.methods for call in self._calls_of(method))
+        self.outcomes = lru_cache(maxsize=100_000)(self._outcomes)
+        self.broken_guarantee = lru_cache(maxsize=100_000)(lambda state: transitions.broken_guarantee(None, state))
+        self._taken: set[tuple[Method, str]] = set()
+        self._returning_bools: set[Method] = set()
+
+    def _calls_of(self, method: Method) -> Iterator[Call]:
+        labels = []
+        for sort in method.parameters.values():
+            naming = self.namings[sort.name]
+            labels.append(naming.given or [element(sort, number) for number in range(naming.size)])
+        for arguments in itertools.product(*map(enumerate, labels)):
+            values = {name: number for name, (number, _) in zip(method.parameters, arguments, strict=True)}
+            yield Call(method, values, f"{method.name}({', '.join(str(label) for _, label in arguments)})")
+
+    def calls_named(self, names: Sequence[str]) -> list[Call]:
+        """The calls of a `replay`."""
+        calls = {call.name: call for call in self.calls}
+        for name in names:
+            if name not in calls:
+                raise LanguageError(f"replay has {name!r}: expected a list of calls such as {self.calls[0].name!r}")
+        return [calls[name] for name in names]
+
+    def _outcomes(self, before: Stored, call: Call) -> tuple[Outcome, ...]:
+        allowed = [outcome for steps in call.method.alternatives for outcome in self.after(before, call, steps)]
+        return tuple(allowed) or (Outcome(before, ()),)
+
+    def after(self, before: Stored, call: Call, steps: Alternative) -> list[Outcome]:
+        """The outcomes of these actions, taken in order."""
+        outcomes = [Outcome(before, steps)]
+        for action in steps:
+            only_observes = not self.transitions.model.action(action).updates
+            reached: dict[Outcome, None] = {}
+            for outcome in outcomes:
+                for _, state in self.transitions.after(outcome.state, action, call.values, {}):
+                    effective = outcome.effective
+                    if only_observes or state != outcome.state:
+                        effective |= {action}
+                    reached[Outcome(state, steps, effective)] = None
+            outcomes = list(reached)
+        return outcomes
+
+    def note(self, call: Call, result: object, outcomes: Sequence[Outcome]) -> None:
+        """Keep the evidence of a call that has agreed with these outcomes."""
+        self._taken.update((call.method, action) for outcome in outcomes for action in outcome.effective)
+        if isinstance(result, bool):
+            self._returning_bools.add(call.method)
+
+    def gaps(self) -> list[str]:
+        """The reasons why the runs so far cannot count as a test."""
+        gaps = []
+        for method in self.interface.methods:
+            if never := [action for action in method.actions if (method, action) not in self._taken]:
+                gaps.append(
+                    f"{method.name}() never takes the action {' or '.join(never)}, or only where it changes nothing. "
+                    "The code lacks that case, or the sizes are too small for it."
+                )
+            elif self.interface.invisible_actions.issuperset(method.actions) and method not in self._returning_bools:
+                gaps.append(f"{method.name}() must return True or False, because state() cannot show what it does.")
+        return gaps
+
+
+class Run:
+    """Follows one system from its initial state.
+
+    Attributes:
+        possible: the states of the model that agree with the run.
+        calls: those that were made, including one that has failed.
+
+    """
+
+    def __init__(self, judge: Judge, system: System) -> None:
+        self._judge = judge
+        self._system = system
+        self._transitions = judge.transitions
+        self._shown = judge.interface.shown
+        self._ids = Ids(judge.namings)
+        self.possible: tuple[Stored, ...] = (judge.transitions.initial,)
+        self.calls: list[Call] = []
+        self._history: list[tuple[dict[str, Hashable], object]] = []
+
+    @property
+    def position(self) -> Hashable:
+        """Equal for two runs if the model expects the same of both from now on."""
+        return frozenset(self.possible), self._ids.counts()
+
+    def can_make(self, call: Call) -> bool:
+        """Whether each argument has an id. The code may not have made it yet."""
+        return all(self._ids.has(sort, call.values[name]) for name, sort in call.method.parameters.items())
+
+    def may_change(self, call: Call) -> bool:
+        """Whether the model lets this call change the state."""
+        return any(outcome.state != state for state in self.possible for outcome in self._judge.outcomes(state, call))
+
+    def begin(self) -> None:
+        """Check the initial state."""
+        seen = self._observe()
+        if differences := self._differences(seen, self._transitions.initial):
+            raise DifferenceError("The factory must return a system in the model's initial state.", *differences)
+
+    def make(self, call: Call) -> None:
+        """Make a call, and check its result.
+
+        Raises:
+            DifferenceError: the model does not do that.
+            OutOfElementsError: the instance is too small to tell.
+
+        """
+        arguments = {name: self._ids.of(sort, call.values[name]) for name, sort in call.method.parameters.items()}
+        self.calls.append(call)
+        self._history.append((arguments, None))
+        try:
+            result = self._system.call(call.method.name, arguments)
+        except RunningLoopError:
+            raise
+        except Exception as error:
+            advice = "If that is how the code refuses a call, catch it in the method, and return False."
+            raise DifferenceError(f"The call raises {error!r}.", advice) from error
+        self._history[-1] = (arguments, result)
+        seen = self._observe()
+        outcomes = [outcome for state in self.possible for outcome in self._judge.outcomes(state, call)]
+        agreeing = [outcome for outcome in outcomes if _fits(result, outcome) and self._view(outcome.state) == seen]
+        if not agreeing:
+            raise DifferenceError(*self._explain(call, result, seen, outcomes))
+        self.possible = tuple(dict.fromkeys(outcome.state for outcome in agreeing))
+        if all(map(self._judge.broken_guarantee, self.possible)):
+            guarantee = self._transitions.model.guarantee(self._judge.broken_guarantee(self.possible[0]))
+            raise DifferenceError(
+                f"This breaks the guarantee {guarantee.name}: {guarantee.meaning}",
+                "The model allows these calls, so the design has a bug.",
+            )
+        self._judge.note(call, result, agreeing)
+        self._ids.recycle(zip(self._shown, seen, strict=True))
+
+    def lines(self) -> Iterator[str]:
+        """The calls, with the code's ids and results."""
+        for number, (call, (arguments, result)) in enumerate(zip(self.calls, self._history, strict=True), 1):
+            listed = ", ".join(f"{name}={id_!r}" for name, id_ in arguments.items())
+            returned = f" returns {result}" if isinstance(result, bool) else ""
+            yield f"{number:3}  {call.method.name}({listed}){returned}"
+
+    def _observe(self) -> list[Rows]:
+        try:
+            state = self._system.state()
+        except Exception as error:
+            raise DifferenceError(f"state() raises {error!r}.") from error
+        names = [relation.name for relation in self._shown]
+        if not isinstance(state, Mapping) or state.keys() != set(names):
+            raise DifferenceError(f"state() returns {state!r}, but it must always show {', '.join(names)}.")
+        return [self._ids.rows(relation, state[relation.name]) for relation in self._shown]
+
+    def _view(self, state: Stored) -> list[Rows]:
+        return [self._transitions.rows(state, relation.name) for relation in self._shown]
+
+    def _explain(self, call: Call, result: object, seen: list[Rows], outcomes: list[Outcome]) -> Iterator[str]:
+        """Compare the code with the outcome that is most like it."""
+
+        def distance(outcome: Outcome) -> tuple[bool, int]:
+            wrong = sum(len(ours ^ theirs) for ours, theirs in zip(seen, self._view(outcome.state), strict=True))
+            return not _fits(result, outcome), wrong
+
+        nearest = min(outcomes, key=distance)
+        if nearest.steps:
+            yield f"The model takes {' and '.join(nearest.steps)} here."
+        else:
+            yield "The model changes nothing here."
+        for steps in call.method.alternatives:
+            yield from self._why_not(call, steps)
+        if not _fits(result, nearest):
+            yield f"So the call must return {not result}."
+        yield from self._differences(seen, nearest.state)
+
+    def _why_not(self, call: Call, steps: Alternative) -> Iterator[str]:
+        """The first of these actions that is not enabled, if there is one."""
+        states = list(self.possible)
+        for count, name in enumerate(steps, 1):
+            outcomes = [outcome for state in self.possible for outcome in self._judge.after(state, call, steps[:count])]
+            if not outcomes:
+                parameters = self._transitions.model.action(name).parameters
+                values = {p.name: call.values[p.name] for p in parameters if p.name in call.values}
+                ids = {
+                    p.sort.name: [
+                        self._ids.of(p.sort, number) for number in range(self._transitions.sizes[p.sort.name])
+                    ]
+                    for p in parameters
+                }
+                yield f"{self._transitions.why_not(states, name, values, {}, ids).reason}."  # type: ignore[arg-type]  # it only prints the ids
+                return
+            states = [outcome.state for outcome in outcomes]
+
+    def _differences(self, seen: list[Rows], state: Stored) -> list[str]:
+        lines = []
+        for relation, in_code, in_model in zip(self._shown, seen, self._view(state), strict=True):
+            for side, rows in (("code", in_code - in_model), ("model", in_model - in_code)):
+                if rows:
+                    listed = ", ".join(self._ids.text(relation, row) for row in sorted(rows))
+                    lines.append(f"  {relation.name}: only the {side} has {listed}")
+        return lines
+
+
+def _fits(result: object, outcome: Outcome) -> bool:
+    """A returned bool says whether the call has taken a step."""
+    return not isinstance(result, bool) or result == bool(outcome.steps)

@@ -1,0 +1,266 @@
+"""Chooses the calls: first each call in each state, then random walks. A failing run is shrunk.
+
+A real system cannot be copied, so the only way back to a state is a new system and the calls that led there. A new
+system may cost a database, so a run goes on until its state has no untried call.
+
+The code may remember more than the model. If `expire` forgets to clear a column, the job looks like a new one, but the
+next `claim` fails. One way into each state does not find that, so the walks try others.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import random
+from collections import Counter, deque
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Final
+
+import attrs
+
+from tautolog_modelcheck.drive.ids import DifferenceError, OutOfElementsError
+from tautolog_modelcheck.drive.judge import Call, Judge, Run
+from tautolog_modelcheck.drive.systems import Systems
+
+MAX_MISSES: Final = 200
+"""The number of runs in a row that may miss a state, because the code chooses at random."""
+
+WALK_MOVES: Final = 20
+WALK_PROBES: Final = 4
+"""After each move, a walk makes so many calls that must change nothing."""
+
+MAX_SHRINK_RUNS: Final = 1_000
+
+Path = tuple[Call, ...]
+Plan = Callable[[Run], Iterable[Call]]
+"""Chooses the calls of a run. Each call is made before the next one is chosen."""
+
+
+@attrs.frozen
+class Coverage:
+    """What a test that has passed has done.
+
+    Attributes:
+        states: the number of states that the code has reached.
+        calls: the number of calls.
+        runs: the number of systems that got calls.
+        cut: the number of runs that ended early, because the code made more ids than their sort has elements.
+
+    """
+
+    states: int
+    calls: int
+    runs: int
+    cut: int
+
+
+@attrs.frozen
+class Failure:
+    """A run in which the code differs from the model. `cause` is the exception of the code, if it has raised one."""
+
+    calls: Path
+    text: str
+    cause: BaseException | None
+
+
+class _FailedError(Exception):
+    """Ends the search. The argument is the `Failure`."""
+
+
+@attrs.define(eq=False)
+class _Node:
+    """A state that the code has reached.
+
+    Attributes:
+        moves: the calls that the model lets change it.
+        probes: the other calls.
+        untried: in the order in which to try them. The probes are first, because they need no new system.
+        successors: a call that has led to each other state.
+
+    """
+
+    moves: list[Call]
+    probes: list[Call]
+    untried: dict[Call, None]
+    successors: dict[_Node, Call] = attrs.field(factory=dict)
+
+
+class Search:
+    """All runs of one test."""
+
+    def __init__(self, judge: Judge, systems: Systems, max_calls: int) -> None:
+        self._judge = judge
+        self._systems = systems
+        self._max_calls = max_calls
+        self._nodes: dict[Hashable, _Node] = {}
+        self._calls = 0
+        self._runs = 0
+        self._cuts: Counter[str] = Counter()
+        self._missed: set[_Node] = set()
+
+    def first_failure(self, replay: Sequence[Call], walks: int) -> Failure | None:
+        """Search until the code differs from the model, or everything is tried."""
+        __tracebackhide__ = True
+        try:
+            self._explore(partial(_follow, replay))
+        except _FailedError as failed:
+            replayed: Failure = failed.args[0]
+            return replayed
+        try:
+            self._tour()
+            paths = [path for _, path in self._shortest_paths()]
+            for seed in range(walks):
+                self._explore(partial(self._walk, paths, random.Random(seed)))  # noqa: S311  # no secret
+            self._tour()  # code that chooses at random may have reached new states
+        except _FailedError as failed:
+            return self._shrink(failed.args[0])
+        return None
+
+    def coverage(self) -> Coverage:
+        """The counts so far."""
+        return Coverage(len(self._nodes), self._calls, self._runs, self._cuts.total())
+
+    def omissions(self) -> list[str]:
+        """What the search could not try."""
+        omissions = [
+            f"{count} of {self._runs} runs were cut, because the code made more than "
+            f"{self._judge.namings[sort].size} ids of {sort}. A larger size lets them go further."
+            for sort, count in self._cuts.items()
+        ]
+        if missed := sum(1 for node in self._missed if node.untried):
+            omissions.append(
+                f"Some calls were not tried in {missed} of {len(self._nodes)} states, "
+                "because the same calls did not lead there again."
+            )
+        return omissions
+
+    def _tour(self) -> None:
+        while any(node.untried and node not in self._missed for node in self._nodes.values()):
+            for node, path in self._shortest_paths():
+                self._finish(node, path)
+
+    def _shortest_paths(self) -> Iterator[tuple[_Node, Path]]:
+        """Breadth-first. It reads the successors of a node after the caller has dealt with it."""
+        first = next(iter(self._nodes.values()))
+        queue: deque[tuple[_Node, Path]] = deque([(first, ())])
+        queued = {first}
+        while queue:
+            node, path = queue.popleft()
+            yield node, path
+            for successor, call in node.successors.items():
+                if successor not in queued:
+                    queued.add(successor)
+                    queue.append((successor, (*path, call)))
+
+    def _finish(self, node: _Node, path: Path) -> None:
+        misses = 0
+        while node.untried and node not in self._missed:
+            left = len(node.untried)
+            self._explore(partial(self._untried_after, path))
+            misses = misses + 1 if len(node.untried) == left else 0
+            if misses == MAX_MISSES:
+                self._missed.add(node)
+
+    def _untried_after(self, path: Path, run: Run) -> Iterator[Call]:
+        yield from _follow(path, run)
+        while untried := self._node(run).untried:
+            yield next(iter(untried))
+
+    def _walk(self, paths: Sequence[Path], chance: random.Random, run: Run) -> Iterator[Call]:
+        """Half of the walks begin in a random state, because few would get deep into the model by themselves."""
+        if chance.choice((True, False)):
+            yield from _follow(chance.choice(paths), run)
+        # With equal weights, most walks would soon take a final step, and none would repeat a cycle such as a retry.
+        weights = {method: chance.choice((1, 20)) for method in self._judge.interface.methods}
+        for _ in range(WALK_MOVES):
+            moves = self._node(run).moves
+            if not moves:
+                return
+            yield from chance.choices(moves, [weights[call.method] for call in moves])
+            probes = self._node(run).probes
+            yield from chance.sample(probes, min(WALK_PROBES, len(probes)))
+
+    def _node(self, run: Run) -> _Node:
+        position = run.position
+        if position not in self._nodes:
+            moves: list[Call] = []
+            probes: list[Call] = []
+            for call in filter(run.can_make, self._judge.calls):
+                (moves if run.may_change(call) else probes).append(call)
+            self._nodes[position] = _Node(moves, probes, dict.fromkeys([*probes, *moves]))
+        return self._nodes[position]
+
+    def _explore(self, plan: Plan) -> None:
+        """Make a run, and note where its calls lead."""
+        __tracebackhide__ = True
+
+        def noting(run: Run) -> Iterator[Call]:
+            node = self._node(run)
+            for call in plan(run):
+                node.untried.pop(call, None)
+                self._calls += 1
+                yield call
+                reached = self._node(run)
+                node.successors.setdefault(reached, call)
+                node = reached
+
+        self._runs += 1
+        if failure := self._run(noting):
+            raise _FailedError(failure)
+        if self._calls > self._max_calls:
+            raise AssertionError(
+                f"{self._calls:,} calls have reached {len(self._nodes):,} states, and the test is not over. "
+                "Use smaller sizes, or raise max_calls."
+            )
+
+    def _run(self, plan: Plan) -> Failure | None:
+        with self._systems.fresh() as system:
+            run = Run(self._judge, system)
+            try:
+                run.begin()
+                for call in plan(run):
+                    run.make(call)
+            except OutOfElementsError as error:
+                if not run.calls:
+                    return self._failure(run, DifferenceError(f"A new system has more ids than {error} has elements."))
+                self._cuts[error.args[0]] += 1
+            except DifferenceError as difference:
+                return self._failure(run, difference)
+        return None
+
+    def _failure(self, run: Run, difference: DifferenceError) -> Failure:
+        lines = [f"the code fails the test against the model {self._judge.transitions.model.name}", *run.lines()]
+        lines += difference.args
+        if run.calls:
+            names = json.dumps([call.name for call in run.calls], ensure_ascii=False)
+            lines.append(f"To begin with these calls, add replay={names}")
+        return Failure(tuple(run.calls), "\n".join(lines), difference.__cause__)
+
+    def _shrink(self, failure: Failure) -> Failure:
+        """Remove calls while the run still fails. Each result is a failure that has really happened."""
+        runs = 0
+        while True:
+            for calls in itertools.islice(_shorter(failure.calls), MAX_SHRINK_RUNS - runs):
+                runs += 1
+                if shorter := self._run(partial(_follow, calls)):
+                    failure = shorter
+                    break
+            else:
+                return failure
+
+
+def _follow(calls: Iterable[Call], run: Run) -> Iterator[Call]:
+    return filter(run.can_make, calls)
+
+
+def _shorter(calls: Path) -> Iterator[Path]:
+    """Lists with fewer calls and the same last one, beginning with the largest cuts."""
+    before = len(calls) - 1
+    width = before
+    while width > 0:
+        for start in range(0, before, width):
+            yield calls[:start] + calls[min(start + width, before) :]
+        width //= 2
+    for first, second in itertools.combinations(range(before), 2):  # a step, and the one that undoes it
+        yield calls[:first] + calls[first + 1 : second] + calls[second + 1 :]
