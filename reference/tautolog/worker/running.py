@@ -23,7 +23,7 @@ from tautolog.worker import settings
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.connections.creation import Wanted, provide
+from tautolog.worker.connections.creation import OWN_DEAD_LETTERS, missing_dead_letter_topic, provide
 from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
 from tautolog.worker.delay import topics as delay_topics
@@ -42,7 +42,7 @@ from tautolog.worker.monitoring.health import Health
 from tautolog.worker.monitoring.metrics import serving
 from tautolog.worker.monitoring.status import name_of
 from tautolog.worker.options import Options
-from tautolog.worker.routes.targets import shape_of
+from tautolog.worker.routes.targets import missing_target
 from tautolog.worker.sending.delivering import Sender
 from tautolog.worker.sending.own_stores import DEFAULT_STORE
 from tautolog.worker.sending.relay import Relay
@@ -227,11 +227,11 @@ async def open_worker_store(options: Options) -> Store:
 async def prepare_topics(options: Options) -> list[delay_topics.Names]:
     """Check the topics, and create missing ones for dead letters, routes and delays. Return the names of those for delays.
 
-    Each new topic has as many partitions as its source.
+    Each new topic has as many partitions as its source, and is as safe.
     """
     subscriptions = options.subscriptions
-    written = {name: ("target", one.topic) for one in subscriptions.values() for name in one.targets}
-    written |= {one.dead_letter: ("dead-letter topic", one.topic) for one in subscriptions.values()}
+    written = {name: "target" for one in subscriptions.values() for name in one.targets}
+    written |= {one.dead_letter: "dead-letter topic" for one in subscriptions.values()}
     kafka.check_security(options.bootstrap, options.kafka)
     all_settings = settings.of(options, name_of())
     new_cluster = partial(KnownCluster, options.bootstrap, all_settings)
@@ -241,26 +241,29 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
         if one.delayed
     ]
     names = dict.fromkeys([*subscriptions, *written, *(name for one in delayed for name in one)])
-    wanted = []
+    wanted, dead_letter_sources = [], {}
     with contextlib.closing(new_cluster(names)) as cluster:
         await cluster.refresh()
         topics.check(cluster, subscriptions)
-        for name, (kind, source) in written.items():
+        for name, kind in written.items():
             code = cluster.errors.get(name)
             if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 problem = f"the {kind} {name} cannot be used: {describe(topic_error(code, name))}"
                 if kind != "target":
-                    raise UsageError(problem)
+                    raise UsageError(f"{problem}; or {OWN_DEAD_LETTERS}")
                 log.warning("%s; the partitions that need it will wait", problem)
             elif code and code != ErrorCode.INVALID_TOPIC_EXCEPTION:  # the attempt to create it gives the better text
                 raise topic_error(code, name)
             elif name not in cluster.topics and kind == "target":
-                partitions, configs = await shape_of(name, subscriptions, cluster)
-                wanted.append(Wanted(kind, name, partitions, {}, configs))
+                wanted.append(await missing_target(name, subscriptions, cluster))
             elif name not in cluster.topics:
-                partitions = len(cluster.topics[source].leaders) if source in cluster.topics else 1
-                wanted.append(Wanted(kind, name, partitions, {}, {}))
-        new_sources = {one.source for one in delayed} & {one.name for one in wanted}
+                sources = [topic for topic, subscription in subscriptions.items() if subscription.dead_letter == name]
+                dead_letter_sources[name] = sources
+        new_targets = {topic.name for topic in wanted}
+        for name, sources in dead_letter_sources.items():
+            if new_targets.isdisjoint(sources):
+                wanted.append(await missing_dead_letter_topic(name, sources, cluster))
+        new_sources = new_targets & subscriptions.keys()
         for one in delayed:
             if one.source not in new_sources:
                 hashed = dict(zip(one, delay_topics.hashed_names(options.group, one.source), strict=True))
@@ -270,7 +273,7 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
         with contextlib.closing(Admin(options.bootstrap, all_settings)) as admin:
             created = await provide(admin, wanted)
         delayed = [delay_topics.Names(*(created.get(name, name) for name in one)) for one in delayed]
-    if new_sources:  # the next attempt takes the sizes of their wait topics and due topics from them
+    if new_sources:  # the next attempt derives the topics for their delays and dead letters from them
         raise AnswerError(f"the brokers do not know the new topic {min(new_sources)} yet")
     for name in subscriptions:
         if name in cluster.missing and name not in written:

@@ -20,6 +20,7 @@ from support.wire.secured import Secured
 from support.workers import QUICK, Environment, running, until
 from tautolog.cli.main import tautolog
 from tautolog.client import configs as client_config
+from tautolog.client.inheritance import FOR_EVER
 from tautolog.worker import Reject, UsageError, Worker, WorkerError
 from tautolog.worker.delay import topics
 from tautolog.worker.store import open_store
@@ -86,6 +87,7 @@ def test_dead_letters_have_the_original_and_the_reason(bootstrap, run, guarantee
     async def scenario():
         async with Admin(bootstrap) as admin:
             await admin.create_topic(env.topic, 1, {"max.message.bytes": "20000"})
+            await admin.create_topic(f"{env.topic}.wait.{env.group}", 27, {**FOR_EVER, "max.message.bytes": "28192"})
         unreadable = [(text, b"", [("tautolog.deliver_at", text)]) for text in (b"soon", b"1798300800")]
         await env.send(*unreadable, (b"far", b"", at(20 * YEAR)), (b"rejected", b"", at(1, ("source", b"shop"))))
         await env.send((b"at the limit", b"x" * 19_870, at(1)))

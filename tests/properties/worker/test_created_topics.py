@@ -59,7 +59,9 @@ class Creation(PartScenario):
         for source, wait, due in first + second:
             partitions, most_bytes = self._shape(source)
             for name, count in ((wait, 27), (due, partitions)):
-                self.expect(f"the shape of {name}", self._shape(name), (count, most_bytes + 8192))
+                self.expect(
+                    f"the shape of {name}", self._shape(name), (count, max(most_bytes, int(DEFAULTS[SIZE])) + 8192)
+                )
                 self.expect(
                     f"the retention of {name}", {one: cluster.topics[name].configs[one] for one in _KEEPING}, _KEEPING
                 )

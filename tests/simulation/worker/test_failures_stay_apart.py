@@ -183,10 +183,10 @@ async def test_permission_for_only_the_own_id_is_enough(world):
 def with_policy(refused):
     create = requests.Admin.create_topic
 
-    async def checked(self, name, partitions, configs=None):
+    async def checked(self, name, partitions, configs=None, replicas=None):
         if found := refused & (configs or {}).keys():
             raise PolicyViolationError(f"{min(found)} is not allowed")
-        await create(self, name, partitions, configs)
+        await create(self, name, partitions, configs, replicas)
 
     pytest.MonkeyPatch().setattr(requests.Admin, "create_topic", checked)
 

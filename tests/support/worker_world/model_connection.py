@@ -8,7 +8,7 @@ from typing import Any
 
 from aiokafka import TopicPartition
 
-from support.worker_world.model_cluster import BROKERS, TRIP_SECONDS, ModelCluster
+from support.worker_world.model_cluster import BROKERS, DEFAULTS, TRIP_SECONDS, ModelCluster
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.fetch import PartitionData
@@ -89,7 +89,7 @@ class ModelConnection:
         for name in (one.name for one in request.topics):
             if topic := self._cluster.topics.get(name):
                 parts = [
-                    Answer(partition_index=index, leader_id=log.leader, leader_epoch=log.epoch)
+                    Answer(partition_index=index, leader_id=log.leader, leader_epoch=log.epoch, replica_nodes=[1])
                     for index, log in enumerate(topic.logs)
                 ]
                 topics.append(Answer(name=name, error_code=0, topic_id=topic.uuid, partitions=parts))
@@ -164,7 +164,10 @@ class ModelConnection:
         """Give the configs of topics."""
         results = []
         for topic in (self._cluster.topics.get(one.resource_name) for one in request.resources):
-            configs = [Answer(name=name, value=value) for name, value in (topic.configs if topic else {}).items()]
+            configs = [
+                Answer(name=name, value=value, config_source=5 if DEFAULTS.get(name) == value else 1)
+                for name, value in (topic.configs if topic else {}).items()
+            ]
             results.append(Answer(error_code=0 if topic else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, configs=configs))
         return Answer(results=results)
 

@@ -68,15 +68,18 @@ class Admin:
             raise AnswerError(f"the coordinator of the group {group} returned {what} instead of its offsets")
         return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
 
-    async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str]) -> None:
-        """Create a topic with the cluster's default replication factor, if it does not exist."""
+    async def create_topic(
+        self, name: str, partitions: int, configs: Mapping[str, str], replicas: int | None = None
+    ) -> None:
+        """Create a topic, if it does not exist. Without `replicas`, it gets the cluster's default."""
         if self._throttled_seconds:  # the broker reads no request from this client until then
             raise ThrottledError(name, self._throttled_seconds)
         cluster = self._cluster
         await cluster.refresh()
         if cluster.controller not in cluster.brokers:
             raise NoAnswerError("the cluster has no controller")
-        wanted = CreatableTopic(name, partitions, -1, configs=[CreatableTopicConfig(*one) for one in configs.items()])
+        own = [CreatableTopicConfig(*config) for config in configs.items()]
+        wanted = CreatableTopic(name, partitions, replicas or -1, configs=own)
         request = CreateTopicsRequest([wanted], int(cluster.settings["request_timeout_ms"]))
         _, answer = await cluster.ask(cluster.controller, CREATE_WITHOUT_REFUSAL, request, GRACE_SECONDS)
         self._throttled_until = asyncio.get_running_loop().time() + answer.throttle_time_ms / 1000

@@ -64,6 +64,7 @@ class Topic(NamedTuple):
     id: str
     uuid: bytes
     leaders: dict[int, Leader]
+    replicas: int = 1
 
 
 class _Lookup(NamedTuple):
@@ -369,7 +370,9 @@ class KnownCluster:
             else:
                 self._deleted.add(old.uuid)
         printed = name if uuid == ZERO_UUID else base64.urlsafe_b64encode(uuid).decode().rstrip("=")
-        self.topics[name] = Topic(printed, uuid, leaders | newer)
+        # A partition that is being moved lists both its old and its new replicas.
+        replicas = min((len(partition.replica_nodes) for partition in topic.partitions), default=1)
+        self.topics[name] = Topic(printed, uuid, leaders | newer, replicas)
         self.missing.discard(name)
         return not newer
 

@@ -11,7 +11,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import NamedTuple
 
@@ -23,26 +23,64 @@ from aiokafka.errors import (
     PolicyViolationError,
 )
 
+from tautolog.client.inheritance import SIZE, Safety, inherited
+from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import DENIED, AnswerError
+from tautolog.worker.connections.sources import source_of
 from tautolog.worker.errors import UsageError
 
 log = logging.getLogger("tautolog.worker")
 
+HEADER_BYTES = 8192
+"""The room for the headers that the worker adds to a delayed message or a dead letter."""
+OWN_DEAD_LETTERS = "choose a topic of your own with @worker.on(…, dead_letter=TOPIC)"
+"""A team that reads the topic of another team usually has no rights on TOPIC.dead."""
+
 
 class Wanted(NamedTuple):
-    """A missing topic. `kind` is its name in errors. It must have the `needed` configs, and should have the `wished` ones."""
+    """A missing topic. It must have the `needed` configs, and should have the `wished` ones, which replace them.
+
+    `kind` is its name in errors, and `alternative` is what the user can do if it is refused, besides creating it.
+    """
 
     kind: str
     name: str
     partitions: int
     needed: Mapping[str, str]
     wished: Mapping[str, str]
+    replicas: int | None = None
     other_name: str | None = None
+    alternative: str | None = None
 
     def __str__(self) -> str:
-        configs = "".join(f", {name}={value}" for name, value in self.needed.items())
-        return f"{self.name} ({self.partitions} partition{'s' * (self.partitions != 1)}{configs})"
+        facts = ["1 partition" if self.partitions == 1 else f"{self.partitions} partitions"]
+        if self.replicas is not None:
+            facts.append(f"{self.replicas} replicas")
+        facts += [f"{name}={value}" for name, value in self.needed.items()]
+        return f"{self.name} ({', '.join(facts)})"
+
+
+def size_with_headers(safety: Safety) -> int:
+    """The batch size for a topic whose records are those of its source with the worker's headers."""
+    return min(safety.max_bytes + HEADER_BYTES, kafka.MAX_REQUEST_BYTES)
+
+
+async def missing_dead_letter_topic(name: str, sources: Sequence[str], cluster: KnownCluster) -> Wanted:
+    """Describe a new dead-letter topic, which several handlers may share."""
+    safety = inherited([await source_of(cluster, source) for source in sources])
+    counts = [len(cluster.topics[source].leaders) for source in sources if source in cluster.topics]
+    wished = safety.assumed | {SIZE: str(size_with_headers(safety))}
+    return Wanted(
+        "dead-letter topic",
+        name,
+        max(counts, default=1),
+        safety.needed,
+        wished,
+        safety.replicas,
+        alternative=OWN_DEAD_LETTERS,
+    )
 
 
 async def provide(admin: Admin, topics: Iterable[Wanted]) -> dict[str, str]:
@@ -63,7 +101,10 @@ async def provide(admin: Admin, topics: Iterable[Wanted]) -> dict[str, str]:
         why = f"permission denied ({cause.message})" if denied else str(cause)
         advice = f"{'grant the worker Create permission, or ' * denied}let an administrator create"
         names = ", ".join(str(topic) for topic, _ in refused)
-        raise UsageError(f"the {first.kind} {first.name} cannot be created: {why}: {advice} {names}") from cause
+        problem = f"the {first.kind} {first.name} cannot be created: {why}: {advice} {names}"
+        if first.alternative:
+            problem += f"; or {first.alternative}"
+        raise UsageError(problem) from cause
     return created
 
 
@@ -74,7 +115,7 @@ async def _create(admin: Admin, topic: Wanted) -> str:
         for without in combinations(topic.wished, count):
             configs = {name: value for name, value in topic.wished.items() if name not in without}
             try:
-                await admin.create_topic(topic.name, topic.partitions, {**topic.needed, **configs})
+                await admin.create_topic(topic.name, topic.partitions, {**topic.needed, **configs}, topic.replicas)
             except (PolicyViolationError, InvalidConfigurationError) as error:
                 refusals.append(error)
                 continue

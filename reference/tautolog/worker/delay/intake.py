@@ -11,13 +11,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
+from tautolog.client.inheritance import SIZE
 from tautolog.history.operations import Operations
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay import envelope
 from tautolog.worker.delay.schedule import next_wait
-from tautolog.worker.delay.topics import SIZE, Names
+from tautolog.worker.delay.topics import Names
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.handling import times

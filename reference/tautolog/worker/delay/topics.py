@@ -16,30 +16,22 @@ from typing import NamedTuple
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
+from tautolog.client.inheritance import CLEANUP, DEFAULT_BYTES, FOR_EVER, SIZE, inherited
 from tautolog.client.protocol import Api
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import ASK_SECONDS, KnownCluster
-from tautolog.worker.connections.creation import Wanted, provide
+from tautolog.worker.connections.creation import Wanted, provide, size_with_headers
 from tautolog.worker.connections.refusals import AnswerError, topic_error
 from tautolog.worker.connections.retries import backoff_seconds
+from tautolog.worker.connections.sources import described, source_of
 from tautolog.worker.delay.schedule import LEVELS
 from tautolog.worker.errors import UsageError
 
-DESCRIBE_CONFIGS = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
 DELETE_RECORDS = Api(api_keys.DELETE_RECORDS, 0, 2)
-TOPIC = 2
-"""The resource type of the configs of a topic."""
-NEEDED = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
-SIZE = "max.message.bytes"
-DEFAULT_BYTES = 1_048_588
-"""Kafka's default for `SIZE`."""
-ENVELOPE_BYTES = 8192
-"""The two topics accept records that are this much larger than those of their source."""
+NEEDED = {CLEANUP: "delete", **FOR_EVER}
 SEGMENT_BYTES = 50 * 2**20
 """A broker frees only whole segments, and Kafka's default is a gigabyte. Confluent Cloud allows no less than this."""
 TRIM_SECONDS = 30.0
@@ -114,8 +106,8 @@ async def prepare(names: Names, cluster: KnownCluster, admin: Admin) -> int:
     now = asyncio.get_running_loop().time
     until = now() + LOOK_SECONDS
     for failures in itertools.count(1):
-        found = {name: await configs_of(cluster, name) for name in (names.wait, names.due) if name in cluster.topics}
-        if names.wait in found and names.due in found and None not in found.values():
+        wait, due = [await described(cluster, name) if name in cluster.topics else None for name in names[1:]]
+        if wait and due:
             break
         if now() >= until:
             raise AnswerError(f"the brokers do not know the topics {names.wait} and {names.due} yet")
@@ -127,7 +119,9 @@ async def prepare(names: Names, cluster: KnownCluster, admin: Admin) -> int:
             f"the wait topic {names.wait} needs {LEVELS.stop} partitions, and has {count}: "
             "delete it if it is empty, and the worker creates it"
         )
-    return min(_check_configs(cluster, name, configs or {}) for name, configs in found.items())
+    return min(
+        _check_configs(cluster, names.wait, wait.configs or {}), _check_configs(cluster, names.due, due.configs or {})
+    )
 
 
 def _check_permissions(names: Names, cluster: KnownCluster) -> None:
@@ -143,26 +137,18 @@ async def missing(names: Names, cluster: KnownCluster) -> list[Wanted]:
     """Return the wait topic and the due topic, as far as the cluster lacks them."""
     if not cluster.missing & {names.wait, names.due}:
         return []
-    source = cluster.topics.get(names.source)
-    size = int((await configs_of(cluster, names.source) or {}).get(SIZE, DEFAULT_BYTES)) if source else DEFAULT_BYTES
-    size = min(size + ENVELOPE_BYTES, kafka.MAX_REQUEST_BYTES)
+    safety = inherited([await source_of(cluster, names.source)])
+    size = size_with_headers(safety)
     wished = {"segment.bytes": str(max(SEGMENT_BYTES, size)), SIZE: str(size)}
     wished["message.timestamp.type"] = "LogAppendTime"  # a broker refuses the time of a clock that is far ahead
+    wished |= {name: value for name, value in safety.assumed.items() if name not in NEEDED}
+    source = cluster.topics.get(names.source)
     both = ("wait topic", names.wait, LEVELS.stop), ("due topic", names.due, len(source.leaders) if source else 1)
-    return [Wanted(kind, name, count, NEEDED, wished) for kind, name, count in both if name in cluster.missing]
-
-
-async def configs_of(cluster: KnownCluster, name: str) -> dict[str, str] | None:
-    """The configs of a topic. They are empty if this worker may not read them, and None if the broker does not know it yet."""
-    request = DescribeConfigsRequest([DescribeConfigsResource(TOPIC, name, [*NEEDED, SIZE])])
-    node = cluster.leader(TopicPartition(name, 0)).node
-    _, answer = await cluster.ask(node if node in cluster.brokers else min(cluster.brokers), DESCRIBE_CONFIGS, request)
-    for result in answer.results:
-        if result.error_code in {ErrorCode.NONE, ErrorCode.TOPIC_AUTHORIZATION_FAILED}:
-            return {config.name: config.value for config in result.configs if config.value is not None}
-        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            raise topic_error(result.error_code, name)
-    return None
+    return [
+        Wanted(kind, name, count, safety.needed | NEEDED, wished, safety.replicas)
+        for kind, name, count in both
+        if name in cluster.missing
+    ]
 
 
 def _check_configs(cluster: KnownCluster, name: str, configs: Mapping[str, str]) -> int:

@@ -123,8 +123,8 @@ def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_p
         admin("produce orders", "good\nbad\n")
         for line, sentence in (
             (topic, "permission denied for the topic orders "),
-            (letters, "dead-letter topic orders.dead cannot be used: permission denied"),
-            (create, "dead-letter topic orders.dead cannot be created: permission denied"),
+            (letters, "dead-letter topic orders.dead cannot be used: permission denied.*dead_letter="),
+            (create, "dead-letter topic orders.dead cannot be created: permission denied.*dead_letter="),
             (group, "permission denied for the group billing"),
             (transactions, "permission denied for the transactional id billing-orders-0"),
         ):
