@@ -12,8 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Final, NoReturn
 
-from tautolog.client import backup_file, nulls, positions
-from tautolog.client import library as client_library
+from tautolog.client import backup_file, positions, sending
 from tautolog.client.admin.configs import change_topic
 from tautolog.client.admin.topics import create_topic, describe_topic
 from tautolog.client.backup_file import Content, Header
@@ -22,12 +21,9 @@ from tautolog.client.errors import ClientError, Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.positions import by_index
 from tautolog.client.reading.fetching import TopicReader
-from tautolog.client.records import NewRecord
-from tautolog.client.sending import FLUSH_SECONDS, CountingSender
 from tautolog.common.durable import full_sync, sync_name
 from tautolog.protocol.topic_partition import TopicPartition
 
-BATCH_BYTES: Final = 1 << 16
 OVERHEAD_BYTES: Final = 128
 """A batch with one record needs fewer bytes than this, in addition to the key, the value and the headers."""
 NO_LIMIT: Final = str(2**63 - 1)
@@ -97,8 +93,7 @@ def restore(cluster: Cluster, file: IO[bytes], name: str, content: Content, want
 
     Return whether some records are so old that retention will delete them.
     """
-    client_library.require()  # before the topic exists
-    cluster.ignore("acks", "batch.size", "enable.idempotence")
+    cluster.ignore("acks", "enable.idempotence")
     topic, configs, shape = wanted.topic, wanted.configs, (wanted.partitions, wanted.replication_factor)
     with connect(cluster, CHANGE_MS) as link:
         planned = create_topic(link, topic, *shape, configs, validate_only=True)
@@ -109,7 +104,10 @@ def restore(cluster: Cluster, file: IO[bytes], name: str, content: Content, want
         temporary = _temporary_configs(effective, content)
         create_topic(link, topic, *shape, configs | temporary)
         try:
-            _produce(cluster, topic, content, backup_file.read(file, name))
+            with sending.sender(cluster) as sender:
+                for record in backup_file.read(file, name):
+                    sender.send(topic, record)
+                sender.finish()
             change_topic(link, topic, {key: configs.get(key) for key in temporary})
         except BaseException:
             cluster.warn(f"topic {topic} is incomplete: delete it before you restore it again")
@@ -132,22 +130,7 @@ def _temporary_configs(effective: dict[str, str], content: Content) -> dict[str,
             configs[name] = NO_LIMIT
     if -_age_ms(content.newest_ms) > int(effective.get("message.timestamp.after.max.ms", NO_LIMIT)):
         configs["message.timestamp.after.max.ms"] = NO_LIMIT
-    needed = max(BATCH_BYTES, content.largest_bytes + OVERHEAD_BYTES)  # the first producer may have compressed it
+    needed = content.largest_bytes + OVERHEAD_BYTES  # the first producer may have compressed it
     if needed > int(effective.get("max.message.bytes", NO_LIMIT)):
         configs["max.message.bytes"] = str(needed)
     return configs
-
-
-def _produce(cluster: Cluster, topic: str, content: Content, records: Iterator[NewRecord]) -> None:
-    config = {
-        "enable_idempotence": True,
-        "linger_ms": 50,
-        "value_serializer": nulls.serializer(),
-        "batch_size": BATCH_BYTES,
-        "max_request_size": max(1 << 20, content.largest_bytes + OVERHEAD_BYTES),
-        "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),
-    }
-    with cluster.producer(**config) as producer, CountingSender(producer, cluster, topic).watched() as sender:
-        for record in records:
-            sender.send(record)
-        sender.finish()

@@ -1,7 +1,7 @@
 """Opens clients and connections for a Kafka cluster, and turns their errors into one sentence.
 
-Admin requests and fetches use connections of our own (`link.py`). The producer and the member of a group are those of kafka-python,
-which is imported only when one is opened, because the import is slow.
+The commands use connections of our own (`link.py`). The member of a group and the clients of `record` are those of
+kafka-python, which is imported only when one is opened, because the import is slow.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from tautolog.client import config_names, tunnel
 from tautolog.client import configs as client_config
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from kafka import KafkaConsumer, KafkaProducer
 
 Address = tuple[str, int]
+Value = TypeVar("Value", bool, int, str)
 
 CONNECT_SECONDS: Final = 3.0
 """The timeout for a connection to one bootstrap address."""
@@ -92,6 +93,7 @@ class Cluster:
         self.name = ",".join(f"{host}:{port}" for host, port in self.addresses)
         self._by_hand = by_hand.keys()
         self._checked = False
+        self._used = set(_OF_CONNECTIONS)
         self._unused: list[str] = []
         """The names after `-X` that only a producer or a consumer uses, and that no such client has got yet."""
 
@@ -112,6 +114,12 @@ class Cluster:
         """Return the value of a config that the command applies itself. No client gets it."""
         value = self.properties.pop(name, None)
         return value if from_file or name in self._by_hand else None
+
+    def use(self, name: str, default: Value) -> Value:
+        """Return a client config with the type of its default, and count it as used."""
+        self._used.add(name)
+        text = self.config(name)
+        return default if text is None else cast("Value", config_names.typed(name, text, type(default)))
 
     @contextmanager
     def producer(self, **config: Any) -> Iterator[KafkaProducer]:
@@ -200,7 +208,8 @@ class Cluster:
     def warn_of_unused(self) -> None:
         """Name the configs after `-X` that have had no effect. Only its end tells which clients a command opens."""
         for name in self._unused:
-            if name in self.properties:  # or else the command has taken it, or has said that it ignores it
+            # or else the command has taken it, or has said that it ignores it
+            if name in self.properties and name not in self._used:
                 self.warn(f"-X: this command does not use {name}")
 
     def config(self, name: str) -> str | None:
@@ -259,7 +268,7 @@ class Cluster:
         if self._checked:
             return
         self._checked = True
-        others = [name for name in self.properties if name not in _OF_CONNECTIONS]
+        others = [name for name in self.properties if name not in self._used]
         unknown = [name for name in others if not config_names.is_common(name) and not _is_client_config(name)]
         for name in (name for name in others if name in self._by_hand):
             if name in unknown:

@@ -60,6 +60,8 @@ class Connection:
         # a broker that throttles a client answers at once, and then does not read for that time
         self._socket.settimeout(self._seconds + (self._throttled_ms + getattr(body, "max_wait_ms", 0)) / 1000)
         self._socket.sendall(frame)
+        if getattr(body, "acks", None) == 0:  # such a Produce request gets no response
+            return None
         size = self._session.answer_size(receive(self._socket, SIZE_BYTES))
         answer = self._session.answer(receive(self._socket, size))
         self._throttled_ms = max(0, getattr(answer, "throttle_time_ms", 0))

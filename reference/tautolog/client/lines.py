@@ -14,7 +14,7 @@ from functools import partial
 from typing import IO, Any, Final, TypeVar
 
 from tautolog.client.errors import InvalidInput, Warn
-from tautolog_files import MAX_LINE, UnreadableError, byte_lines, lines
+from tautolog_files import MAX_LINE, UnreadableError, byte_lines, json_objects, lines
 
 _MARKS: Final = {
     codecs.BOM_UTF8: "utf-8",
@@ -68,9 +68,9 @@ def of_data(stream: IO[bytes], warn: Warn, *, raw: bool = False, separator: byte
             yield number, line[:-1]
 
 
-def of_text(stream: IO[bytes]) -> Iterator[tuple[int, str]]:
-    """Yield the lines that are not blank, each with its number. The input may be compressed."""
-    return _refusing(lines(stream, unpacked=None))
+def of_json(stream: IO[bytes]) -> Iterator[tuple[int, str]]:
+    """Yield each object with its first line's number. `jq` may have indented it, and the input may be compressed."""
+    return _refusing(json_objects(lines(stream, unpacked=None), ""))
 
 
 def _refusing(found: Iterator[Line]) -> Iterator[Line]:

@@ -1,4 +1,4 @@
-"""Sends requests to single brokers of any Kafka. All admin requests and all fetches of the commands and the console go this way.
+"""Sends requests to single brokers of any Kafka. The commands and the console send all their own requests this way.
 
 The admin client of kafka-python is not enough: it cannot ask a follower, it knows only classic groups, it lacks some APIs and drops
 the error messages of others, and one broker that is down fails a whole call. So the messages are those of `tautolog.protocol`.

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import random
 import zlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 
+from tautolog.client.errors import InvalidInput
 from tautolog.protocol.murmur2 import murmur2
 
 DEFAULT = "murmur2_random"
 NAMES = (DEFAULT, "consistent_random")
+_JAVA_DEFAULT = "org.apache.kafka.clients.producer.internals.DefaultPartitioner"
 
 
 @lru_cache(4096)
@@ -29,6 +31,31 @@ def partition_of_key(key: bytes | None, partitions: int, partitioner: str = DEFA
     if partitioner == DEFAULT:
         return (murmur2(key) & 0x7FFFFFFF) % partitions
     return zlib.crc32(key) % partitions if key else None
+
+
+def configured(config: Callable[[str], str | None]) -> str:
+    """Return the partitioner that these client configs choose. Raises `InvalidInput` for a rule that we do not have.
+
+    >>> configured({"partitioner": "consistent_random"}.get), configured({}.get)
+    ('consistent_random', 'murmur2_random')
+    """
+    name = config("partitioner")
+    java_class = config("partitioner.class")
+    ignores_keys = (config("partitioner.ignore.keys") or "").lower() == "true"
+    if name in NAMES:
+        return name
+    if name:
+        unknown = f"partitioner={name}"
+    elif java_class and java_class != _JAVA_DEFAULT:
+        unknown = f"partitioner.class={java_class}"
+    elif ignores_keys:
+        unknown = "partitioner.ignore.keys=true"
+    else:
+        return DEFAULT
+    raise InvalidInput(
+        f"the client config {unknown} is not supported, so a key would go to another partition than from your "
+        f"application: set partitioner to {' or '.join(NAMES)}"
+    )
 
 
 def choose(partitioner: str, key: bytes | None, partitions: Sequence[int], available: Sequence[int]) -> int:

@@ -10,6 +10,7 @@ import base64
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
 
 from tautolog.client import positions
@@ -32,8 +33,10 @@ class NewRecord(NamedTuple):
     @property
     def size(self) -> int:
         """The bytes of the key, the value and the headers. The two lengths of a header need up to ten bytes."""
-        headers = sum(len(name.encode()) + len(value or b"") + 10 for name, value in self.headers)
-        return len(self.key or b"") + len(self.value or b"") + headers
+        size = len(self.key or b"") + len(self.value or b"")
+        for name, value in self.headers:
+            size += len(name.encode()) + len(value or b"") + 10
+        return size
 
 
 ESCAPES: Final = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
@@ -161,7 +164,10 @@ class _Object(list[tuple[str, Any]]):
 _DECODER: Final = json.JSONDecoder(
     parse_float=_Number, parse_int=_Number, parse_constant=_Number, object_pairs_hook=_Object
 )
-_STRING: Final = json.JSONEncoder(ensure_ascii=False).encode
+_LITERALS: Final = {None: "null", True: "true", False: "false"}
+_FIELDS: Final = frozenset({"key", "value", "headers", "partition", "timestamp", "topic", "offset"})
+_OF_KCAT: Final = {"payload": "value", "ts": "timestamp"}
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
 MAX_DEPTH: Final = 500
 """The levels of nesting in a key or a value."""
 
@@ -183,38 +189,51 @@ def from_json(line: str | bytes, where: str) -> NewRecord:
     document = dict(members)
     if len(document) < len(members):
         raise InvalidInput(f"{where} has a field twice: write one record per line")
-    for of_kcat, name in (("payload", "value"), ("ts", "timestamp")):
+    if not document.keys() <= _FIELDS:
+        _rename_fields_of_kcat(document, where)
+    partition = _whole(document.get("partition"), "partition", 0, where)
+    timestamp = document.get("timestamp")
+    if type(timestamp) is str:
+        timestamp = positions.parse_time(timestamp, f"{where}: timestamp")
+    timestamp = _whole(timestamp, "timestamp", -(2**63), where)
+    headers = document.get("headers")
+    sent = [(name, _sent(value, where)) for name, value in _named(headers, where)] if headers else []
+    if "key" not in document and "value" not in document:
+        raise InvalidInput(f"{where} has neither a key nor a value")
+    return NewRecord(_sent(document.get("key"), where), _sent(document.get("value"), where), sent, partition, timestamp)
+
+
+def _rename_fields_of_kcat(document: dict[str, Any], where: str) -> None:
+    """Give the fields of `kcat -J` our names, and refuse unknown ones."""
+    for of_kcat, name in _OF_KCAT.items():
         if of_kcat in document:
             if name in document:
                 raise InvalidInput(f"{where} has both {of_kcat} and {name}: keep one of them")
             document[name] = document.pop(of_kcat)
-    known = {"key", "value", "headers", "partition", "timestamp", "topic", "offset", "tstype", "broker"}
     for name in document:
-        if name not in known:
+        if name not in _FIELDS and name not in {"tstype", "broker"}:
             raise InvalidInput(f"{where}: the field {name!r} is unknown: use key, value, headers, partition, timestamp")
-    partition, timestamp = _whole(document.get("partition")), _whole(document.get("timestamp"))
-    if type(timestamp) is str:
-        timestamp = positions.parse_time(timestamp, f"{where}: timestamp")
-    for name, number, least in (("partition", partition, 0), ("timestamp", timestamp, -(2**63))):
-        if number is not None and (type(number) is not int or not least <= number < 2**63):
-            raise InvalidInput(
-                f"{where}: {name} is {number!r}: expected a whole number{'' if least else ', 0 or greater'}"
-            )
-    sent = [(name, _sent(value, where)) for name, value in _named(document.get("headers"), where)]
-    key, value = _sent(document.get("key"), where), _sent(document.get("value"), where)
-    if "key" not in document and "value" not in document:
-        raise InvalidInput(f"{where} has neither a key nor a value")
-    return NewRecord(key, value, sent, partition, timestamp)
 
 
-def _whole(value: Any) -> Any:
-    return int(value) if isinstance(value, _Number) and re.fullmatch(r"-?\d{1,20}", value) else value
+def _whole(value: Any, name: str, lowest: int, where: str) -> int | None:
+    if value is None:
+        return None
+    if type(value) in {_Number, int}:
+        try:
+            number = int(value)
+        except ValueError:  # a fraction, or more digits than Python converts
+            pass
+        else:
+            if lowest <= number < 2**63:
+                return number
+    raise InvalidInput(f"{where}: {name} is {value!r}: expected a whole number{'' if lowest else ', 0 or greater'}")
 
 
 def _named(headers: Any, where: str) -> list[tuple[str, Any]]:
     """Read headers: an object, a list of pairs, a list of objects with a key and a value, or kcat's list of names and values."""
-    if not headers or isinstance(headers, _Object):
-        pairs = headers or []
+    pairs: Sequence[Any]
+    if isinstance(headers, _Object):
+        pairs = headers
     elif not isinstance(headers, list):
         pairs = [None]
     elif isinstance(headers[0], list):
@@ -222,7 +241,7 @@ def _named(headers: Any, where: str) -> list[tuple[str, Any]]:
     else:  # ["a=1", "b=2"] is not one header with the name "a=1"
         names = [None if type(name) is not str or re.search("[=:]", name) else name for name in headers[::2]]
         pairs = [None] if len(headers) % 2 else list(zip(names, headers[1::2], strict=True))
-    if not all(pair and isinstance(pair[0], str) and not re.search("[\ud800-\udfff]", pair[0]) for pair in pairs):
+    if not all(pair and isinstance(pair[0], str) and not _SURROGATE.search(pair[0]) for pair in pairs):
         raise InvalidInput(f'{where}: headers must be an object or a list of pairs, such as {{"trace": "abc"}}')
     return [(str(name), value) for name, value in pairs]
 
@@ -248,24 +267,29 @@ def _sent(value: Any, where: str) -> bytes | None:
             return base64.b64decode(value[0][1] if type(value[0][1]) is str else "?", validate=True)
         except ValueError:
             raise InvalidInput(f"{where}: the base64 text is not valid") from None
-    parts: list[str] = []
-    _write(value, parts, 1, where)
-    return "".join(parts).encode(errors="backslashreplace")  # half of a surrogate pair gets its escape back
+    text = _compact(value, 1, where)
+    return text.encode(errors="backslashreplace")  # half of a surrogate pair gets its escape back
 
 
-def _write(value: Any, parts: list[str], depth: int, where: str) -> None:
+def _compact(value: Any, depth: int, where: str) -> str:
     """Write JSON without spaces, with its numbers and its members as they were."""
-    if not isinstance(value, list):
-        parts.append(value if isinstance(value, _Number) else _STRING(value))
-        return
+    kind = type(value)
+    if kind is str:
+        return encode_basestring(value)
+    if kind is _Number:
+        return str(value)
+    if kind is not _Object and kind is not list:
+        return _LITERALS[value]
     if depth > MAX_DEPTH:
         raise _too_deep(where)
-    is_object = isinstance(value, _Object)
-    parts.append("{" if is_object else "[")
-    for index, item in enumerate(value):
-        parts.append("," * bool(index) + (f"{_STRING(item[0])}:" if is_object else ""))
-        _write(item[1] if is_object else item, parts, depth + 1, where)
-    parts.append("}" if is_object else "]")
+    parts = []  # a comprehension would need a second frame for each level
+    if kind is list:
+        for item in value:
+            parts.append(_compact(item, depth + 1, where))  # noqa: PERF401  # see above
+        return f"[{','.join(parts)}]"
+    for name, item in value:
+        parts.append(f"{encode_basestring(name)}:{_compact(item, depth + 1, where)}")
+    return f"{{{','.join(parts)}}}"
 
 
 def _too_deep(where: str) -> InvalidInput:

@@ -17,11 +17,11 @@ import base64
 import hashlib
 import re
 from collections.abc import Callable, Collection, Iterable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import cache
 from typing import Final, NamedTuple
 
-from tautolog.client import nulls
+from tautolog.client import sending
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import ABOUT, ID, OMITTED, ORIGINAL, DeadLetterRecord
 from tautolog.client.errors import ClientError, Failed
@@ -31,10 +31,9 @@ from tautolog.client.protocol import LATEST, Api
 from tautolog.client.reading import groups, partitions
 from tautolog.client.reading.fetching import PARTITION_BYTES, Fetched, TopicReader
 from tautolog.client.records import NewRecord
-from tautolog.client.sending import CountingSender
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.protocol.records.codecs import MOST_BYTES
+from tautolog.protocol.records.codecs import Codec
 from tautolog.protocol.topic_partition import TopicPartition
 
 ID_TOPIC: Final = "tautolog.id.topic"
@@ -227,39 +226,20 @@ def send_back(
 
     Return the number of acknowledged messages and the outcome for each source topic.
     """
-    outcomes = Outcomes[str](cluster, [], lambda name: f"the remaining messages for {name}")
-    sending: set[str] = set()
-    closers: dict[str, ExitStack] = {}
-    senders: dict[str, CountingSender] = {}
-    config = {
-        "acks": "all",
-        "enable_idempotence": True,
-        "linger_ms": 5,
-        "value_serializer": nulls.serializer(),
-        # a large message may fit into its topic only when it is compressed
-        "compression_type": "gzip",
-        "max_request_size": 2 * MOST_BYTES,
-    }
-    with ExitStack() as stack:
+    sources: dict[str, None] = {}
+    # A large message may fit into its topic only when it is compressed.
+    with sending.sender(cluster, codec=Codec.gzip) as sender:
         for letter, message in redrives:
-            if letter.source not in senders:
-                # Each topic has its own producer, because a refusal can end an idempotent one.
-                closers[letter.source] = stack.enter_context(ExitStack())
-                producer = closers[letter.source].enter_context(cluster.producer(**config))
-                senders[letter.source] = CountingSender(producer, cluster, letter.source)
-                outcomes.add([letter.source])
-                sending.add(letter.source)
-            if letter.source not in sending:
-                continue
-            try:
-                senders[letter.source].send(message)
-            except Failed as error:
-                outcomes.fail([letter.source], error)
-                sending.remove(letter.source)
-                continue
-            if each is not None:
-                each(letter)
-        for name, sender in senders.items():
-            with outcomes.changing(name) if name in sending else suppress(Failed), closers[name]:
-                sender.finish()
-    return {name: sender.done for name, sender in senders.items()}, outcomes
+            sources[letter.source] = None
+            with suppress(Failed):  # it stays in `sender.failures`
+                sender.send(letter.source, message)
+                if each is not None:
+                    each(letter)
+        sender.flush()
+    outcomes = Outcomes(cluster, sources, lambda name: f"the remaining messages for {name}")
+    for name in sources:
+        if name in sender.failures:
+            outcomes.fail([name], sender.failures[name])
+        else:
+            outcomes.succeed(name)
+    return {name: sender.acknowledged[name] for name in sources}, outcomes

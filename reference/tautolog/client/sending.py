@@ -1,137 +1,293 @@
-"""Sends records with a producer of kafka-python, and knows how many of them the cluster has acknowledged."""
+"""Sends records for the commands and the console, and knows which of them the cluster has acknowledged.
+
+    with sending.sender(cluster, on_acknowledged=note) as sender:
+        for letter in letters:
+            sender.send(letter.source, letter.record, token=letter)
+        sender.flush()
+
+Each record is written once and in the order of its partition, also if a leader changes or a response is lost. A thread
+sends (`delivering.py`), so a record does not wait while the command waits for input. Callbacks run in the caller's
+thread.
+
+A failure ends only its topic. The partition drops its later records, so that none overtakes the failed one. The other
+partitions still write what they were given, and the topic takes no more.
+"""
 
 from __future__ import annotations
 
+import itertools
+import random
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cached_property
+from typing import Any, Final
 
-from tautolog.client import nulls, records
+from tautolog.client import partitioners
 from tautolog.client.cluster import Cluster
+from tautolog.client.delivering import ALL, HINT, Deliverer, SendSettings
 from tautolog.client.errors import Failed, Unconfirmed
+from tautolog.client.link import CHANGE_MS, Link
+from tautolog.client.partition_queue import REQUEST_BYTES, PartitionQueue, QueuedRecord, size_in_batch
+from tautolog.client.reading.partitions import NOBODY
+from tautolog.client.records import NewRecord
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.codecs import Codec
 
-if TYPE_CHECKING:
-    from kafka import KafkaProducer
-
-FLUSH_SECONDS: Final = 60.0
-"""The timeout for the last acknowledgements."""
+DELIVERY_MS: Final = 60_000
+"""The default of `delivery.timeout.ms`: how long a batch is repeated."""
 NOTICE_SECONDS: Final = 3.0
 """The time between two checks for late acknowledgements."""
+CLOSE_SECONDS: Final = 1.0
+"""How long a command that has failed waits for the response to its last request."""
+BATCH_BYTES: Final = 256 << 10
+"""The default of `batch.size`. If the topic's limit is lower, the batch is refused and then halved."""
 WINDOW_BYTES: Final = 16 << 20
-"""After this much data, a sender waits for its acknowledgements. The client library has no limit for its memory."""
-RECORD_BYTES: Final = 1000
-"""The approximate memory of the client library for one open send."""
-HINT: Final = (
-    "Perhaps the disk of a broker is full, replicas are missing, or a quota applies. "
-    "`tautolog cluster` and the brokers' logs show more."
-)
+"""After this much data, a sender waits for its acknowledgements, so that its memory has a limit."""
+MEMORY_BYTES: Final = 300
+"""The approximate memory of a waiting record, besides its content."""
+
+OnAcknowledged = Callable[[Any, int, int], None]
+"""Gets the token of a record, its partition and its offset."""
 
 
-class CountingSender:
-    """Sends records, counts the acknowledged ones and keeps the first error. The producer needs `nulls.serializer`."""
+@contextmanager
+def sender(
+    cluster: Cluster,
+    *,
+    acks: int = ALL,
+    codec: Codec = Codec.uncompressed,
+    on_acknowledged: OnAcknowledged | None = None,
+    on_created: Callable[[str, int], None] | None = None,
+) -> Iterator[Sender]:
+    """Open a sender. At the end it drops the records that still wait, so call `flush` or `finish` in the block.
 
-    def __init__(self, producer: KafkaProducer, cluster: Cluster, topic: str) -> None:
-        self.done = self._sent = 0
-        self.last: Any = None
-        """The place of the last acknowledged record."""
+    Only with `on_created` may the cluster create a missing topic. It gets the name and the number of partitions.
+    """
+    settings = SendSettings(
+        acks=acks,
+        codec=codec,
+        is_idempotent=cluster.use("enable.idempotence", default=True) and acks != 0,
+        batch_bytes=cluster.use("batch.size", BATCH_BYTES),
+        request_bytes=cluster.use("max.request.size", REQUEST_BYTES),
+        linger=cluster.use("linger.ms", 5) / 1000,
+        delivery_timeout=cluster.use("delivery.timeout.ms", DELIVERY_MS) / 1000,
+        # An application may never wait, and send again later. A command has to wait for its first metadata.
+        metadata_timeout=max(cluster.use("max.block.ms", 0) / 1000, cluster.retry_seconds),
+        metadata_max_age=cluster.use("metadata.max.age.ms", 300_000) / 1000,
+    )
+    cluster.use("partitioner", "")
+    opened = Sender(cluster, settings, on_acknowledged, on_created)
+    try:
+        yield opened
+    finally:
+        opened.close()
+
+
+class _Partition:
+    """The queue of a partition, and the `Delivery` of all its records. Its methods run in the sending thread."""
+
+    def __init__(self, owner: Sender, queue: PartitionQueue) -> None:
+        self.queue = queue
+        self._owner = owner
+        self._has_failed = False
+
+    def is_over(self) -> bool:
+        return self._has_failed
+
+    def acknowledge(self, token: Any, partition: int, offset: int) -> None:
+        self._owner.acknowledged[self.queue.topic] += 1
+        if token is not None:
+            self._owner.unreported.append((token, partition, offset))
+
+    def refuse(self, entry: QueuedRecord, code: int, message: str | None) -> None:
+        size = NewRecord(entry.key, entry.value, entry.headers).size
+        if code == ErrorCode.MESSAGE_TOO_LARGE:
+            message = f"it is above max.message.bytes of topic {self.queue.topic}"
+        self.fail(Failed(self._owner.cluster.refusal(f"a record of {size} bytes", code, message)))
+
+    def fail(self, error: Failed) -> None:
+        self._has_failed = True
+        failures = self._owner.failures
+        if self.queue.topic not in failures or isinstance(error, Unconfirmed):  # a refusal must not hide a doubt
+            failures[self.queue.topic] = error
+
+
+class _Topic:
+    """The partitions of a topic, as of one lookup of its `leaders`."""
+
+    def __init__(self, leaders: list[int], partitions: list[_Partition]) -> None:
+        self.leaders = leaders
+        self.partitions = partitions
+        available = [number for number, leader in enumerate(leaders) if leader != NOBODY] or [*range(len(leaders))]
+        random.shuffle(available)  # or else each command with one record would choose the first partition
+        self.turns = itertools.cycle(available)
+
+
+class Sender:
+    """Takes records from one thread. Use `sender` to open it.
+
+    Attributes:
+        acknowledged: The number of acknowledged records for each topic.
+        failures: Why a topic has ended. After `Unconfirmed`, it may have records that were not acknowledged.
+
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        settings: SendSettings,
+        on_acknowledged: OnAcknowledged | None,
+        on_created: Callable[[str, int], None] | None,
+    ) -> None:
+        self.cluster = cluster
+        self.acknowledged: Counter[str] = Counter()
+        self.failures: dict[str, Failed] = {}
+        self.unreported: deque[tuple[Any, int, int]] = deque()
+        self._settings = settings
+        self._on_acknowledged = on_acknowledged
+        self._on_created = on_created
+        self._topics: dict[str, _Topic] = {}
         self._window_bytes = 0
-        self._producer = producer
-        self._cluster = cluster
-        self._topic = topic
-        self._failure: Exception | None = None
-        self._partitions: set[int] | None = None
+        self._link = Link(cluster, CHANGE_MS)
+        self._deliverer = Deliverer(self._link, settings)
+        # The two threads share these.
+        self._link_lock = threading.Lock()
+        self._new: deque[tuple[PartitionQueue, QueuedRecord]] = deque()
+        self._has_work = threading.Event()
+        self._flushed: threading.Event | None = None
+        self._hurry = threading.Event()
+        self._closed = threading.Event()
+        self._crash: BaseException | None = None
+        self._thread = threading.Thread(target=self._run, name="sender", daemon=True)
+        self._thread.start()
+        threading.Thread(target=self._watch, name="late acknowledgements", daemon=True).start()
 
-    @contextmanager
-    def watched(self) -> Iterator[CountingSender]:
-        """Say once that acknowledgements are late. The client library retries silently, also while the command waits for input."""
-        ended = threading.Event()
-
-        def watch() -> None:
-            done = sent = 0
-            while not ended.wait(NOTICE_SECONDS) and self._failure is None:
-                if self.done == done < sent:
-                    self._cluster.warn(f"still waiting for acknowledgements. {HINT}")
-                    return
-                done, sent = self.done, self._sent
-
-        threading.Thread(target=watch, name="late acknowledgements", daemon=True).start()
+    def send(self, topic: str, record: NewRecord, token: Any = None) -> None:
+        """Queue a record. Raises `Failed` if its topic has ended. `on_acknowledged` gets each token other than None."""
+        if self.unreported or self._crash:
+            self._report()
+        if topic in self.failures:
+            raise self.failures[topic].with_traceback(None)
+        key, value, headers, number, timestamp = record
         try:
-            yield self
-        finally:
-            ended.set()
+            partition = self._partition(topic, key, number)
+        except Failed as error:
+            self.failures.setdefault(topic, error)
+            raise
+        size = size_in_batch(key, value, headers)
+        self._new.append((partition.queue, QueuedRecord(key, value, headers, timestamp, size, 0.0, partition, token)))
+        if not self._has_work.is_set():
+            self._has_work.set()
+        self._window_bytes += size + MEMORY_BYTES
+        # Only the broker knows whether a large record fits. If it does not, no later record has been written.
+        if size > BATCH_BYTES or self._window_bytes > WINDOW_BYTES:
+            self.flush()
 
-    def send(self, record: records.NewRecord) -> None:
-        """Send one record. Raise the error of an earlier one, if there is any."""
-        self._raise_failure()
-        if record.partition is not None:
-            self._check_partition(record.partition)
-        from kafka.errors import KafkaTimeoutError
-
-        try:
-            future = nulls.send(self._producer, self._topic, record)
-        except KafkaTimeoutError:
-            self._raise_failure()
-            raise Failed(
-                f"{self._cluster} accepts no records for topic {self._topic}: timed out after max.block.ms; see tautolog cluster health"
-            ) from None
-        except ValueError as error:
-            raise Failed(f"topic {self._topic} cannot be written to: {error}") from None
-        self._sent += 1
-        future.add_callback(self._acknowledged)
-        future.add_errback(self._failed)
-        self._window_bytes += RECORD_BYTES + record.size
-        if self._window_bytes > WINDOW_BYTES:
-            self._window_bytes = 0
-            self.finish()
+    def flush(self) -> None:
+        """Wait until each record is acknowledged or given up. Then `failures` is complete."""
+        self._window_bytes = 0
+        self._flushed = flushed = threading.Event()
+        self._hurry.set()
+        self._has_work.set()
+        while self._crash is None and not flushed.wait(0.1):
+            self._report()
+        self._report()
 
     def finish(self) -> None:
-        """Wait until all records are answered, then raise the first error."""
-        from kafka.errors import KafkaTimeoutError
+        """Flush, and raise the first failure."""
+        self.flush()
+        for failure in self.failures.values():
+            raise failure
 
-        for _ in range(int(FLUSH_SECONDS)):  # kafka-python would apply one long timeout to each batch again
-            with suppress(KafkaTimeoutError):
-                self._producer.flush(timeout=1)
-                self._raise_failure()
+    def close(self) -> None:
+        """Send no further request, because a console must not write a record after it has reported its failure."""
+        for event in (self._closed, self._hurry, self._has_work):
+            event.set()
+        self._thread.join(CLOSE_SECONDS)
+        self._report()
+
+    def _report(self) -> None:
+        while self.unreported:
+            acknowledgement = self.unreported.popleft()
+            if self._on_acknowledged is not None:
+                self._on_acknowledged(*acknowledgement)
+        if self._crash is not None:
+            raise self._crash
+
+    def _partition(self, name: str, key: bytes | None, number: int | None) -> _Partition:
+        topic = self._topics.get(name)
+        if topic is None or topic.leaders is not self._deliverer.leaders[name]:
+            topic = self._topics[name] = self._current(name, topic)
+        count = len(topic.partitions)
+        if number is None and key is not None:
+            number = partitioners.partition_of_key(key, count, self._partitioner)
+        if number is None:
+            number = next(topic.turns)
+        elif number >= count:
+            missing = f"has no partition {number}: its partitions are 0 to {count - 1}"
+            raise Failed(f"topic {name} on {self.cluster} {missing}")
+        return topic.partitions[number]
+
+    @cached_property
+    def _partitioner(self) -> str:
+        """Only a key needs it, so a partitioner that we do not have stops no other record."""
+        return partitioners.configured(self.cluster.config)
+
+    def _current(self, name: str, earlier: _Topic | None) -> _Topic:
+        """Return a topic with its latest leaders, and with the partitions that it has gained."""
+        is_created = False
+        if earlier is None:
+            with self._link_lock:
+                is_created = self._deliverer.look_up(name, create=self._on_created is not None)
+        leaders = self._deliverer.leaders[name]
+        if is_created and self._on_created is not None:
+            self._on_created(name, len(leaders))
+        partitions = [] if earlier is None else earlier.partitions
+        for number in range(len(partitions), len(leaders)):
+            partitions.append(_Partition(self, PartitionQueue(name, number, self._settings.batch_bytes)))
+        return _Topic(leaders, partitions)
+
+    def _run(self) -> None:
+        try:
+            while not self._closed.is_set():
+                self._has_work.wait()
+                self._hurry.wait(self._settings.linger)
+                self._deliver_all()
+        except BaseException as error:  # noqa: BLE001  # the caller's thread raises it
+            self._crash = error
+        finally:
+            with self._link_lock:
+                self._link.close()
+
+    def _deliver_all(self) -> None:
+        while True:
+            # The caller first stores and then signals, so what it stores after these lines causes another call.
+            self._hurry.clear()
+            self._has_work.clear()
+            flushed = self._flushed
+            if self._closed.is_set():
                 return
-        self._raise_failure()
-        raise Unconfirmed(f"{self._cluster} did not acknowledge all records within {FLUSH_SECONDS:.0f} s. {HINT}")
+            for _ in range(len(self._new)):
+                queue, entry = self._new.popleft()
+                queue.add(entry)
+                self._deliverer.queues[queue] = None
+            with self._link_lock:
+                pause = self._deliverer.step()
+            if pause is None:
+                break
+            self._closed.wait(pause)
+        if flushed is not None:
+            flushed.set()
 
-    def _acknowledged(self, metadata: Any) -> None:
-        self.last = metadata
-        self.done += 1
-
-    def _failed(self, error: Exception) -> None:
-        self._failure = self._failure or error
-
-    def _check_partition(self, partition: int) -> None:
-        if self._partitions is None:
-            self._partitions = set(self._producer.partitions_for(self._topic))
-        if partition not in self._partitions:
-            last = max(self._partitions)
-            raise Failed(
-                f"topic {self._topic} on {self._cluster} has no partition {partition}: its partitions are 0 to {last}"
-            )
-
-    def _raise_failure(self) -> None:
-        from kafka.errors import KafkaTimeoutError
-
-        failure = self._failure
-        if failure is None:
-            return
-        code = getattr(failure, "errno", None)
-        # When its time is over, kafka-python reports a timeout, or the last error if that arrives just then.
-        if isinstance(failure, KafkaTimeoutError) or code == ErrorCode.KAFKA_STORAGE_ERROR:
-            raise Unconfirmed(f"{self._cluster} did not acknowledge a record in time. {HINT}")
-        missing = f"the user needs Write permission on topic {self._topic}"
-        # a user that may write to no topic gets no producer id; kafka-python reports this only as text
-        if "ClusterAuthorizationFailed" in str(failure):
-            raise Failed(f"{self._cluster} refused a record: {missing}")
-        if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            raise Failed(self._cluster.refusal("a record", code, missing))
-        if code is None or code == ErrorCode.UNKNOWN_SERVER_ERROR:
-            raise Failed(f"{self._cluster} did not accept a record: {failure}")
-        text = str(failure.args[0] or "") if failure.args else ""
-        what = f"topic {self._topic}" if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION else "a record"
-        raise Failed(self._cluster.refusal(what, code, text))
+    def _watch(self) -> None:
+        """Say once that acknowledgements are late. Both other threads may be blocked then."""
+        waiting_at = None
+        while not self._closed.wait(NOTICE_SECONDS):
+            count = sum(self.acknowledged.copy().values())
+            is_waiting = bool(self._deliverer.queues)
+            if is_waiting and count == waiting_at:
+                self.cluster.warn(f"still waiting for acknowledgements. {HINT}")
+                return
+            waiting_at = count if is_waiting else None

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from tautolog.client import nulls, positions, records, redriving
+from tautolog.client import positions, records, redriving, sending
 from tautolog.client.admin import groups, topics
 from tautolog.client.admin.configs import change_topic
 from tautolog.client.cluster import Cluster
@@ -20,7 +20,6 @@ from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.partitions import of_topic
 from tautolog.client.reading.search import whole
 from tautolog.client.reading.totals import Row
-from tautolog.client.sending import FLUSH_SECONDS, CountingSender
 from tautolog.common import values
 from tautolog.console import fields
 
@@ -57,21 +56,17 @@ def send(cluster: Cluster, asked: Row) -> Row:
     """Send a `record`, which has the form of a line of `produce --json`. Return its place."""
     topic, record = fields.required(asked, "topic"), records.from_json(json.dumps(asked.get("record")), "the record")
     _log.info("console: %s sends a record to %r", asked["visitor"], topic)
-    with connect(cluster) as link:  # a producer would create a missing topic
-        if error := link.metadata([topic]).topics[0].error_code:
-            raise Failed(cluster.refusal(f"topic {topic}", error, None))
-    config = {
-        "acks": "all",
-        "value_serializer": nulls.serializer(),
-        "max_block_ms": 10_000,
-        "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),
-        "max_request_size": 2 * MOST_BYTES,  # the topic decides
-    }
-    with cluster.producer(**config) as producer:
-        sender = CountingSender(producer, cluster, topic)
-        sender.send(record)
+    with connect(cluster) as link:  # a sender would wait for a missing topic
+        of_topic(link, topic)
+    place: Row = {"topic": topic}
+
+    def note(_token: object, partition: int, offset: int) -> None:
+        place.update(partition=partition, offset=offset)
+
+    with sending.sender(cluster, on_acknowledged=note) as sender:
+        sender.send(topic, record, token=record)
         sender.finish()
-    return {"topic": topic, "partition": sender.last.partition, "offset": sender.last.offset}
+    return place
 
 
 def create_topic(cluster: Cluster, asked: Row) -> Row:

@@ -166,10 +166,45 @@ class TestProduce:
         assert "has no partition 7: its partitions are 0 to 1" in shell.fails(
             "produce", orders, "--partition", 7, stdin="x\n"
         )
-        assert "cannot be written to" in shell.fails("produce", "no such", stdin="x\n")
-        assert "(MESSAGE_TOO_LARGE)" in shell.fails(
-            "produce", orders, "-X", "max.request.size=9000000", stdin=b"x" * 2_000_000
-        )
+        assert "(INVALID_TOPIC_EXCEPTION)" in shell.fails("produce", "no such", stdin="x\n")
+
+    def test_limit_of_the_topic_decides_about_a_large_line(self, shell):
+        lines = b"before\n" + b"x" * 2_000_000 + b"\nafter\n"
+        shell.ok("topic", "create", "p-large", "--config", "max.message.bytes=3000000")
+        assert shell.ok("produce", "p-large", stdin=lines) == "produced 3 records to p-large\n"
+        shell.ok("topic", "create", "p-small", "--partitions", 3)
+        assert "above max.message.bytes of topic p-small" in shell.fails("produce", "p-small", stdin=lines)
+        assert shell.ok("consume", "p-small") == "before\n"
+
+    def test_batches_shrink_to_the_limit_of_the_topic(self, shell):
+        lines = "".join(f"{number:050}\n" for number in range(200))
+        shell.ok("topic", "create", "p-tiny", "--config", "max.message.bytes=1000")
+        shell.ok("produce", "p-tiny", stdin=lines)
+        assert shell.ok("consume", "p-tiny") == lines
+
+    def test_partition_option_wins_over_the_field(self, shell, orders):
+        shell.ok("topic", "create", "p-one")
+        shell.ok("produce", "p-one", "--json", "--partition", 0, stdin=shell.ok("consume", orders, "--json"))
+        assert shell.ok("consume", "p-one", "-f", "%p") == "00000"
+
+    def test_output_of_jq_is_read_or_explained(self, shell):
+        shell.ok("topic", "create", "p-jq")
+        records = [{"key": "a", "value": {"id": [1]}}, {"value": "two"}]
+        shell.ok("produce", "p-jq", "--json", stdin="".join(json.dumps(record, indent=2) + "\n" for record in records))
+        assert shell.ok("consume", "p-jq") == '{"id":[1]}\ntwo\n'
+        assert "jq -c '.[]'" in shell.fails("produce", "p-jq", "--json", stdin=json.dumps(records, indent=2), code=64)
+
+    def test_creation_of_the_topic_is_reported(self, shell):
+        said = "created topic p-new with 1 partition\n"
+        assert shell("produce", "p-new", stdin="x\n") == (0, "produced 1 record to p-new\n", said)
+        shell.ok("produce", "p-new", stdin="x\n")
+
+    def test_neither_a_client_library_nor_asyncio_is_loaded(self, shell):
+        """They cost most of the time of a small input, and kafka-python computes checksums in Python."""
+        command = [sys.executable, "-X", "importtime", "-m", "tautolog", "produce", "p-lean", "-X", "linger.ms=1"]
+        done = subprocess.run([*command, "--bootstrap", shell.bootstrap], input=b"x", capture_output=True, check=True)
+        imported = {line.rpartition(b"|")[2].strip() for line in done.stderr.splitlines()}
+        assert imported & {b"kafka", b"aiokafka", b"asyncio", b"google_crc32c"} == {b"google_crc32c"}
 
     def test_full_disk_is_named_as_a_possible_reason(self, kafka):
         shell = Shell(kafka.bootstrap)
@@ -178,25 +213,6 @@ class TestProduce:
         settings = ("enable.idempotence=false", "delivery.timeout.ms=1000", "request.timeout.ms=500")
         text = shell.fails("produce", "p-full", *(f"-X{setting}" for setting in settings), stdin="x\n")
         assert "did not acknowledge a record in time. Perhaps the disk of a broker is full" in text
-
-    def test_long_wait_is_reported_once(self, kafka, monkeypatch):
-        shell = Shell(kafka.bootstrap)
-        shell.ok("topic", "create", "p-wait")
-        kafka.fill_disk()
-        monkeypatch.setattr("tautolog.client.sending.NOTICE_SECONDS", 0.05)
-        monkeypatch.setattr("tautolog.client.sending.FLUSH_SECONDS", 1)
-        result = shell.runner.invoke(tautolog, "produce p-wait --acks 1 -X request.timeout.ms=500", input="x\n")
-        assert result.stderr.count("still waiting") == 1
-
-    def test_failed_command_stops_sending(self, kafka, monkeypatch):
-        """Else a long-running process, such as the console, could write a record after it has reported the failure."""
-        shell = Shell(kafka.bootstrap)
-        shell.ok("topic", "create", "p-given-up")
-        kafka.fill_disk()
-        monkeypatch.setattr("tautolog.client.sending.FLUSH_SECONDS", 1)
-        before = set(threading.enumerate())
-        shell.fails("produce", "p-given-up", "--acks", "1", stdin="x\n")
-        assert wait_for(lambda: not any("network-thread" in one.name for one in set(threading.enumerate()) - before))
 
 
 class TestConsume:

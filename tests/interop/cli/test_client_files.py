@@ -5,6 +5,7 @@ import json
 import pytest
 
 from support.command import command
+from tautolog.cli.errors import Usage
 from tautolog.cli.workers.work_launch import _configure
 from tautolog.client import configs
 from tautolog.client.errors import InvalidInput
@@ -100,7 +101,16 @@ def test_worker_takes_the_tuning_that_its_program_leaves_open(tmp_path):
 
 def test_application_that_never_blocks_does_not_stop_produce(run, tmp_path):
     assert run("max.block.ms=0", "produce", tmp_path.name, stdin=b"a").startswith("produced 1 record")
-    assert "max.block.ms" in run("", "produce", tmp_path.name + "-2", "-X", "max.block.ms=0", stdin=b"a", code=1)
+
+
+def test_worker_refuses_a_partitioner_that_its_program_has_not_chosen():
+    with pytest.raises(Usage, match="keys would go to other partitions"):
+        _configure(Worker("shop"), {"partitioner": "consistent_random"})
+    with pytest.raises(InvalidInput, match="is not supported"):
+        _configure(Worker("shop"), {"partitioner.class": "shop.ByRegion"})
+    assert _configure(Worker("shop"), {"partitioner": "murmur2_random"}) == []
+    chosen = Worker("shop", kafka={"partitioner": "murmur2_random"})
+    assert _configure(chosen, {"partitioner": "consistent_random"}) == ["partitioner"]
 
 
 def test_timestamp_that_looks_like_seconds_is_kept_with_one_warning(run, tmp_path, monkeypatch):

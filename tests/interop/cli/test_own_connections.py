@@ -38,21 +38,27 @@ def test_command_that_needs_a_newer_kafka_python_says_so(broker, monkeypatch, tm
         "topic list",
         *(f"{one} {topic}" for one in ("topic create", "consume", "dead-letters list")),
         f"backup {topic} saved.gz",
+        f"produce {topic}",
+        f"restore saved.gz --topic {topic}-2",
     ):
         assert runner.invoke(tautolog, line).exit_code == 0, line
-    needing = f"produce a,consume {topic} --group a,restore saved.gz --topic {topic}-2,record,demo"
+    needing = f"consume {topic} --group a,record,demo"
     for line in (*needing.split(","), "experiment burst --tcp"):
         result = runner.invoke(tautolog, line)
         assert (result.exit_code, result.output.count("\n")) == (64, 1), (line, result.exception)
         assert "needs kafka-python 3" in result.output
-    assert f"{topic}-2" not in runner.invoke(tautolog, "topic list").output
 
 
 def test_lz4_works_without_its_package(broker, tmp_path):
-    program = "import sys; sys.modules['lz4'] = None; from tautolog.cli.main import main; main()"
-    line = f"produce {tmp_path.name} --bootstrap {broker.bootstrap} --compression lz4"
+    program = f"""
+import sys
+sys.modules["lz4"] = None
+from tautolog.client.cluster import Cluster
+with Cluster("{broker.bootstrap}", {{}}).producer(compression_type="lz4") as producer:
+    producer.send("{tmp_path.name}", sys.stdin.buffer.read())
+"""
     value = b"a" * 200_000  # more than one block
-    subprocess.run([sys.executable, "-c", program, *line.split()], input=value, check=True)
+    subprocess.run([sys.executable, "-c", program], input=value, check=True)
     with RawClient(broker.address) as client:
         stored = bytes(client.fetch(tmp_path.name, 0).records)
     assert parse(stored).compression == Codec.lz4
@@ -64,7 +70,7 @@ def test_lz4_works_without_its_package(broker, tmp_path):
     ("line", "unused"),
     [
         ("topic list", ["linger.ms", "reconnect.backoff.ms", "session.timeout.ms"]),
-        ("produce tuned", ["session.timeout.ms"]),
+        ("produce tuned", ["reconnect.backoff.ms", "session.timeout.ms"]),
     ],
 )
 def test_config_that_no_client_of_a_command_has_used_is_named(broker, line, unused):

@@ -71,13 +71,14 @@ def test_file_of_another_client_moves_no_key_and_rejects_no_record(tmp_path, mon
     monkeypatch.chdir(tmp_path)
     (tmp_path / "routes.toml").write_text('group = "g"\n[[route]]\nfrom = "a"\nto = "b"\neverything = true\n')
     (tmp_path / "client.properties").write_text("partitioner=consistent_random\nmax.request.size=20000\n")
-    chosen = ["--partitioner", partitioner] if partitioner == "consistent_random" else []
-    result = CliRunner().invoke(tautolog, ["route", "routes.toml", "--command-config", "client.properties", *chosen])
+    arguments = ["route", "routes.toml", "--command-config", "client.properties"]
+    assert "--partitioner" in CliRunner().invoke(tautolog, arguments).stderr
+    assert not started
+    result = CliRunner().invoke(tautolog, [*arguments, "--partitioner", partitioner])
     ((kafka, command),) = started
     assert kafka == {"partitioner": partitioner}
     assert command[command.index("--partitioner") + 1] == partitioner
     assert "max.request.size" in result.stderr
-    assert (work_launch.OTHER_PARTITIONER in result.stderr) == (not chosen)
 
 
 @pytest.mark.parametrize("assignor", [RangePartitionAssignor, StickyPartitionAssignor])

@@ -11,10 +11,10 @@ import click
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, option_or_config, pair
-from tautolog.client import lines, nulls, positions, records
+from tautolog.client import lines, positions, records, sending
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, InvalidInput, Warn
-from tautolog.client.sending import FLUSH_SECONDS, CountingSender
+from tautolog.protocol.records.codecs import Codec
 
 ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
 
@@ -33,7 +33,7 @@ ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
     "--json",
     "as_json",
     is_flag=True,
-    help="Read each line as a JSON object: key, value, headers, partition, timestamp.",
+    help="Read each record as a JSON object: key, value, headers, partition, timestamp.",
 )
 @click.option(
     "--raw", is_flag=True, help="Treat the input as raw bytes, even if it looks like text with a BOM or with CRLF."
@@ -77,42 +77,46 @@ def produce(
         raise Usage("--raw is for binary lines, but --json reads text: leave out one of them")
     shared = [(name, value.encode()) for name, value in (pair(text, "--header") for text in headers)]
     if as_json:
-        outgoing = _json_records(lines.of_text(sys.stdin.buffer), cluster.warn)
+        outgoing = _json_records(lines.of_json(sys.stdin.buffer), cluster.warn)
     else:
         separator = records.unescaped(key_separator or "")
         outgoing = _records(lines.of_data(sys.stdin.buffer, cluster.warn, raw=raw, separator=separator), key_separator)
     acks = option_or_config(cluster, "acks", "acks")
     compression = option_or_config(cluster, "compression", "compression.type")
-    config = {
-        "acks": ACKS[acks],
-        "compression_type": None if compression == "none" else compression,
-        "linger_ms": 5,
-        "value_serializer": nulls.serializer(),
-        "max_block_ms": 10_000,
-        "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),
-    }
-    with cluster.producer(**config) as producer, CountingSender(producer, cluster, topic).watched() as sender:
+    codec = Codec.uncompressed if compression == "none" else Codec[compression]
+    if shared:
+        outgoing = (record._replace(headers=[*record.headers, *shared]) for record in outgoing)
+    if partition is not None:
+        outgoing = (record._replace(partition=partition) for record in outgoing)
+    with sending.sender(cluster, acks=ACKS[acks], codec=codec, on_created=_report_creation) as sender:
         try:
-            for record in outgoing:
-                place = record.partition if record.partition is not None else partition
-                sender.send(record._replace(headers=[*record.headers, *shared], partition=place))
-        except ClientError as error:
-            sender.finish()
-            if not sender.done:
+            try:
+                for record in outgoing:
+                    sender.send(topic, record)
+            except ClientError:
+                sender.finish()  # the failure of an earlier record comes first
                 raise
-            sent = printing.count(sender.done, "record")
-            raise type(error)(f"{error.message}; written to {topic} before that: {sent}") from None
-        else:
             sender.finish()
-    printing.line(f"produced {printing.count(sender.done, 'record')} to {topic}")
+        except ClientError as error:
+            if not sender.acknowledged[topic]:
+                raise
+            sent = printing.count(sender.acknowledged[topic], "record")
+            raise type(error)(f"{error.message}; written to {topic} before that: {sent}") from None
+    printing.line(f"produced {printing.count(sender.acknowledged[topic], 'record')} to {topic}")
+
+
+def _report_creation(topic: str, partitions: int) -> None:
+    printing.line(f"created topic {topic} with {printing.count(partitions, 'partition')}", err=True)
 
 
 def _json_records(found: Iterator[tuple[int, str]], warn: Warn) -> Iterator[records.NewRecord]:
     """Yield one record for each line. A doubtful timestamp gets a warning, because a copy of a topic must keep it."""
     warned = False
     for number, line in found:
+        if line.startswith("["):
+            raise InvalidInput(f"line {number} is an array, but each record is an object on one line: use jq -c '.[]'")
         record = records.from_json(line, f"line {number}")
-        if not warned and (advice := positions.as_other_time(str(record.timestamp))):
+        if not warned and record.timestamp is not None and (advice := positions.as_other_time(str(record.timestamp))):
             warned = True
             taken = f"timestamp {record.timestamp} is sent as milliseconds since 1970, but looks like another unit"
             warn(f"line {number}: {taken}, and retention counts from it: {advice}")

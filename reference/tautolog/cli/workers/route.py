@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
@@ -48,5 +49,9 @@ def route(context: click.Context, /, file: Path, *, check: bool, partitioner: st
             printing.line(f"{source} -> {', '.join(targets) or 'no topic'}")
         return
     gc.set_threshold(copying.COLLECT_AFTER)
-    arguments = ["route", str(file.absolute()), "--partitioner", partitioner]
-    context.exit(launch(lambda: [copying.worker_for(routes, kafka={"partitioner": partitioner})], arguments, **options))
+    arguments = ["route", str(file.absolute())]
+    chosen = {}
+    if context.get_parameter_source("partitioner") is not ParameterSource.DEFAULT:
+        arguments += ["--partitioner", partitioner]
+        chosen["partitioner"] = partitioner
+    context.exit(launch(lambda: [copying.worker_for(routes, kafka=chosen)], arguments, **options))

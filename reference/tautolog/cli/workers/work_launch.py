@@ -16,7 +16,7 @@ from tautolog.cli import logs, option_types, printing
 from tautolog.cli.errors import DONE, USAGE, Usage
 from tautolog.cli.remote import BOOTSTRAP, command_config_option
 from tautolog.cli.windows import require_posix
-from tautolog.client import config_names
+from tautolog.client import config_names, partitioners
 from tautolog.client import configs as client_config
 from tautolog.client.errors import Failed
 from tautolog.local.python import TAUTOLOG
@@ -27,10 +27,6 @@ if TYPE_CHECKING:
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
-OTHER_PARTITIONER = (
-    "keys may go to other partitions than with the file's partitioner: to choose murmur2_random or consistent_random, "
-    "give the Worker kafka={'partitioner': NAME}, or give a route --partitioner"
-)
 _OF_PROGRAM = {"group_id", "auto_offset_reset", "isolation_level", "max_request_size", "partitioner"}
 _OPTIONS = (
     click.option(
@@ -99,8 +95,6 @@ def launch(
     from_file = client_config.read(command_config)
     unused = [name for worker in workers for name in _configure(worker, from_file, settings["bootstrap"])]
     client_config.unused(dict.fromkeys(unused), printing.problem)
-    if "partitioner" in unused:
-        printing.problem(OTHER_PARTITIONER)
     for worker in workers:
         apply_command_line(worker, settings)
     if command_config is not None and "security.protocol" in from_file:
@@ -151,6 +145,11 @@ def _configure(worker: Worker, from_file: dict[str, str], bootstrap: str | None 
     worker.bootstrap = others.pop("bootstrap.servers", worker.bootstrap)
     if security is not None:
         worker.kafka |= client_config.for_aiokafka(security)
+    if "partitioner" not in worker.kafka and (chosen := partitioners.configured(others.get)) != partitioners.DEFAULT:
+        raise Usage(
+            f"--command-config has partitioner={chosen}, but the default is {partitioners.DEFAULT}, so keys would go "
+            "to other partitions: choose with Worker(kafka={'partitioner': NAME}), or for a route with --partitioner"
+        )
     own = {**settings.DEFAULTS, **worker.kafka, "group_id": worker.group}
     unused = []
     for name, text in others.items():
