@@ -1,6 +1,6 @@
 """The accounts of the reader: the backlog of a partition, its offsets, and the budget that partitions share.
 
-* Each committed record is taken once, however answers and parts are cut. A part keeps its limits.
+* Each committed record is taken once, however answers and parts are cut or dropped. A part keeps its limits.
 * The offset to commit is the first unfinished one. The store learns each finished offset, and no other.
 * The counted memory is that of the unfinished messages, and is zero at the end.
 * Partitions that take all their room stay within the budget, and leave some to each other one.
@@ -51,7 +51,7 @@ def test_each_committed_record_is_taken_once_and_committed_after_its_end(draws):
     backlog, offsets = Backlog(TopicPartition("orders", 0), "", start), Offsets(start)
     owed = [one.offset for one in log.committed if one.offset >= start]
     taken, unfinished, saved = [], {}, set()
-    for turn in range(len(owed) + 2 * len(log.batches)):
+    for turn in range(3 * len(owed) + 2 * len(log.batches)):
         most_bytes, count, room = draws.pick([1, 2000]), draws.between(1, 5), draws.pick([1, 2000, 1 << 20])
         draws.step(f"fetch {most_bytes} bytes, and take at most {count} messages and {room} bytes")
         fetch(log, backlog, most_bytes)
@@ -77,6 +77,9 @@ def test_each_committed_record_is_taken_once_and_committed_after_its_end(draws):
             assert saved & {*owed} == {*taken} - {*unfinished}
         if backlog.taken == log.end:
             break
+        if messages and not draws.below(4):
+            draws.detail("drop the batches")
+            backlog.rewind()
     assert (backlog.taken, backlog.fetched_bytes, backlog.open_bytes) == (log.end, 0, 0)
 
 
@@ -112,12 +115,10 @@ def fill(used, topic, limit, batch):
 @given(partitions=st.lists(st.integers(1, 30), min_size=2, max_size=4), batch=st.integers(40, 3000))
 def test_no_topic_takes_the_memory_of_the_others(partitions, batch):
     limit, used = 1200, {f"topic-{number}": [0] * count for number, count in enumerate(partitions)}
-    first, *others = used
-    fill(used, first, limit, batch)
-    assert all(Budget(limit, used).free(topic) >= limit // 2 // len(used) for topic in others)
-    for topic in others:
+    for topic in used:
+        assert Budget(limit, used).free(topic) >= limit // 2 // len(used)
         fill(used, topic, limit, batch)
-    assert sum(map(sum, used.values())) <= limit + 3 * batch
+    assert sum(map(sum, used.values())) <= limit + len(used) * batch + batch  # the reader drops the excess
 
 
 @pytest.mark.slow

@@ -71,6 +71,7 @@ class Backlog:
     def __init__(self, partition: TopicPartition, log: str, start: int) -> None:
         self.position = self.taken = start
         self.fetched_bytes = self.open_bytes = 0
+        self._skipped_to = start
         self._partition = partition
         self._log = log
         self._batches: deque[Batch] = deque()
@@ -99,6 +100,19 @@ class Backlog:
     def skip_to(self, offset: int) -> None:
         """Continue at a later offset, after the waiting batches."""
         self._append(Batch(self.position, offset))
+        self._skipped_to = offset
+
+    @property
+    def can_rewind(self) -> bool:
+        """Whether Kafka may still have the batches. Those before a `skip_to` are deleted there."""
+        return self.taken >= self._skipped_to
+
+    def rewind(self) -> None:
+        """Free the memory of all batches. The messages that were not taken must be fetched again."""
+        self._batches.clear()
+        self._open = None
+        self.position = self.taken
+        self.fetched_bytes = self.open_bytes = 0
 
     def drop(self) -> int:
         """Take all batches without decoding them. Return the number of their records."""

@@ -69,6 +69,7 @@ class Source(Generic[Place]):
         replica: The follower that serves it, and until when.
         fetching: A request for it is under way.
         wanted: There is room for more of its batches.
+        is_rewound: Its batches were dropped for lack of memory, and no fetch has begun since.
 
     """
 
@@ -85,6 +86,12 @@ class Source(Generic[Place]):
         self.replica = (-1, 0.0)
         self.fetching = False
         self.wanted = True
+        self.is_rewound = False
+
+    def rewind(self) -> None:
+        """Drop the backlog, and the response to a fetch that is under way."""
+        self.backlog.rewind()
+        self.is_rewound = True
 
 
 class Reactions(NamedTuple, Generic[Place]):
@@ -160,6 +167,8 @@ class Fetcher(Generic[Place]):
             if data is None:  # the client is over its quota
                 source.answers += 1
                 source.not_before = _now() + max(throttle_ms, self._settings["retry_backoff_ms"]) / 1000
+            elif source.is_rewound:  # since the request, so these records would follow a gap
+                first = first and not data.records
             elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and source.replica[0] < 0:
                 outside.append(source)
             elif data.error_code:

@@ -10,7 +10,9 @@ that from stopping the others:
 
 * The largest partition counts with at most the shared half and its own reserve.
 * Many partitions that each take one large batch could still fill everything. So a topic has no room in the reserve of
-  another one, and the largest topic counts with at most the shared half and its own reserve.
+  another one, and always has its own.
+
+Each topic can thus exceed the limit by one batch. If too many do, the reader drops batches (`reading.py`).
 """
 
 from __future__ import annotations
@@ -37,12 +39,11 @@ class Budget:
     def __init__(self, limit: int, used: Mapping[str, Collection[int]], *, cautious: bool = False) -> None:
         self._limit = limit
         self._half = limit // 2
-        self._topic_reserve = self._half // len(used)
+        self._topic_reserve = max(1, self._half // len(used))
         self._partitions = used
         self._used = dict(zip(used, map(sum, used.values()), strict=True))
         self._total = sum(self._used.values())
         self._unused_reserves = sum(map(self._unused_reserve, used))
-        self._largest_topic = max(self._used.values())
         self._own_part = {topic: 0 if cautious else self._topic_reserve // len(used[topic]) for topic in used}
         shared = [max(0, own - self._own_part[topic]) for topic in used for own in used[topic]]
         self._used_shared = sum(shared)
@@ -61,11 +62,9 @@ class Budget:
         """The bytes that the partitions of a topic together may still take."""
         left = self._limit - self._total
         partition_excess = max(0, self._largest_share - self._half)
-        topic_excess = self._largest_topic - self._half - self._topic_reserve
         own_reserve = self._unused_reserve(topic)
         beside_other_reserves = left + partition_excess - (self._unused_reserves - own_reserve)
-        within_own_reserve = min(own_reserve, left + max(partition_excess, topic_excess))
-        return max(0, beside_other_reserves, within_own_reserve)
+        return max(beside_other_reserves, own_reserve)
 
     def room(self, topic: str, own: int) -> int:
         """The bytes that a partition may take which has `own` bytes."""
@@ -81,7 +80,6 @@ class Budget:
         self._used[topic] += added
         self._total += added
         self._largest_share = max(self._largest_share, after - self._own_part[topic])
-        self._largest_topic = max(self._largest_topic, self._used[topic])
 
     def _unused_reserve(self, topic: str) -> int:
         return max(0, self._topic_reserve - self._used[topic])

@@ -4,6 +4,10 @@ A quarter of `in_flight_bytes` is for fetched batches, and the rest for unfinish
 fill the memory could never become messages. In both, the partition that has waited longest comes first.
 Each priority has an equal part of both, so that the backlog of one cannot keep the messages of another out.
 `memory.py` divides such a part among the topics and their partitions.
+
+A batch arrives whole, and is often larger than the share of its topic. A topic with `rate=2` keeps a megabyte for an
+hour, and dozens of such topics would need more than all memory. Then the reader drops the batches that have waited
+longest, because Kafka still has them. Their partition fetches them again when it has room for many messages.
 """
 
 from __future__ import annotations
@@ -36,6 +40,8 @@ SHORT_FETCH_MS = 50
 BUSY_SECONDS, IDLE_SECONDS = 0.02, 1.0
 """The time until the next look at the partitions: while one waits for room or for a leader, and otherwise."""
 END_SECONDS = 1.0
+SPARE_BACKLOGS = 2
+"""The memory may exceed its limit by this many of the largest backlog, as each of its two parts does by one batch."""
 MANY_PARTITIONS, PAUSE_SECONDS = 20, 50e-6
 """With more than `MANY_PARTITIONS`, the reader pauses `PAUSE_SECONDS` for each partition between two looks at the backlogs."""
 
@@ -59,6 +65,7 @@ class Reader:
         self._to_fetch: dict[Source, None] = {}
         self._to_take: dict[Source, None] = {}
         self._busy: set[int] = set()
+        self._in_flight_bytes = in_flight_bytes
         self._fetched_limit = max(1, in_flight_bytes // 4)
         self._messages_limit = max(1, in_flight_bytes - self._fetched_limit)
         self._changed = asyncio.Event()
@@ -101,6 +108,7 @@ class Reader:
             return False
         budgets = self._budgets(self._messages_limit, _memory)
         count, progress = self._cluster.settings["max_poll_records"] or MAX_RECORDS, False
+        spare_bytes = self._drop_excess(budgets)
         for source in list(self._to_take):
             partition, backlog, before = source.partition, source.backlog, _memory(source)
             if not backlog or not partition.has_room(self._in_flight):
@@ -113,11 +121,37 @@ class Reader:
             if room <= 0:
                 continue
             self._accept(source, min(count, MAX_RECORDS), room, room_to_open)
-            budget.grow(topic, before, _memory(source))
+            after = _memory(source)
+            budget.grow(topic, before, after)
             self._to_take[source] = self._to_take.pop(source)
+            spare_bytes -= after - before
+            if spare_bytes < 0:
+                spare_bytes = self._drop_excess(budgets)
             progress = True
             await asyncio.sleep(0)
         return progress
+
+    def _drop_excess(self, budgets: Mapping[str, Budget]) -> int:
+        """Drop backlogs until the memory is within its limit. Return the bytes by which it may grow."""
+        largest = max(_batch_bytes(source.backlog) for source in self._to_take)
+        used = sum(_memory(source) + source.backlog.fetched_bytes for source in self._to_take)
+        spare_bytes = self._in_flight_bytes + SPARE_BACKLOGS * largest - used
+        for source in self._to_take:
+            if spare_bytes >= 0:
+                break
+            backlog = source.backlog
+            # A partition that is about to open its batch keeps it, or it might fetch for ever and get no message.
+            if backlog and backlog.can_rewind and (backlog.open_bytes or self._room(source, budgets) <= 0):
+                spare_bytes += _batch_bytes(backlog)
+                source.rewind()
+        return spare_bytes
+
+    def _room(self, source: Source, budgets: Mapping[str, Budget]) -> int:
+        """The bytes that a partition has for further messages."""
+        if not source.partition.has_room(self._in_flight):
+            return 0
+        topic = source.partition.subscription.topic
+        return budgets[topic].room(topic, _memory(source))
 
     def _budgets(self, limit: int, used: Callable[[Source], int], *, cautious: bool = False) -> dict[str, Budget]:
         """The budget of each topic. The topics of one priority share one."""
@@ -156,12 +190,14 @@ class Reader:
         for source in sources:
             node, fetched = self._node(source, now), source.backlog.fetched_bytes
             topic = source.partition.subscription.topic
-            budget, messages = for_batches[topic], for_messages[topic]
+            budget, message_room = for_batches[topic], self._room(source, for_messages)
             # A partition whose messages do not finish would keep a large batch for long, and many of them all the memory.
-            moving = source.partition.has_room(self._in_flight) and messages.room(topic, _memory(source)) > 0
+            moving = message_room > 0
             room = 0 if fetched >= FETCHES_AHEAD * size else budget.room(topic, fetched) if moving else budget.shared
             # Small fetches would mostly bring the beginning of a batch, so a partition with a backlog waits for more room.
             source.wanted = room >= min(size, budget.reserved(topic) // 2 + 1) if fetched else room > 0
+            if source.is_rewound and message_room <= for_messages[topic].reserved(topic) // 2:
+                source.wanted = False  # or it would fetch the same batch again for each finished message
             if source.wanted and node >= 0 and node not in self._busy and now >= source.not_before:
                 wanted.setdefault(node, {})[source] = min(size, room)
             else:
@@ -173,6 +209,7 @@ class Reader:
             self._busy.add(node)
             for source in sizes:
                 source.fetching = True
+                source.is_rewound = False
             tasks.create_task(
                 self._fetch(node, sizes, most_bytes, min(wait_ms, SHORT_FETCH_MS) if node in left_out else wait_ms)
             )
@@ -216,6 +253,10 @@ def _free_bytes(budgets: Mapping[str, Budget], topics: Iterable[str]) -> int:
         budget = budgets[topic]
         free[budget] = max(free.get(budget, 0), budget.free(topic))
     return sum(free.values())
+
+
+def _batch_bytes(backlog: Backlog) -> int:
+    return backlog.fetched_bytes + backlog.open_bytes
 
 
 def _memory(source: Source) -> int:
