@@ -76,7 +76,7 @@ def job_of(topic, ready=0.0):
 
 
 def filled(topics, tasks, jobs=200, clock=lambda: 0.0):
-    scheduler = Scheduler(topics, tasks, lambda: None, clock)
+    scheduler = Scheduler(topics, tasks, lambda: None, lambda: tasks, clock)
     for topic in topics:
         for _ in range(jobs):
             scheduler.append(job_of(topic))
@@ -249,12 +249,15 @@ class Model:
         self.running = []
         self.called = set()
         self.is_woken = False
-        self.scheduler = Scheduler(self.topics, self.tasks, self._wake, lambda: clock.now)
+        self.scheduler = Scheduler(self.topics, self.tasks, self._wake, self._free, lambda: clock.now)
 
     def _topic(self, name):
         count = self.draws.choose("concurrency", [None, 1, 2])
         rate = self.draws.choose("rate", [None, 0.4, 1, 2.5, 5])
         return Topic(name, self.draws.below(2), count and ConcurrencyLimit(count), rate and RateLimit(rate))
+
+    def _free(self):
+        return self.tasks - len(self.running)
 
     def _wake(self):
         self.is_woken = True
@@ -312,7 +315,18 @@ class Model:
         return Counter(job.topic for job in self.running)
 
     def _surely_ready(self):
-        return [topic for topic in self.topics if self.waiting[topic] and not self._may_be_limited(topic)]
+        ready = [topic for topic in self.topics if self.waiting[topic] and not self._may_be_limited(topic)]
+        return [topic for topic in ready if not self._may_give_way(topic)]
+
+    def _may_give_way(self, topic):
+        """Topics with a rate and a backlog may keep half of the tasks, but none from a topic that comes before them."""
+        running = self._running()
+        return any(
+            (other.priority, -running[other]) >= (topic.priority, -running[topic])
+            and running[other] + self._free() <= self.tasks // 2
+            for other in self.topics
+            if other is not topic and other.rate_limit and self.waiting[other]
+        )
 
     def _may_be_limited(self, topic):
         if topic.concurrency_limit and self._running()[topic] == topic.concurrency_limit.count:

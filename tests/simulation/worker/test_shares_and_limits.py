@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import random
 import time
 from collections import Counter, defaultdict
 from itertools import pairwise
@@ -21,7 +22,8 @@ from tautolog.worker import Reject, Retry, Worker
 from tautolog.worker.group.assigned import Job
 from tautolog.worker.handling import hangs, processing
 from tautolog.worker.handling.effects import Effects
-from tautolog.worker.reading.backlog import MESSAGE_BYTES
+from tautolog.worker.reading import reading
+from tautolog.worker.reading.backlog import MESSAGE_BYTES, Backlog
 from tautolog.worker.store import RolledBack
 from tautolog.worker.worker import health_of
 
@@ -93,6 +95,94 @@ async def test_backlog_in_many_partitions_leaves_memory_to_another_topic(world):
         await asyncio.sleep(3)
         await fill(cluster, "resets", range(50))
         assert await world.until(lambda: len(resets) == 50, 2)
+
+
+@pytest.mark.quick("gzip")
+@pytest.mark.parametrize("compression", [None, "gzip"])
+@simulated(seeds=1, faults=())
+async def test_batches_of_limited_topics_stop_no_topic_and_stay_within_the_memory(world, monkeypatch, compression):
+    """Each campaign is one batch, and together they are four times as large as the memory."""
+    campaigns, count, value, limit, rate = [f"campaign-{number}" for number in range(20)], 30, bytes(2000), 300_000, 2
+    cluster, worker = await worker_with(world, dict.fromkeys([*campaigns, "resets"], 1), in_flight_bytes=limit)
+    offsets, resets, memory, fetched = defaultdict(list), [], [], []
+    accept, add = reading.Reader._accept, Backlog.add
+
+    def accept_and_weigh(reader, *arguments):
+        accept(reader, *arguments)
+        memory.append(sum(reading._memory(source) + source.backlog.fetched_bytes for source in reader.sources.values()))
+
+    def add_and_count(backlog, *arguments):
+        before = backlog.position
+        add(backlog, *arguments)
+        fetched.append(backlog.position > before)
+
+    monkeypatch.setattr(reading.Reader, "_accept", accept_and_weigh)
+    monkeypatch.setattr(Backlog, "add", add_and_count)
+    for topic in campaigns:
+        worker.on(topic, rate=rate)(lambda message: offsets[message.topic].append(message.offset))
+    worker.on("resets")(resets.append)
+    settings = {"max_batch_size": 1 << 20, "compression_type": compression}
+    async with AIOKafkaProducer(bootstrap_servers=cluster.bootstrap, **settings) as producer:
+        for topic in campaigns:
+            for _ in range(count):
+                await producer.send(topic, value)
+    async with running(worker):
+        await world.until(lambda: offsets)
+        await asyncio.sleep(2)
+        await fill(cluster, "resets", [1])
+        assert await world.until(lambda: resets, 1)
+        assert await world.until(lambda: all(len(offsets[topic]) >= count for topic in campaigns), count / rate)
+    assert all(offsets[topic] == list(range(count)) for topic in campaigns)
+    assert max(memory) <= limit + 4 * count * len(value)
+    assert sum(fetched) <= len(campaigns) * count / 2
+
+
+@pytest.mark.quick("0-1")
+@pytest.mark.parametrize(("seconds", "priority"), [(0, 1), (0, 0), (1, 0)])
+@simulated(seeds=1, faults=())
+async def test_limited_topic_reaches_its_rate_beside_a_slow_one(world, seconds, priority):
+    cluster, worker = await worker_with(world, {"reports": 1, "texts": 1})
+    reports, texts, chance = set(), [], random.Random(1)
+
+    @worker.on("reports")
+    async def report(message):
+        reports.add(message)
+        await asyncio.sleep(chance.uniform(10, 20))
+        reports.remove(message)
+
+    @worker.on("texts", rate=5, priority=priority)
+    async def text(_message):
+        texts.append(world.now)
+        await asyncio.sleep(chance.uniform(0, 2 * seconds))
+
+    await fill(cluster, "reports", range(200))
+    async with running(worker):
+        await world.until(lambda: len(reports) == 16)
+        await fill(cluster, "texts", range(180))
+        await world.until(lambda: len(texts) >= 80)
+        assert len(reports) >= (8 if seconds else 15)
+        assert health_of(worker).status.busy > 0.99  # reports wait, so another worker would help
+        await world.until(lambda: len(texts) == 180)
+        assert texts[-1] - texts[-100] < 21
+        assert await world.until(lambda: len(reports) == 16, 2 * seconds + 0.2)
+
+
+@simulated(seeds=1, faults=())
+async def test_quick_topic_keeps_no_place_free_for_a_limited_one(world):
+    cluster, worker = await worker_with(world, {"clicks": 1, "texts": 1}, concurrency=2)
+    clicks = []
+
+    @worker.on("clicks")
+    async def click(_message):
+        clicks.append(world.now)
+        await asyncio.sleep(0.05)
+
+    worker.on("texts", rate=1)(lambda _: None)
+    await fill(cluster, "texts", range(20))
+    await fill(cluster, "clicks", range(100))
+    async with running(worker):
+        await world.until(lambda: len(clicks) == 100)
+    assert clicks[-1] - clicks[0] < 2.7
 
 
 @simulated(seeds=1, faults=())

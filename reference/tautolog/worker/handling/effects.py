@@ -170,7 +170,7 @@ class Effects:
             return
         add_ids(records, self._group, restored(messages))
         try:
-            with job.runner.writing(pause=True):
+            with job.runner.writing(records):
                 await self._outgoing.deliver(records)
         except Refused as error:
             raise AttemptFailed(Reject(str(error))) from None

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from concurrent.futures import Future
 from typing import Any
 
-from tautolog.worker.message import Outbox
+from tautolog.worker.message import Outbox, Record
 
 
 class HandlerTask:
@@ -16,12 +16,14 @@ class HandlerTask:
 
     `private_task` is one that no handler knows. If it is cancelled, all tasks are: the worker or the event loop ends.
     `attempt` is the attempt whose handler has not ended, and `offsets` are those of its messages. `seconds` and `hangs` are for `hangs.py`.
+    `has_place` is true while its job counts against the worker's `concurrency`. Without that, it may call no handler.
     `waits_for` says what the task waits for while it has a job, but no handler runs (`monitoring/waits.py`).
     """
 
     def __init__(self, task: asyncio.Task[None], private_task: asyncio.Task[object]) -> None:
         self.task = task
         self.replaced = False
+        self.has_place = True
         self.attempt: Outbox | None = None
         self.offsets: Sequence[int] = ()
         self.seconds: float | None = None
@@ -29,8 +31,8 @@ class HandlerTask:
         self.waits_for = "the store"
         self._private_task = private_task
 
-    def writing(self, *, pause: bool) -> contextlib.AbstractContextManager[None]:  # noqa: ARG002  # for `Runner`
-        """A block in which the task waits for Kafka to take the records of an attempt."""
+    def writing(self, records: Sequence[Record] = ()) -> contextlib.AbstractContextManager[None]:  # noqa: ARG002  # for `Runner`
+        """A block in which the task waits for Kafka to take the records of a handler, or else a dead letter."""
         return contextlib.nullcontext()
 
     @property

@@ -437,7 +437,7 @@ class Processor:
         if not saved and pending.attempt == 1:
             await self._save_letters(partition, {message.offset: letter})
         try:
-            with job.runner.writing(pause=False):
+            with job.runner.writing():
                 await self._effects.write_dead_letter(partition, message, letter)
         except KafkaError as error:
             log.warning(
@@ -489,9 +489,11 @@ def _parts_around_letters(partition: Assigned, messages: Sequence[Message]) -> l
 
 
 def _may_call(job: Job) -> bool:
-    """Whether `rate=` lets a job call the handler for another part now. Raises `Revoked`."""
+    """Whether the limits let a job call the handler for another part now. Raises `Revoked`."""
     if job.partition.revoked:
         raise Revoked
+    if not job.runner.has_place:
+        return False
     rate_limit = job.partition.subscription.rate_limit
     return rate_limit is None or rate_limit.has_reservation(job)
 

@@ -1,11 +1,16 @@
-"""A fixed number of tasks that run the handlers."""
+"""The tasks that run the handlers.
+
+A job needs one of `concurrency` *places* to start. Usually there are as many tasks as places. A job whose handler has
+ended may give up its place while Kafka takes its records (`write_window.py`), and then another task uses the place.
+The job itself goes on as before: its key, its offset, a rebalance and a stop all wait for the acknowledgement.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextvars import Context, copy_context
 from time import monotonic
 
 from tautolog.worker.errors import WorkerError
@@ -13,7 +18,10 @@ from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.scheduler import Scheduler
 from tautolog.worker.handling.waiting import WaitingJobs
+from tautolog.worker.handling.write_window import WriteWindow, memory_of
+from tautolog.worker.message import Record
 from tautolog.worker.subscription import Subscription
+from tautolog.worker.timers import Timers
 
 SLOW_WRITE_SECONDS = 1.0
 YIELD_AFTER = 16
@@ -21,56 +29,82 @@ YIELD_AFTER = 16
 
 
 class Runner(HandlerTask):
-    """A task of `Runners`, with the job that it runs now."""
+    """A task of `Runners`, with the job that it runs now.
 
-    def __init__(
-        self,
-        task: asyncio.Task[None],
-        private_task: asyncio.Task[object],
-        start_another: Callable[[], None],
-        put: Callable[[Job], None],
-    ) -> None:
+    Attributes:
+        window_bytes: What its job has taken of the `WriteWindow`. It keeps that while it saves ids or a dead letter.
+        retired: The task ends after its job.
+
+    """
+
+    def __init__(self, task: asyncio.Task[None], private_task: asyncio.Task[object], runners: Runners) -> None:
         super().__init__(task, private_task)
         self.job: Job | None = None
-        self.retired = False  # another task has its place, and this one ends after its job
-        self._start_another = start_another
-        self._put = put
+        self.has_place = False
+        self.window_bytes = 0
+        self.retired = False
+        self._runners = runners
 
     @property
     def in_thread(self) -> bool:
         """Whether a plain handler runs. A cancellation would not stop it, and only throw away its result."""
         return bool(self.threads) and self.job is not None and not self.job.partition.subscription.is_async
 
-    @contextlib.contextmanager
-    def writing(self, *, pause: bool) -> Iterator[None]:
-        """If this takes long, the task gives up its place, or one topic could occupy all tasks. With `pause`, the partition pauses."""
+    def writing(self, records: Sequence[Record] = ()) -> _Write:
+        """A block in which the task waits for Kafka."""
         assert self.job is not None
-        partition, slow = self.job.partition, False
-        self.waits_for = "Kafka, to take its records"
+        return _Write(self._runners, self, self.job, records)
 
-        def step_aside() -> None:
-            nonlocal slow
-            slow = pause
-            partition.jobs.slow_writes += slow
-            if not (self.retired or self.dismissed):
-                self.retired = True
-                self._start_another()
 
-        timer = asyncio.get_running_loop().call_later(SLOW_WRITE_SECONDS, step_aside)
-        try:
-            yield
-        finally:
-            timer.cancel()
-            self.waits_for = "the store"
-            partition.jobs.slow_writes -= slow
-            if slow and not partition.jobs.slow_writes:
-                partition.jobs.let_go(self._put)
+class _Write:
+    """The wait of a job for Kafka. It gives up its place at once if the window has room for its records.
+
+    A slow write gives it up in any case, or one topic could occupy all places. If it has records of a handler, its
+    partition pauses, because the records of further messages would only pile up.
+    """
+
+    __slots__ = ("_began", "_bytes", "_has_paused", "_job", "_runner", "_runners")
+
+    def __init__(self, runners: Runners, runner: Runner, job: Job, records: Sequence[Record]) -> None:
+        self._runners = runners
+        self._runner = runner
+        self._job = job
+        self._bytes = memory_of(records) if records else 0
+        self._began = runners.clock()
+        self._has_paused = False
+
+    def __enter__(self) -> None:
+        runners, job = self._runners, self._job
+        self._runner.waits_for = "Kafka, to take its records"
+        runners.slow_writes.start(self)
+        # The parts of a batch call the handler again, and a job keeps its child process until its end.
+        is_last_step = job.split is None and not job.partition.subscription.processes
+        if self._bytes and is_last_step:
+            runners.move_to_window(self._runner, job, self._bytes)
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        runners, active = self._runners, self._job.partition.jobs
+        self._runner.waits_for = "the store"
+        runners.slow_writes.cancel(self)
+        if error_type is None:
+            runners.window.acknowledged(self._bytes, runners.clock() - self._began)
+        if self._has_paused:
+            active.slow_writes -= 1
+            if not active.slow_writes:
+                active.let_go(runners.put)
+
+    def step_aside(self) -> None:
+        if self._bytes:
+            self._has_paused = True
+            self._job.partition.jobs.slow_writes += 1
+        self._runner.retired = True
+        self._runners.free_place(self._runner)
 
 
 class Runners:
-    """Runs at most `count` jobs at a time, in the order of `scheduler.py`. No job starts while `allowed` is not set.
+    """Runs jobs in `count` places, in the order of `scheduler.py`. No job starts while `allowed` is not set.
 
-    `clock` measures the turns of `waiting.py`.
+    `clock` measures the jobs, their writes, and the turns of `waiting.py`.
     """
 
     def __init__(
@@ -82,16 +116,22 @@ class Runners:
     ) -> None:
         self.count = count
         self._allowed = allowed
-        clock = clock or monotonic
-        is_needed = Scheduler.is_needed(subscriptions)
-        self._scheduler = Scheduler(subscriptions, count, self._wake_one, clock) if is_needed else None
+        self.clock = clock or monotonic
+        self.window = WriteWindow()
+        self.slow_writes = Timers(SLOW_WRITE_SECONDS, _Write.step_aside)
+        self._scheduler = None
+        if Scheduler.is_needed(subscriptions):
+            self._scheduler = Scheduler(subscriptions, count, self._wake_one, lambda: self._free, self.clock)
         # An `asyncio.Queue` would cost a twentieth of the worker's time for a message.
-        self._jobs = self._scheduler or WaitingJobs(count, clock)
+        self._jobs = self._scheduler or WaitingJobs(count, self.clock)
+        self._free = 0  # places
+        self._woken = 0  # tasks that are about to look for a job
         self._idle: deque[asyncio.Future[None]] = deque()
         self._runners: dict[asyncio.Task[None], Runner] = {}
         self._private_task: asyncio.Task[object]
-        self._busy_tasks = count
-        self._busy_share = 1.0
+        self._context: Context
+        self._counted_free = count
+        self._busy_share = 0.0
         self._busy_seconds = 0.0
         self._counted_until = 0.0
         self._tasks: asyncio.TaskGroup
@@ -103,48 +143,70 @@ class Runners:
         self._process = process
         self._private_task = tasks.create_task(asyncio.Event().wait())
         self._counted_until = asyncio.get_running_loop().time()
+        self._context = copy_context()
+        self._free = self.count
         for _ in range(self.count):
             self._start_one()
 
     def put(self, job: Job) -> None:
-        """Run the job as soon as a task is free."""
+        """Run the job as soon as a place is free."""
         job.ready = monotonic()
         self._jobs.append(job)
-        if self._idle:
+        if self._free > self._woken:
             self._wake_one()
 
     def drop_revoked(self) -> None:
         """Forget the waiting jobs of revoked partitions."""
         self._jobs.drop_revoked()
 
+    def move_to_window(self, runner: Runner, job: Job, size: int) -> None:
+        """If the window has room, let a job that calls no handler any more go on outside of all other limits."""
+        if self.window.enter(size):
+            runner.window_bytes = size
+            self._jobs.ended(job)
+            self.free_place(runner)
+
+    def free_place(self, runner: Runner) -> None:
+        """Give the place of a job that goes on to the next one."""
+        if runner.has_place:
+            runner.has_place = False
+            self._free += 1
+            self._count_time()
+            self._wake_one()
+
     def _wake_one(self) -> None:
-        while self._idle and self._jobs.has_next:
+        if self._free <= self._woken or not self._jobs.has_next:
+            return
+        while self._idle:
             if not (idle := self._idle.popleft()).done():
                 idle.set_result(None)
+                self._woken += 1
                 return
+        if not self._private_task.cancelling():
+            self._start_one()
 
     @property
     def busy_seconds(self) -> float:
         """The used capacity since the start, in seconds.
 
-        All of it is used while every task has a job, or a handler is at its `concurrency=` or `processes=`.
+        All of it is used while every place has a job, or a handler is at its `concurrency=` or `processes=`.
         """
         self._count_time()
         return self._busy_seconds
 
-    def _count_time(self, change: int = 0) -> None:
-        """Count the time since the last call. Then change the number of tasks that have a job."""
+    def _count_time(self) -> None:
+        """Count the time since the last call. Call this when the number of free places has changed."""
         now = asyncio.get_running_loop().time()
         self._busy_seconds += (now - self._counted_until) * self._busy_share
         self._counted_until = now
-        self._busy_tasks += change
-        self._busy_share = max(
-            self._busy_tasks / self.count, 0.0 if self._scheduler is None else self._scheduler.busiest_handler
-        )
+        self._counted_free = self._free
+        self._busy_share = 1 - self._free / self.count
+        if self._scheduler:
+            self._busy_share = max(self._busy_share, self._scheduler.busiest_handler)
 
     @property
     def running(self) -> list[Job]:
-        """The jobs whose handlers are running."""
+        """The jobs that have begun, with those that wait for Kafka."""
         return [runner.job for runner in self._runners.values() if runner.job is not None]
 
     async def drain(self, partitions: Collection[Assigned], seconds: float) -> list[Job]:
@@ -169,8 +231,7 @@ class Runners:
             runner.task.cancel()
             if not runner.dismissed:
                 runner.replaced = True
-                if not runner.retired:
-                    self._start_one()
+                self.free_place(runner)
         return [job for _, job in late]
 
     def stop(self) -> None:
@@ -178,8 +239,9 @@ class Runners:
             task.cancel()
 
     def _start_one(self) -> None:
-        task = self._tasks.create_task(self._run())
-        self._runners[task] = Runner(task, self._private_task, self._start_one, self.put)
+        self._woken += 1
+        task = self._tasks.create_task(self._run(), context=self._context.copy())
+        self._runners[task] = Runner(task, self._private_task, self)
         task.add_done_callback(self._runners.pop)
 
     async def _run(self) -> None:
@@ -187,6 +249,7 @@ class Runners:
         task = asyncio.current_task()
         assert task is not None
         runner = self._runners[task]
+        self._woken -= 1
         try:
             await self._run_jobs(runner)
         except asyncio.CancelledError:
@@ -199,7 +262,14 @@ class Runners:
         jobs, allowed = self._jobs, self._allowed
         done = 0
         while not runner.replaced:
-            job = jobs.popleft() if jobs.has_next else await self._next_job()
+            if not (self._free and jobs.has_next):
+                await self._wait_for_job()
+            job = jobs.popleft()
+            self._free -= 1
+            runner.has_place = True
+            if self._free != self._counted_free:  # or else this task has only kept its place
+                self._count_time()
+                self._wake_one()
             try:
                 if not allowed.is_set():
                     await allowed.wait()
@@ -227,15 +297,21 @@ class Runners:
                     # the fewest running jobs, and get all tasks but one.
                     await asyncio.sleep(0)
             finally:
-                jobs.ended(job)
+                if runner.window_bytes:
+                    self.window.leave(runner.window_bytes)
+                    runner.window_bytes = 0
+                else:  # also without a place, its job has counted for its topic: its thread may have run on
+                    jobs.ended(job)
+                if runner.has_place:
+                    runner.has_place = False
+                    self._free += 1
+            del job, partition, active  # hundreds of idle tasks must not keep their last messages
 
-    async def _next_job(self) -> Job:
-        """Wait for the next job. A task is busy except while it waits here."""
-        self._count_time(-1)
-        try:
-            while not self._jobs.has_next:
-                self._idle.append(idle := asyncio.get_running_loop().create_future())
-                await idle
-            return self._jobs.popleft()
-        finally:
-            self._count_time(+1)
+    async def _wait_for_job(self) -> None:
+        """Wait until a job may start in a free place."""
+        if self._free != self._counted_free:
+            self._count_time()
+        while not (self._free and self._jobs.has_next):
+            self._idle.append(idle := asyncio.get_running_loop().create_future())
+            await idle
+            self._woken -= 1

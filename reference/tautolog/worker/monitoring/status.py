@@ -63,6 +63,7 @@ class Reporter:
         jobs = tuple(
             RunningJob(str(job.partition), len(job.messages), job.runner.seconds or 0.0)
             for job in self._runners.running
+            if job.runner.has_place or job.runner.attempt  # the others only wait for Kafka
         )
         running = len(jobs)
         idle = "running no handler" if waits else "waiting for messages" if lag else "without partitions"
