@@ -59,7 +59,7 @@ class Subscription:
     concurrency: int | None = None
     rate: float | None = None
     local_types: Mapping[str, Any] = attrs.Factory(dict)
-    delayed: bool = False
+    delayed: bool | None = None
     expires_after: float | None = None
     targets: tuple[str, ...] = ()
     outer: tuple[Step, ...] = ()

@@ -21,11 +21,12 @@ from tautolog.worker import environment, running
 from tautolog.worker.connections.credentials import CREDENTIALS, Credentials
 from tautolog.worker.connections.tokens import PROVIDER, Tokens
 from tautolog.worker.django_setup import undo_if_imported_again
-from tautolog.worker.errors import UsageError
+from tautolog.worker.errors import SendError, UsageError
 from tautolog.worker.group.owned import Occupied
 from tautolog.worker.guarantees import GuaranteeName, guarantee_named
 from tautolog.worker.handling.retries import RetryPolicy
 from tautolog.worker.handling.steps import Step
+from tautolog.worker.handling.times import no_choice_of_delay
 from tautolog.worker.message import Message
 from tautolog.worker.monitoring.health import Health
 from tautolog.worker.options import Options
@@ -135,7 +136,7 @@ class Worker:
         processes: int | None = None,
         first_delay: float | timedelta = 1.0,
         longest_delay: float | timedelta = 60.0,
-        delayed: bool = False,
+        delayed: bool | None = None,
         expires_after: float | timedelta | None = None,
         wait_on: type[Exception] | tuple[type[Exception], ...] = (),
         concurrency: int | None = None,
@@ -163,7 +164,8 @@ class Worker:
             processes: Runs a plain handler in this many processes, for CPU-bound work. `timeout` kills the process.
             first_delay: The delay before the first retry.
             longest_delay: The maximum delay before a retry.
-            delayed: A message with the header `tautolog.deliver_at` waits until that time, without blocking other messages.
+            delayed: If True, a message with the header `tautolog.deliver_at` waits until that time, without blocking
+                other messages. If False, it runs at once. Without a choice, an early message becomes a dead letter.
             expires_after: A message older than this is dead-lettered without reaching the handler.
             wait_on: The exception classes that mean that a dependency is down. They use up no retry, so the message waits until it
                 succeeds or expires. After 16 different messages have failed in a row, the worker tries only one per second.
@@ -183,7 +185,7 @@ class Worker:
         age = None if expires_after is None else _seconds(expires_after)
         if age is not None and not (type(age) in {int, float} and 0 < age < math.inf):
             raise UsageError(f"topic {topic}: expires_after must be a number of seconds above 0, or a timedelta")
-        if type(delayed) is not bool:
+        if delayed is not None and type(delayed) is not bool:
             raise UsageError(f"topic {topic}: delayed must be True or False; each message has its own time in a header")
         policy = RetryPolicy(retries, first, longest, errors_to_wait_on(topic, wait_on))
 
@@ -246,6 +248,10 @@ class Worker:
         if topic in self.subscriptions:
             raise UsageError(f"topic {topic} has two handlers: a worker can have only one handler for each topic")
 
+    def _check_delay(self, topic: str) -> None:
+        if topic in self.subscriptions and self.subscriptions[topic].delayed is None:
+            raise SendError(f"the record has a delay, but {no_choice_of_delay(topic)}")
+
     def send(
         self,
         topic: str,
@@ -269,7 +275,8 @@ class Worker:
             key: Bytes or text. A key maps to the same partition as in Kafka's Java client, unless `kafka` has another
                 `partitioner`.
             headers: A mapping, or (name, value) pairs. The values are bytes or text.
-            delay: Seconds or a `timedelta`. A handler with `delayed=True` gets the message after this time.
+            delay: Seconds or a `timedelta`. A handler with `delayed=True` gets the message after this time. If this
+                worker's own handler of the topic has not chosen `delayed=`, the call raises `SendError`.
             partition: Overrides the partition chosen by the key. Kafka rejects the record if the partition does not exist.
             timestamp: Milliseconds since 1970, or a `datetime` with a time zone. By default it is the time of this call.
             transaction: Your own connection to the store's database (psycopg, psycopg2, asyncpg, sqlite3, SQLAlchemy or Django), or an
@@ -277,6 +284,8 @@ class Worker:
 
         """
         record = record_of(topic, value, key, headers, delay, self.outgoing.clock_ms(), partition, timestamp)
+        if delay is not None and _seconds(delay) > 0:
+            self._check_delay(topic)
         if transaction is None or own_transactions.is_of_attempt(transaction, self.outgoing):
             return self.outgoing.send(record, explicit=transaction is not None)
         return own_transactions.add(transaction, self.outgoing, self.store, record) or Sent()

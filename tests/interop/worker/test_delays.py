@@ -204,22 +204,6 @@ def test_topic_with_other_settings_is_refused(bootstrap, run, kind, partitions, 
         run(scenario())
 
 
-def test_header_without_delayed_gives_one_warning(broker, run, caplog):
-    env, seen = Environment(broker.bootstrap), []
-    worker = env.worker()
-    worker.on(env.topic)(seen.append)
-
-    async def scenario():
-        await env.create()
-        await env.send(*[(b"k", b"", at(seconds)) for seconds in (-5, YEAR, YEAR)])
-        async with running(worker):
-            await until(lambda: len(seen) == 3)
-
-    run(scenario())
-    (warning,) = [text for text in caplog.messages if "tautolog.deliver_at" in text]
-    assert f"offset 1 has the header tautolog.deliver_at, but runs now: write @worker.on('{env.topic}'" in warning
-
-
 def test_history_is_not_added_to_another_file(broker, run, tmp_path):
     routes = tmp_path / "routes.toml"
     routes.write_text('group = "router"\n')

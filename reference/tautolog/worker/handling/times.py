@@ -7,7 +7,6 @@ in memory, and so do the later ones with its key, or of its partition with `batc
 
 from __future__ import annotations
 
-import logging
 import math
 import re
 import time
@@ -17,10 +16,8 @@ from datetime import UTC, datetime, timedelta
 from tautolog.worker.handling.dead_letters import PREFIX, REDRIVEN_HEADER, TIMESTAMP_HEADER
 from tautolog.worker.handling.steps import NotNow, Unfit
 from tautolog.worker.message import DELIVER_AT as DELIVER_AT  # noqa: PLC0414  # it belongs with `EXPIRES_AT`
-from tautolog.worker.message import Message, names
+from tautolog.worker.message import Message
 from tautolog.worker.subscription import Subscription
-
-log = logging.getLogger("tautolog.worker")
 
 EXPIRES_AT = "tautolog.expires_at"
 SOURCE_HEADER = f"{PREFIX}topic"
@@ -32,7 +29,9 @@ LONGEST_DELAY_MS = 3653 * 86_400_000
 """Ten years."""
 LOOK_SECONDS = 1.0
 """A message that is early looks at the clock this often, because the clock may jump."""
-WARN_SECONDS = 60.0
+CLOCK_ERROR_MS = 1000
+"""Without `delayed=`, a message that is only this early waits in memory. Its header may be a copy from a message that
+was due by the clock of another worker."""
 _NUMBER = re.compile(rb"\s*(\d{1,30})(?:\.(\d*))?\s*")
 _ZONE_NAME = re.compile(r"\[[\w/+:-]{1,60}\]\Z")
 """Java's `ZonedDateTime` and JavaScript's `Temporal` write it after the offset, which already gives the time."""
@@ -104,7 +103,6 @@ class Times:
 
     def __init__(self, clock_ms: Callable[[], int]) -> None:
         self._clock_ms = clock_ms
-        self._warned: dict[str, float] = {}
 
     def check(self, subscription: Subscription, messages: Sequence[Message]) -> None:
         """Raise `Unfit` for the messages that have expired or have a wrong header, and else `NotNow` if one is early."""
@@ -114,7 +112,7 @@ class Times:
             if not message.headers and subscription.expires_after is None:
                 continue
             try:
-                due = due_ms(message, now) if subscription.delayed else self._not_delayed(message, now)
+                due = _due_for(subscription, message, now)
                 _check_age(message, subscription.expires_after, due, now)
             except ValueError as error:
                 reasons[message] = str(error)
@@ -139,30 +137,49 @@ class Times:
             return 0.0
         return (end - now) / 1000
 
-    def _not_delayed(self, message: Message, now: int) -> int | None:
-        """Warn of a header that has no effect. It is no error, because it may be meant for another group."""
-        try:
-            ignored = (time_in(message, DELIVER_AT) or 0) > now
-        except ValueError:
-            ignored = True
-        if ignored and time.monotonic() >= self._warned.get(message.topic, 0.0):
-            self._warned[message.topic] = time.monotonic() + WARN_SECONDS
-            log.warning(
-                "%s has the header %s, but runs now: write @worker.on(%r, delayed=True) to let such messages wait",
-                *(names([message]), DELIVER_AT, message.topic),
-            )
+
+def no_choice_of_delay(topic: str) -> str:
+    """The end of an error about a delay for a handler without `delayed=`."""
+    return (
+        f"the handler of {topic} has not chosen what a delay means: write @worker.on({topic!r}, delayed=True) "
+        "to let such messages wait, or delayed=False to handle them at once"
+    )
+
+
+def _due_for(subscription: Subscription, message: Message, now: int) -> int | None:
+    """The time before which this handler must not get the message, or None. Raises `ValueError` if it never may."""
+    if subscription.delayed:
+        return due_ms(message, now)
+    if subscription.delayed is False:
         return None
+    try:
+        due = time_in(message, DELIVER_AT)
+    except ValueError as error:
+        problem = str(error)
+    else:
+        if due is None or due <= now:
+            return None
+        if due <= now + CLOCK_ERROR_MS:
+            return due
+        problem = f"the message is due at {_printed(due)}"
+    if _is_dead_letter(message):
+        return None
+    raise ValueError(f"{problem}, and {no_choice_of_delay(message.topic)}")
+
+
+def _is_dead_letter(message: Message) -> bool:
+    """A dead letter keeps the headers of its message, but a handler of the dead-letter topic must get it."""
+    return any(name == SOURCE_HEADER and value != message.topic.encode() for name, value in message.headers)
 
 
 def _expires_ms(message: Message) -> int | None:
-    """A dead letter keeps the headers of its message, but a handler of the dead-letter topic must get it."""
     expires = None
     for name, value in message.headers:
         if name == EXPIRES_AT:
             expires = value or b""
-        elif name == SOURCE_HEADER and value != message.topic.encode():
-            return None
-    return None if expires is None else parse(EXPIRES_AT, expires)
+    if expires is None or _is_dead_letter(message):
+        return None
+    return parse(EXPIRES_AT, expires)
 
 
 def _aging_since(message: Message, due: int | None) -> int:
