@@ -18,6 +18,43 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _NAME = re.compile(r"[a-z]+(?:\.[a-z0-9_]+)+(?=$|[\s:])")
+HIDDEN = "***"
+_WORD = re.compile(r'[^\s"<>]+')
+_USER_INFORMATION = re.compile(
+    r"""://(
+        [^/?\#]*                                   # up to the last @ of the authority
+        | [^/?\#:\[]*:(?!\d*[/?\#,])(?:(?!://).)*  # a password with a raw / or ?, where a port would be a number
+    )@""",
+    re.VERBOSE,
+)
+_QUERY_VALUE = re.compile(r"(?<==)[^&#]+")
+_PUNCTUATION = "'`.,;:)]}\\"
+
+
+def mask_urls(text: str, mask: Callable[[str], str] = lambda _: HIDDEN) -> str:
+    """Hide the user information and the query values of each URL in a text, and nothing else.
+
+    A client library puts the whole URL into the text of its exception, and no name tells which parameter is a key.
+
+    >>> mask_urls("503 for url 'https://shop:s3cret@bank/charge?sig=a1&id=7'.")
+    "503 for url 'https://***:***@bank/charge?sig=***&id=***'."
+    >>> mask_urls("Max retries exceeded with url: /charge?key=a1 (why? password=short, says ada@bank)")
+    'Max retries exceeded with url: /charge?key=*** (why? password=short, says ada@bank)'
+    """
+
+    def mask_user(match: re.Match[str]) -> str:
+        parts = [mask(part) if part else "" for part in match[1].split(":", 1)]
+        return f"://{':'.join(parts)}@"
+
+    def mask_word(match: re.Match[str]) -> str:
+        word = _USER_INFORMATION.sub(mask_user, match[0])
+        path, _, rest = word.partition("?")
+        if "/" not in path or not rest:
+            return word
+        query = rest.rstrip(_PUNCTUATION)
+        return f"{path}?{_QUERY_VALUE.sub(lambda value: mask(value[0]), query)}{rest[len(query) :]}"
+
+    return _WORD.sub(mask_word, text) if "/" in text and ("@" in text or "?" in text) else text
 
 
 def has_value(name: str) -> bool:

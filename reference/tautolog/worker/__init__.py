@@ -18,7 +18,7 @@ from tautolog.common.text import escape_record
 from tautolog.worker.errors import Reject, Retry, SendError, UsageError, WorkerError
 from tautolog.worker.idempotency.interface import once
 from tautolog.worker.message import Message
-from tautolog.worker.monitoring.logs import name_group
+from tautolog.worker.monitoring.logs import hide_credentials, name_group
 from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.testing import AsyncTestClient, TestClient
 from tautolog.worker.worker import Worker
@@ -40,4 +40,5 @@ __all__ = [
 
 logging.getLogger("tautolog.worker").addFilter(name_group)
 logging.getLogger("tautolog.worker").addFilter(escape_record)  # the text of a message must not forge a line of the log
+logging.getLogger("tautolog.worker").addFilter(hide_credentials)
 logging.getLogger("aiokafka.conn").addFilter(hide_logins)

@@ -134,7 +134,8 @@ def test_workers_share_their_endpoint_their_log_their_store_and_a_signal(service
         status = CliRunner().invoke(tautolog, [*WORK[2:], "--status", "--command-config", "client.properties"])
         assert status.stderr.count("does not use auto.offset.reset\n") == 1
         del sys.modules["several"]
-        assert [line.split()[0] for line in status.stdout.splitlines()][-2:] == [orders.group, refunds.group]
+        groups = [line.split()[0] for line in status.stdout.splitlines()]
+        assert list(dict.fromkeys(groups))[-2:] == [orders.group, refunds.group]
 
         process.terminate()
         assert process.wait(TIMEOUT_S) == 0

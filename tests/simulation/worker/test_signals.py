@@ -126,10 +126,10 @@ async def test_partition_that_waits_for_its_last_owner_has_its_lag_and_its_reaso
     await asyncio.sleep(8)
     await send(cluster, *((partition, b"c", b"0") for partition in (0, 1) for _ in range(5)))
     await asyncio.sleep(12)
-    ((_, moved, lag, *_, doing),) = rows([status_of(second)])
+    _totals, (_, moved, lag, *_, doing) = rows([status_of(second)])
     assert (lag, list(status_of(first).lag.values())) == (6, [1])
     assert "waits for its last owner" in doing
-    assert "which has run for" in rows([status_of(first)])[0][-1]
+    assert "which has run for" in rows([status_of(first)])[1][-1]
     assert caplog.text.count(f"{moved}: has waited 10 s for its last owner") == 1
     assert "different stores" not in caplog.text
     assert await world.until(lambda: (status_of(second).lag, status_of(second).waits) == ({moved: 0}, {}), 40)

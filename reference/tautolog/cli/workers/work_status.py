@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.client.errors import Failed
+from tautolog.common.passwords import mask_urls
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -72,7 +73,7 @@ async def _follow(stores: list[Store]) -> None:
 
 async def backlog(store: Store) -> list[str]:
     """One line for each topic with records in the outbox. It needs no running worker."""
-    return list(map(str, await store.outbox.backlog())) if store.outbox else []
+    return [mask_urls(str(queue)) for queue in await store.outbox.backlog()] if store.outbox else []
 
 
 def columns(reports: list[WorkerStatus]) -> tuple[str, ...]:
@@ -81,27 +82,29 @@ def columns(reports: list[WorkerStatus]) -> tuple[str, ...]:
 
 
 def rows(reports: list[WorkerStatus]) -> list[tuple[object, ...]]:
-    """One row for each partition. Only the first row of a worker has the values for the whole worker.
+    """One row with the totals of each worker, and one for each of its partitions.
 
-    The last column also says what the partition waits for.
+    The last column says what the worker does, or what the partition waits for.
 
     >>> from tautolog.worker.store import WorkerStatus
-    >>> rows([WorkerStatus("host-7", "waiting for messages", 12.34, 0.5, {"orders-1": 0, "orders-0": 3}, finished=90)])
-    [('host-7', 'orders-0', 3, 12.3, '50%', 90, 0, 0, 'waiting for messages'), ('host-7', 'orders-1', 0, '', '', '', '', '', '')]
+    >>> for row in rows([WorkerStatus("host-7", "idle", 12.34, 0.5, {"orders-1": 0, "orders-0": 3}, finished=90)]):
+    ...     print(row)
+    ('host-7', '', '', 12.3, '50%', 90, 0, 0, 'idle')
+    ('host-7', 'orders-0', 3, '', '', '', '', '', '')
+    ('host-7', 'orders-1', 0, '', '', '', '', '', '')
     """
-    found: list[tuple[object, ...]] = []
-    delays = "waiting" in columns(reports)
+    table: list[tuple[object, ...]] = []
+    has_delays = "waiting" in columns(reports)
     for report in reports:
-        waiting = [sum(report.waiting.values()) if report.waiting else ""] if delays else []
-        totals = (report.finished, report.retries, report.dead_letters, *waiting, report.doing)
-        about: tuple[object, ...] = (round(report.rate, 1), f"{report.busy:.0%}", *totals)
-        partitions: list[tuple[str, object]] = [*sorted(report.lag.items())]
-        for partition in partitions or [("", "")]:
-            wait = f"waits for {what}" if (what := report.waits.get(partition[0])) else ""
-            doing = "; ".join(filter(None, (str(about[-1]), wait)))
-            found.append((report.worker, *partition, *about[:-1], doing))
-            about = ("",) * len(about)
-    return found
+        totals = [round(report.rate, 1), f"{report.busy:.0%}", report.finished, report.retries, report.dead_letters]
+        if has_delays:
+            totals.append(sum(report.waiting.values()) if report.waiting else "")
+        table.append((report.worker, "", "", *totals, mask_urls(report.doing)))
+        for partition, lag in sorted(report.lag.items()):
+            wait = report.waits.get(partition)
+            doing = f"waits for {mask_urls(wait)}" if wait else ""
+            table.append((report.worker, partition, lag, *[""] * len(totals), doing))
+    return table
 
 
 def table(group: str, reports: list[WorkerStatus]) -> Table:

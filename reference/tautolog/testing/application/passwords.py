@@ -1,7 +1,8 @@
 """Keeps passwords out of what `tautolog test` prints and stores. A CI system hides them in its log, but not in a report that it publishes.
 
 A password is known by its place: after a name such as `DB_PASSWORD`, or in a URL. One that the options or the environment have in such a
-place is then hidden wherever it appears, because a program may print it without its name.
+place is then hidden wherever it appears, because a program may print it without its name. The user and
+the query values of a URL are hidden only within it, because most of them are ordinary words.
 
 The command and pytest get the same texts, because `history_file.add_files` masks the message, the picture and the
 history of a failure before either sees them. Files that a rerun reads, such as the options, keep their values.
@@ -14,7 +15,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 from urllib.parse import unquote
 
-HIDDEN: Final = "***"
+from tautolog.common.passwords import HIDDEN, mask_urls
+
 VARIABLE: Final = r"\$[A-Z_][A-Z0-9_]*"
 """The password of a login may name a variable of the shell instead."""
 _NAME: Final = (
@@ -25,7 +27,7 @@ _VALUE: Final = r"""(?:"(?P<double>[^"\n]+)"|'(?P<single>[^'\n]+)'|(?P<bare>[^\s
 _PLACES: Final = [
     re.compile(pattern, re.IGNORECASE)
     for pattern in (
-        r"://[^\s:/@]*:(?!\d+[/?,])(?P<bare>[^\s'\"]+)@",
+        r"://[^\s:/@\[]*:(?!\d+[/?,])(?P<bare>[^\s'\"]+)@",
         r"\w:(?P<bare>[^\s:'\"]+)@(?:tcp|unix)\(",
         rf"""{_NAME}["']?(?:=|\s=\s|:\s?){_VALUE}""",
         rf"--[\w.-]{{0,40}}{_NAME} +(?!-){_VALUE}",
@@ -125,6 +127,7 @@ class Passwords:
             text = secret.sub(lambda found: mask(found[0]), text)
         for with_dots, part in self._cut_in(text):
             text = text.replace(with_dots, with_dots.replace(part, mask(part)))
+        text = mask_urls(text, lambda part: mask(part) if _is_secret(part) else part)
         return _in_places(text, mask)
 
     def distinct_masks(self) -> Callable[[str], str]:

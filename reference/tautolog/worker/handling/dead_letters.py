@@ -10,6 +10,7 @@ import hashlib
 import logging
 from typing import Any
 
+from tautolog.common.passwords import mask_urls
 from tautolog.common.text import escaped
 from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import RecordRefusedError
@@ -135,12 +136,12 @@ def reason(error: BaseException) -> str:
         text = "; ".join(map(reason, all_of(error))) if isinstance(error, BaseExceptionGroup) else str(error)
     except BaseException:  # noqa: BLE001  # `__str__` is code of the user
         text = "(its text cannot be read)"
-    return one_line(f"{type(error).__name__}: {text[:LONGEST_REASON]}")
+    return one_line(f"{type(error).__name__}: {text}")
 
 
 def one_line(text: str) -> str:
-    """Make a reason of any text."""
-    return escaped(text[:LONGEST_REASON].replace("\n", " "))[:LONGEST_REASON]
+    """Make a reason of any text. The mask comes first, because a cut URL may have lost the @ after its password."""
+    return escaped(mask_urls(text)[:LONGEST_REASON].replace("\n", " "))[:LONGEST_REASON]
 
 
 class DeadLetters:

@@ -8,6 +8,8 @@ import logging
 from collections.abc import Iterator
 from contextvars import Context, ContextVar
 
+from tautolog.common.passwords import mask_urls
+
 log = logging.getLogger("tautolog.worker")
 
 LONG_SECONDS = 10.0
@@ -22,6 +24,17 @@ def name_group(record: logging.LogRecord) -> bool:
     """A filter for the worker's logger. It changes the message, because the formats may belong to an application."""
     if (group := GROUP.get()) is not None:
         record.msg = f"{group.replace('%', '%%') if record.args else group}: {record.msg}"
+    return True
+
+
+def hide_credentials(record: logging.LogRecord) -> bool:
+    """A filter for the worker's logger. It follows `escape_record`, which has turned the traceback into text."""
+    if record.exc_text:
+        record.exc_text = mask_urls(record.exc_text)
+    with contextlib.suppress(Exception):  # the handler reports a message that cannot be formatted
+        message = record.getMessage()
+        if (masked := mask_urls(message)) != message:
+            record.msg, record.args = masked, ()
     return True
 
 
