@@ -49,13 +49,20 @@ class Direct:
     real: SqliteConnection
     row_factory: Any
     defined: dict[tuple[object, ...], tuple[tuple[Any, ...], dict[str, Any]]]
+    has_foreign_keys: bool
     _references: int
 
     def __init__(self, path: str, busy_seconds: float) -> None:
         vars(self).update(
             real=SqliteConnection(path, timeout=busy_seconds, isolation_level=None, check_same_thread=False), defined={}
         )
+        self.note_foreign_keys()
         vars(self)["_references"] = sys.getrefcount(self.real)
+
+    def note_foreign_keys(self) -> None:
+        """Read the setting, whose default depends on the build of SQLite."""
+        ((is_on,),) = sqlite3.Cursor(self.real).execute("PRAGMA foreign_keys").fetchall()
+        vars(self)["has_foreign_keys"] = bool(is_on)
 
     @property
     def is_kept(self) -> bool:
@@ -77,9 +84,20 @@ class Direct:
 
 
 class Access:
-    """The right of one attempt to use the connection."""
+    """The right of one attempt to use the connection.
 
-    def __init__(self, connection: Direct) -> None:
+    `note_statement` gets each statement that has run. After an error, `may_repeat` says whether the store has removed
+    its cause (`pragmas.py`).
+    """
+
+    def __init__(
+        self,
+        connection: Direct,
+        note_statement: Callable[[str], None] = lambda _: None,
+        may_repeat: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._note_statement = note_statement
+        self._may_repeat = may_repeat
         self.connection = connection
         self.journal = Journal()
         self._ended = False
@@ -99,9 +117,13 @@ class Access:
             try:
                 result = function(*args, **kwargs)
             except sqlite3.Error:
+                if self._may_repeat():
+                    return self.call(function, *args, **kwargs)
                 if is_statement and self._failed_at is None:
                     self._failed_at = len(self.journal.entries)
                 raise
+            if is_statement:
+                self._note_statement(args[0])
             if is_statement and self._failed_at is not None:
                 self._keep_reports(self._failed_at)
             if isinstance(result, (sqlite3.Cursor, sqlite3.Blob)):

@@ -42,6 +42,7 @@ from tautolog.worker.store.ranges import contains, edited_text, singles, text_co
 from tautolog.worker.store.sqlite.connection import MARKS, ROLLED_BACK, Access, Direct, Transaction
 from tautolog.worker.store.sqlite.outbox import SCHEMA as OUTBOX
 from tautolog.worker.store.sqlite.outbox import SqliteOutbox
+from tautolog.worker.store.sqlite.pragmas import Pragmas
 from tautolog.worker.store.sqlite.reports import Reports
 
 SCHEMA = """
@@ -113,6 +114,7 @@ class SqliteStore(Store):
         self._chunks: dict[int, array[int]] = {}
         self._in_handler = False
         self._ignored: set[str | None] = set()
+        self._pragmas = Pragmas()
         self._leases_cleaned = 0.0
 
     async def open(self) -> None:
@@ -165,11 +167,27 @@ class SqliteStore(Store):
                 rollback.add_done_callback(lambda _: self._lock.release())
             return rollback
 
-        try:
-            await self._in_thread(lambda: self._begin(synchronous="NORMAL"))
-            access = Access(self._connection)  # `_begin` may have replaced it
+        def begin() -> None:
+            self._begin(synchronous="NORMAL", partition=next(iter(progress.finished), None))
             self._check(held)
+            self._pragmas.begin_attempt(self._connection)
             self._in_handler = True
+
+        def after_refusal() -> bool:
+            if not self._pragmas.take_refusal(self._connection):
+                return False
+            self._in_handler = False
+            self._connection.rollback()
+            try:
+                begin()
+            except BaseException:
+                self._connection.rollback()  # a handler that catches the error must not commit without its lease
+                raise
+            return True
+
+        try:
+            await self._in_thread(begin)
+            access = Access(self._connection, self._pragmas.note_statement, after_refusal)  # `begin` may replace it
             yield Transaction(access, roll_back, self._in_thread)
             if rollback is not None:
                 raise LeaseLost(REVOKED)  # noqa: TRY301  # it must wait for the rollback, too
@@ -443,13 +461,15 @@ class SqliteStore(Store):
             cursor.execute("REPLACE INTO tautolog_version VALUES (?)", (VERSION,))
         refuse_later_version(f"the store {self.path}", version or VERSION, VERSION)
 
-    def _begin(self, kind: str = "IMMEDIATE", synchronous: str = "FULL") -> None:
+    def _begin(self, kind: str = "IMMEDIATE", synchronous: str = "FULL", partition: Partition | None = None) -> None:
         if self._replace:
             new = Direct(self.path, BUSY_SECONDS)
             new.execute(MARKS)
             new.take_over(self._connection)
             new.set_authorizer(self._authorize)
             self._connection, self._replace = new, False
+        if partition is not None:
+            self._pragmas.apply(self._connection, partition)
         self._connection.execute(f"PRAGMA synchronous = {synchronous}")
         self._connection.execute(f"BEGIN {kind} TRANSACTION")
 
@@ -481,10 +501,12 @@ class SqliteStore(Store):
             self._connection.set_authorizer(self._authorize)
         return ignored
 
-    def _authorize(self, action: int, what: str | None, *_: str | None) -> int:
+    def _authorize(self, action: int, what: str | None, value: str | None, *_: str | None) -> int:
         """Ignore a handler's own commit and rollback, but remember them."""
-        if not self._in_handler or action != sqlite3.SQLITE_TRANSACTION:
+        if not self._in_handler:
             return sqlite3.SQLITE_OK
+        if action != sqlite3.SQLITE_TRANSACTION:
+            return self._pragmas.authorize(action, what, value)
         self._ignored.add(what)
         return sqlite3.SQLITE_IGNORE
 
