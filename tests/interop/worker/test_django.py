@@ -153,7 +153,7 @@ def with_on_commit(message):
 @worker.on("after", retries=0, timeout=30)
 def with_writes_after_the_block(message):
     with transaction.atomic() if message.data == "in own transaction" else contextlib.nullcontext():
-        with atomic(message):
+        with atomic(message, after="transaction"):
             fee = Fee.objects.create(amount=1)
         connection.cursor().execute("INSERT INTO notes VALUES (%s)", [message.data])
         fee.amount = 2
@@ -211,11 +211,11 @@ with TestClient(worker, store=url) as client:
             client.send_batch("after", ['"in own transaction"', '"rejected"', '"booked"'], key="k")
         (warning,) = [line for line in logged.output if "after atomic(message) are undone" in line]
         assert "after-0 offset 1" in warning
-        assert "fees" in str(client.errors[0]), "only a table that the block has locked is refused, and notes is none"
+        assert "replace the outer transaction.atomic()" in str(client.errors[0])
         assert ask("SELECT array_agg(text) FROM notes") == (["booked"],)
         assert (seen, [one.data for one in client.sent]) == ([(({"a": "b"}, "77s"), ("0",))] * 2, [[13]]), client.errors
         client.send("own", 1)
-        assert [type(client.errors.pop()).__name__ for _ in range(3)] == ["Reject", "Reject", "UsageError"]
+        assert [type(client.errors.pop()).__name__ for _ in range(3)] == ["Reject"] * 3
     if case == "pool":
         client.send_batch("pool", range(5))
     if case == "async":

@@ -54,7 +54,7 @@ def handle(project):
     schema, call = project
     schema.ask("DELETE FROM jobs; DELETE FROM tenant.jobs; INSERT INTO jobs VALUES ('job', 'new')")
 
-    def handle(handler, *values, after=None, setting=None, user="postgres"):
+    def handle(handler, *values, after="transaction", setting=None, user="postgres"):
         outcome = call(
             run_handler, f"{schema.url}&user={user}&password=test", handler.__name__, values or ["any"], after, setting
         )
@@ -73,7 +73,7 @@ def sql(statement, *values, using="default"):
         return cursor.fetchone()[0] if cursor.description else cursor.rowcount
 
 
-def context_of(message, after=None, send=None):
+def context_of(message, after="transaction", send=None):
     from django.db import connection, transaction
 
     from tautolog.worker.django import atomic
@@ -131,14 +131,15 @@ def claims(task, _seen):
 
 @sweep(each=["how"])
 @pytest.mark.parametrize("how", ["statement", "function", "commit", "broken connection", "second block"])
-@pytest.mark.parametrize("after", [None, "transaction"])
-def test_job_whose_release_was_undone_is_a_dead_letter(handle, how, after):
-    outcome = handle(claims, how, after=after)
+def test_job_whose_release_was_undone_is_a_dead_letter(handle, how):
+    outcome = handle(claims, how)
     assert outcome.jobs == {"job": "running"}
     assert "the job would be lost" in outcome.dead
 
 
-@pytest.mark.parametrize("choice", [{"after": "autocommit", "setting": "transaction"}, {"setting": "autocommit"}])
+@pytest.mark.parametrize(
+    "choice", [{"after": "autocommit", "setting": "transaction"}, {"after": None, "setting": "autocommit"}]
+)
 def test_autocommit_keeps_the_release_of_a_claim(handle, choice):
     outcome = handle(claims, **choice)
     assert (outcome.jobs, outcome.dead) == ({"job": "new", "booking": "made"}, "")
@@ -176,7 +177,7 @@ def claims_as_in_the_guide(task, _seen):
 
 
 def test_claim_of_the_guide_gives_a_dead_letter_that_says_what_to_do_first(handle):
-    outcome = handle(claims_as_in_the_guide)
+    outcome = handle(claims_as_in_the_guide, setting="transaction")
     assert outcome.jobs == {"job": "running"}
     assert "release its claim before a redrive" in outcome.dead
 
@@ -352,17 +353,33 @@ def continues(task, _seen):
         sql(task.value)
 
 
-@pytest.mark.parametrize(
-    "step", ["on_commit", "copy", "/* note */ UPDATE jobs SET state = 'x'", "SELECT set_state('x')"]
-)
-def test_first_write_without_a_choice_warns_and_names_both_forms(handle, step):
-    log = handle(continues, step, step).log
-    assert (log.count('after="transaction"'), log.count('after="autocommit"')) == (1, 1)
-    assert handle(continues, step, after="transaction").log == handle(continues, step, setting="autocommit").log == ""
+@pytest.mark.parametrize("step", ["copy", "/* note */ UPDATE jobs SET state = 'x'", "SELECT set_state('x')"])
+def test_write_without_a_choice_is_refused_and_names_both_modes(handle, step):
+    outcome = handle(continues, step, after=None)
+    assert ('after="transaction"' in outcome.dead, 'after="autocommit"' in outcome.dead) == (True, True)
+    assert outcome.jobs == {"job": "new"}
+    assert handle(continues, step).log == handle(continues, step, after=None, setting="autocommit").log == ""
 
 
-def test_read_needs_no_choice(handle):
-    assert handle(continues, "SELECT count(*) FROM jobs").log == ""
+@pytest.mark.parametrize("step", ["SELECT count(*) FROM jobs", "on_commit"])
+def test_read_and_callback_need_no_choice(handle, step):
+    assert handle(continues, step, after=None).log == ""
+
+
+def mails_and_catches_all(task, seen):
+    with task.block():
+        sql(BOOK)
+    seen.append("mail")
+    with contextlib.suppress(Exception):
+        sql("UPDATE jobs SET state = 'mailed'")
+    if task.value == "fails":
+        raise OSError
+
+
+@pytest.mark.parametrize("end", ["returns", "fails"])
+def test_handler_that_catches_the_refusal_neither_finishes_nor_repeats_its_mail(handle, end):
+    outcome = handle(mails_and_catches_all, end, after=None)
+    assert (outcome.seen, outcome.jobs, "needs a choice" in outcome.dead) == (["mail"], {"job": "new"}, True)
 
 
 def mixes(task, _seen):
@@ -373,7 +390,7 @@ def mixes(task, _seen):
 
 def test_wrong_choice_is_refused(handle):
     assert "after='commit': choose" in handle(continues, after="commit").dead
-    assert "TAUTOLOG_AFTER_ATOMIC=True: choose" in handle(continues, setting=True).dead
+    assert "TAUTOLOG_AFTER_ATOMIC=True: choose" in handle(continues, after=None, setting=True).dead
     assert "the same after=" in handle(mixes).dead
 
 
@@ -446,12 +463,12 @@ def sends_in_and_after_the_block(task, _seen):
 
 
 @pytest.mark.parametrize(
-    ("after", "key", "warns"),
+    ("after", "key", "is_refused"),
     [("autocommit", "order", True), ("autocommit", "other", False), ("transaction", "order", False)],
 )
-def test_record_that_overtakes_one_of_its_key_gets_a_warning(handle, after, key, warns):
-    outcome = handle(sends_in_and_after_the_block, key, after=after)
-    assert ("jobs-0 offset 0: a record for events may overtake" in outcome.log, outcome.dead) == (warns, "")
+def test_record_that_would_overtake_one_of_its_key_is_refused(handle, after, key, is_refused):
+    dead = handle(sends_in_and_after_the_block, key, after=after).dead
+    assert "would overtake" in dead if is_refused else not dead
 
 
 def changes_the_session(task, _seen):
@@ -507,7 +524,7 @@ def has_callbacks_for_two_tenants(task, seen):
 
 
 @sweep(each=["order"])
-@pytest.mark.parametrize("after", [None, "autocommit"])
+@pytest.mark.parametrize("after", ["transaction", "autocommit"])
 @pytest.mark.parametrize("order", ["usual other", "other usual", "usual other backend"])
 def test_callback_has_the_tenant_of_its_block_and_not_the_last_one_of_its_thread(handle, order, after):
     outcome = handle(has_callbacks_for_two_tenants, order, after=after)
@@ -540,7 +557,7 @@ def of_tenant(task, _seen):
         sql("INSERT INTO jobs VALUES (%s)", f"{task.value} 3")
 
 
-@pytest.mark.parametrize("after", [None, "autocommit"])
+@pytest.mark.parametrize("after", ["transaction", "autocommit"])
 def test_tenant_holds_from_its_choice_to_its_reset_and_for_no_later_message(handle, after):
     outcome = handle(of_tenant, "before", "inside", "none", after=after)
     assert outcome.of_tenant == ["before 1", "before 2", "inside 1"]
@@ -586,7 +603,7 @@ def leaves_tenant_as_django_tenants_does(task, seen):
         seen.append(task.connection.tenant)
 
 
-@pytest.mark.parametrize("after", [None, "autocommit"])
+@pytest.mark.parametrize("after", ["transaction", "autocommit"])
 def test_tenant_of_a_backend_ends_with_the_context_around_the_block(handle, after):
     outcome = handle(leaves_tenant_as_django_tenants_does, "first", "second", after=after)
     assert outcome.seen == ["public", "acme", "public"] * 2
@@ -620,7 +637,7 @@ def has_backend_that_sets_each_tenant_once(task, _seen):
                 sql("INSERT INTO jobs VALUES (%s)", name)
 
 
-@pytest.mark.parametrize("after", [None, "autocommit"])
+@pytest.mark.parametrize("after", ["transaction", "autocommit"])
 def test_block_gets_a_tenant_that_the_backend_has_not_set_yet(handle, after):
     outcome = handle(has_backend_that_sets_each_tenant_once, after=after)
     assert (outcome.of_tenant, sorted(outcome.jobs)) == (["first", "third"], ["job", "second"])

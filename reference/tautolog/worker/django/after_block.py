@@ -6,6 +6,9 @@ after a sent mail must outlive a failure, and a fee must not, though their state
 * "autocommit": Django's own connection, which neither sees the rows of the block nor can get their locks (`lock_waits.py`).
 * "transaction": the transaction of the message. A savepoint stands for each transaction of Django, also for that of a single statement,
   so a handler can catch an error.
+
+Without a choice, the handler can still read the rows of its block, but its first write rejects the message. A retry
+would only repeat the effects before that write.
 """
 
 from __future__ import annotations
@@ -18,16 +21,15 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from typing import Any
-from weakref import WeakKeyDictionary
 
 import psycopg
 from django.db import connections
 
 from tautolog.worker.django.lock_waits import LockWatch, is_watched
 from tautolog.worker.django.session import Session, discard, rows_of
-from tautolog.worker.django.statements import is_write, statements_of, targets_of, text_of, wrapped
-from tautolog.worker.errors import UsageError
-from tautolog.worker.message import CURRENT_ATTEMPT, Message, names
+from tautolog.worker.django.statements import is_write, statements_of, targets_of, text_of
+from tautolog.worker.errors import Reject
+from tautolog.worker.message import Message, names
 from tautolog.worker.store import StoreError
 from tautolog.worker.store.outbox import follows
 from tautolog.worker.store.postgresql.connection import Connection
@@ -39,27 +41,14 @@ Block = Callable[[], AbstractContextManager[None]]
 _ROW_LOCK = re.compile(r"\bFOR (NO KEY )?UPDATE\b", re.IGNORECASE)
 _TRANSACTION_IDS = "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid'"
 """A savepoint gets an id with its first write, also within a function."""
-_LOCKED_TABLES = """
-WITH locked AS (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode IN ('RowShareLock', 'RowExclusiveLock'))
-SELECT relname FROM pg_class WHERE relkind IN ('r', 'p') AND oid IN (
-    SELECT relation FROM locked UNION SELECT conrelid FROM pg_constraint WHERE confrelid IN (SELECT relation FROM locked)
-)"""
-"""The tables in which the transaction has written or locked rows, and those whose foreign keys would wait for such rows."""
-IN_OWN_TRANSACTION = (
-    "this write to {} may not see the rows of atomic(message), or wait for ever for their locks, because it is in a transaction of "
-    "Django's own connection: replace the outer transaction.atomic() by atomic(message)"
-)
 UNDONE = (
     "%s: the handler has failed, so its writes after atomic(message) are undone with those of the block; "
     'for a write that must stay, such as a note of the failure, choose after="autocommit", or use a second alias in DATABASES'
 )
 NO_CHOICE = (
-    "%s: %s after atomic(message) joins the transaction of the message, so it waits for that commit, and a failure undoes it; "
-    'choose atomic(message, after="transaction") to keep that, or after="autocommit" for the behaviour of plain Django; '
-    "the setting TAUTOLOG_AFTER_ATOMIC chooses for a whole project"
+    'a write after atomic(message) needs a choice: with after="autocommit" it is committed at once, as in plain '
+    'Django, and with after="transaction" a failure undoes it; the setting TAUTOLOG_AFTER_ATOMIC chooses for a project'
 )
-_WARNED: WeakKeyDictionary[Any, set[str]] = WeakKeyDictionary()
-"""For each worker or test client, the topics whose handlers have got `NO_CHOICE`."""
 
 
 class AfterBlock:
@@ -70,8 +59,9 @@ class AfterBlock:
         self._connection = connection
         self._session = session
         self._own = session.own
-        self._warns = False
+        self._may_write = True
         self._has_written = False
+        self._refusal: Reject | None = None
         self._handled: list[BaseException] = []  # the exceptions in whose `except` or `finally` it has written
 
     @contextlib.contextmanager
@@ -89,21 +79,13 @@ class AfterBlock:
             yield
 
     @contextlib.contextmanager
-    def in_own_transaction(self) -> Iterator[None]:
-        """Django cannot leave an open transaction of its own connection, so refuse the writes that need the block's rows."""
-        tables = [table for (table,) in rows_of(self._connection, _LOCKED_TABLES)]
-        with self._noting_cleanup(), wrapped(self._own, partial(self._refuse_write, tables)):
-            yield
-
-    @contextlib.contextmanager
-    def in_transaction(self, database: Any, with_types: Block, *, warns: bool) -> Iterator[None]:
+    def in_transaction(self, database: Any, with_types: Block, *, may_write: bool) -> Iterator[None]:
         """Keep the `database` of the block in the place of Django's own. `with_types` gives the connection Django's conversions."""
-        self._warns = warns
+        self._may_write = may_write
         savepoints = _Savepoints(database, self._connection, with_types, self._session, self._note_write)
-        database.on_commit = partial(self._on_commit, database.on_commit)
         connections[database.alias] = database
         try:
-            with self._noting_cleanup():
+            with self._noting_cleanup(), self._keeping_refusal():
                 yield
         except BaseException:
             if self._has_written:  # outside of a block, Django's users take a write for committed
@@ -127,33 +109,27 @@ class AfterBlock:
                 self._connection.attempt.journal.has_cleanup = True
             raise
 
+    @contextlib.contextmanager
+    def _keeping_refusal(self) -> Iterator[None]:
+        """A handler that catches the refusal must neither finish without its write, nor be retried."""
+        try:
+            yield
+        except Exception:
+            if self._refusal is None:
+                raise
+        if self._refusal is not None:
+            raise self._refusal
+
     def _note_write(self, text: str = "") -> None:
         """The handler makes a write that will not outlive a failure of its attempt. Without its text, it may change anything."""
+        if not self._may_write:
+            self._refusal = Reject(NO_CHOICE)
+            raise self._refusal
         self._has_written = True
-        self._warn("a write")
         if (handled := sys.exception()) is not None:
             self._handled.append(handled)
         # A `finally` also runs without an exception, and the attempt can still fail later, for example at its commit.
         note_possible_release(self._connection, self._own, text)
-
-    def _on_commit(self, on_commit: Callable[..., None], *args: object, **kwargs: object) -> None:
-        self._warn("a function of on_commit")
-        on_commit(*args, **kwargs)
-
-    def _warn(self, what: str) -> None:
-        if self._warns and (attempt := CURRENT_ATTEMPT.get()) is not None:
-            topics = _WARNED.setdefault(attempt.owner, set())
-            if self._message.topic not in topics:
-                topics.add(self._message.topic)
-                log.warning(NO_CHOICE, names([self._message]), what)
-
-    def _refuse_write(self, tables: list[str], execute: Callable[..., Any], statement: object, *others: object) -> Any:
-        if is_write(text := text_of(statement)) or _ROW_LOCK.search(text):
-            for table in tables:
-                if re.search(rf"\b{re.escape(table)}\b", text, re.IGNORECASE):
-                    self._note_write(text)
-                    raise UsageError(IN_OWN_TRANSACTION.format(table))
-        return execute(statement, *others)
 
 
 def note_possible_release(connection: Connection, own: Any, text: str = "") -> None:

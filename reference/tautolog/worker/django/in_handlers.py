@@ -21,7 +21,7 @@ from tautolog.worker.django.after_commit import with_tenant
 from tautolog.worker.django.real_databases import check_block
 from tautolog.worker.django.session import Session
 from tautolog.worker.django.statements import custom_names
-from tautolog.worker.errors import UsageError
+from tautolog.worker.errors import Reject, UsageError
 from tautolog.worker.handling.django_connections import is_django_test, rest_of_handler
 from tautolog.worker.message import Message
 from tautolog.worker.store.postgresql.connection import Connection
@@ -30,6 +30,10 @@ SETTING = "TAUTOLOG_AFTER_ATOMIC"
 MIXED = (
     'after="autocommit" cannot follow a block that has left Django in the transaction of the message: '
     "give all blocks of a handler the same after="
+)
+IN_OWN_TRANSACTION = (
+    "atomic(message) is inside a transaction of Django's own connection, which would commit apart from the message: "
+    'replace the outer transaction.atomic() by atomic(message), or choose after="autocommit"'
 )
 
 
@@ -47,7 +51,7 @@ def atomic(
         using: The database alias.
         after: How code after the block accesses the database. With "autocommit", it uses Django's own connection, which does not see
             the block's rows yet. With "transaction", it is committed or rolled back with the block. The default is Django's setting
-            `TAUTOLOG_AFTER_ATOMIC`. If neither is set, "transaction" applies, and a write after the block logs a warning.
+            `TAUTOLOG_AFTER_ATOMIC`. If neither is set, a write after the block makes the message a dead letter.
 
     """
     choice, connection = _choice(after), message.transaction
@@ -63,6 +67,9 @@ def atomic(
     parameters, is_own = usual.get_connection_params(), usual.connection is not connection
     if not is_own and usual.autocommit and choice == "autocommit":
         raise UsageError(MIXED)
+    joins = is_own and rest is not None and choice != "autocommit"
+    if joins and usual.connection is not None and not usual.autocommit:
+        raise Reject(IN_OWN_TRANSACTION)  # the end of that transaction needs Django's own connection
     connection.attempt.journal.entered.add(message)
     connection.attempt.restores_session, connection.attempt.setting_names = True, custom_names
     if is_own and rest is not None:
@@ -71,8 +78,6 @@ def atomic(
     session = Session(usual, connection, parameters.get("user")) if is_own else usual.tautolog_session
     if sys.exception() is not None:  # a block in `except` or `finally`
         note_possible_release(connection, session.own)
-    # The end of an open transaction of Django's own connection needs that connection.
-    joins = is_own and rest is not None and choice != "autocommit" and (usual.connection is None or usual.autocommit)
     database = connections[using] = _database_on(connection, usual, session)
     try:
         with (
@@ -100,9 +105,9 @@ def atomic(
         following = AfterBlock(message, connection, session)
         if joins:
             rest.enter_context(backend_state.shared(database, usual))
-            rest.enter_context(following.in_transaction(database, with_types, warns=choice is None))
+            rest.enter_context(following.in_transaction(database, with_types, may_write=choice is not None))
         else:
-            rest.enter_context(following.in_autocommit() if choice == "autocommit" else following.in_own_transaction())
+            rest.enter_context(following.in_autocommit())
 
 
 def _choice(after: str | None) -> str | None:

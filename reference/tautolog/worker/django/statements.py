@@ -34,7 +34,7 @@ def text_of(statement: Any) -> str:
 
 
 def is_write(text: str) -> bool:
-    """Whether the text shows a write. It serves reports, and never decides where a statement runs.
+    """Whether the text shows a write. It never decides where a statement runs.
 
     >>> is_write("WITH old AS (DELETE FROM jobs RETURNING id) SELECT 1"), is_write("SELECT 1 FOR UPDATE NOWAIT")
     (True, False)
