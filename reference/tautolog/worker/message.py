@@ -72,7 +72,6 @@ class Outbox(Revocable):
     # `owner` is the `Outgoing` of the worker. With the `transaction` of a store, the records are the entries of its journal.
 
     _messages: Sequence[Message] = ()
-    _is_overtaken = False  # a later record with the key of one of these has gone another way, and the log has said so
     threads: dict[Any, None] | None = (
         None  # the futures of the attempt's threads that have not ended (`handling/attempt_threads.py`)
     )

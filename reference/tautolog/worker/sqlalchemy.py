@@ -101,6 +101,7 @@ class _Section:
     """The entries of the journal from `start` on, which belong to a transaction or a savepoint of a session.
 
     `is_own` says that its end also ends the transaction in the database. A session that has joined that of a connection does not.
+    `has_changes` says that its close would discard changes, which may be older than its first statement.
     """
 
     attempt: Attempt
@@ -126,14 +127,19 @@ def _begun(session: Session, transaction: SessionTransaction) -> None:
 def _expunge_all(reference: ref[Session]) -> None:
     """`close` begins with this call, and no event comes before it. A cycle would delay the end of a forgotten session."""
     if (session := reference()) is not None:
-        if has_changes(session):
-            _changed(session)
+        _note_changes(session)
         type(session).expunge_all(session)
 
 
 @event.listens_for(Session, "before_flush")
-def _changed(session: Session, *_: object) -> None:
-    if (transaction := session.get_transaction()) is not None and transaction in _SECTIONS:
+def _flushing(session: Session, *_: object) -> None:
+    if not session.in_nested_transaction():  # only the database knows which savepoints have survived
+        _note_changes(session)
+
+
+def _note_changes(session: Session) -> None:
+    transaction = session.get_transaction()
+    if transaction is not None and transaction in _SECTIONS and has_changes(session):
         _SECTIONS[transaction].has_changes = True
 
 
@@ -163,4 +169,4 @@ def _closed(_session: Session, transaction: SessionTransaction) -> None:
         attempt, end = section.attempt, reason()
         attempt.undo_since(section.start, end)
         if section.has_changes and not end.error:
-            attempt.journal.note_discarded(section.start)
+            attempt.undo_discarded(section.start)

@@ -281,7 +281,7 @@ def test_alembic_does_not_propose_to_drop_the_tables_of_the_store(shop):
 
 
 @pytest.mark.parametrize("write", ["add", "change", "delete", "add and flush later"])
-def test_session_that_is_closed_without_its_changes_sends_and_warns(schema, write, caplog):
+def test_session_that_is_closed_without_its_changes_discards_its_records(schema, write):
     worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
 
     @worker.on("orders", retries=0)
@@ -302,8 +302,28 @@ def test_session_that_is_closed_without_its_changes_sends_and_warns(schema, writ
 
     with TestClient(worker, store=schema.url) as client:
         client.send("orders", 1)
-    assert (client.errors, values(client), names(schema)) == ([], ["a", "closed"], ["a"])
-    assert caplog.text.count("closed without a commit") == 1
+    assert (client.errors, values(client), names(schema)) == ([], ["a"], ["a"])
+
+
+def test_close_that_discards_changes_spares_earlier_records_and_the_report_of_a_failure(taken):
+    worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
+
+    @worker.on("orders", retries=0)
+    def handler(_):
+        worker.send("out", "before")
+        with Session(engine) as session:
+            session.execute(text("UPDATE entries SET data = '1'"))
+            worker.send("out", "updated")
+            try:
+                with session.begin_nested():
+                    session.add(Entry(name="taken"))
+            except exc.IntegrityError:
+                worker.send("out", "exists")
+        worker.send("out", "after")
+
+    with TestClient(worker, store=taken.url) as client:
+        client.send("orders", 1)
+    assert (client.errors, values(client)) == ([], ["before", "exists", "after"])
 
 
 @pytest.mark.parametrize("bound", ["by class", "to a connection", "with options"])
@@ -440,7 +460,7 @@ def test_async_sessions_have_the_same_rule(taken, opened):
 
 
 @pytest.mark.parametrize("rollback", [False, True])
-def test_failed_flush_undoes_the_records_before_it_but_not_its_report(taken, rollback, caplog):
+def test_failed_flush_undoes_the_records_before_it_but_not_its_report(taken, rollback):
     worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
 
     @worker.on("orders", retries=0)
@@ -458,7 +478,6 @@ def test_failed_flush_undoes_the_records_before_it_but_not_its_report(taken, rol
     with TestClient(worker, store=taken.url) as client:
         client.send("orders", 1)
     assert (client.errors, values(client)) == ([], ["exists"])
-    assert "closed without a commit" not in caplog.text
 
 
 NAMES = ["a", "b", "taken", "c"]
@@ -523,15 +542,15 @@ def test_statement_or_block_after_a_commit_begins_a_transaction_with_records(sch
 @pytest.mark.parametrize("opened", [Session, Engine.connect])
 @pytest.mark.parametrize("headers", [{}, {"tautolog.id": "1"}])
 @pytest.mark.parametrize(
-    ("statement", "warnings"),
+    ("statement", "sent"),
     [
-        ("UPDATE entries SET data = '1'", 1),
-        ("WITH changed AS (UPDATE entries SET data = '1' RETURNING name) SELECT * FROM changed", 1),
-        ("SELECT * FROM entries", 0),
-        ("UPDATE entries SET data = '1' WHERE false", 0),
+        ("UPDATE entries SET data = '1'", []),
+        ("WITH changed AS (UPDATE entries SET data = '1' RETURNING name) SELECT * FROM changed", []),
+        ("SELECT * FROM entries", ["sent"]),
+        ("UPDATE entries SET data = '1' WHERE false", ["sent"]),
     ],
 )
-def test_close_that_discards_a_statement_warns_of_the_record(taken, opened, headers, statement, warnings, caplog):
+def test_close_discards_the_record_only_with_a_write(taken, opened, headers, statement, sent):
     worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
 
     @worker.on("orders", retries=0)
@@ -542,7 +561,7 @@ def test_close_that_discards_a_statement_warns_of_the_record(taken, opened, head
 
     with TestClient(worker, store=taken.url) as client:
         client.send("orders", 1, headers=headers)
-    assert (client.errors, values(client), caplog.text.count("closed without a commit")) == ([], ["sent"], warnings)
+    assert (client.errors, values(client)) == ([], sent)
 
 
 BESIDE = """

@@ -181,7 +181,10 @@ def test_record_that_reports_a_failed_statement_outlives_each_rollback(schema, o
                     send("failed") if step == "send" else connection.rollback()
 
     assert sent_by(handler, schema.url) == (["failed", "failed", "divided by 1", "failed"], [])
-    assert "orders-0 offset 0: a rollback in the handler has undone 3 of its records, for out" in caplog.text
+    assert (
+        "orders-0 offset 0: a rollback, or a close without a commit, has undone 3 of its records, for out"
+        in caplog.text
+    )
     assert "transaction=" in caplog.text
 
 
@@ -589,7 +592,7 @@ def test_connections_of_psycopg2_and_asyncpg(schema, postgresql, run):
 
 
 @pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
-def test_record_that_no_relay_can_see_is_refused(url, postgresql, tmp_path, run, monkeypatch, caplog):
+def test_record_that_no_relay_can_see_is_refused(url, postgresql, tmp_path, run, monkeypatch):
     is_file = url.startswith("sqlite")
     other = f"sqlite:///{tmp_path}/other.db" if is_file else postgresql.schema().url
 
@@ -612,14 +615,15 @@ def test_record_that_no_relay_can_see_is_refused(url, postgresql, tmp_path, run,
     with monkeypatch.context() as patch:
         patch.setenv("TAUTOLOG_STORE", url)
         send(store="memory:")
-    assert "--store" not in caplog.text
-    send()  # its workers may get their store on the command line
+    with pytest.raises(SendError, match="no relay would see the record"):
+        send()  # the default store is no exception
     cases = ("shop", other), ("shop", url), ("another", other)
     assert [has_stranded_records(url, group, store) for group, store in cases] == [True, False, False]
     run(use(url, running=True))
     assert not has_stranded_records(url, "shop", other)
-    send(store=other)  # they have
-    assert (run(use(url)), caplog.text.count("as --store")) == (4, 2)
+    send(store=other)  # its workers have got their store on the command line
+    send()
+    assert run(use(url)) == 4
 
 
 def test_order_is_that_of_the_commits_and_a_late_commit_is_not_skipped(broker, schema):

@@ -330,14 +330,8 @@ async def _end_if_dismissed(runner: HandlerTask) -> None:
 def _warn_of_records(job: Job, journal: Journal) -> None:
     """Say where the records of a committed attempt may not match its rows."""
     if topics := [entry.topic for entry in journal.undone if isinstance(entry, Record)]:
-        text = "%s: a rollback in the handler has undone %d of its records, for %s; %s"
+        text = "%s: a rollback, or a close without a commit, has undone %d of its records, for %s; %s"
         log.warning(text, job, len(topics), ", ".join(dict.fromkeys(topics)), EXPLICIT_FORM)
-    if topics := [entry.topic for entry in journal.after_discarded() if isinstance(entry, Record)]:
-        text = (
-            "%s: a session or connection was closed without a commit, "
-            "which has discarded its changes, but its records for %s are still sent; %s"
-        )
-        log.warning(text, job, ", ".join(dict.fromkeys(topics)), EXPLICIT_FORM)
     ambiguous = [journal.entries[index] for index in sorted(journal.ambiguous)]
     if topics := [entry.topic for entry in ambiguous if isinstance(entry, Record)]:
         text = (

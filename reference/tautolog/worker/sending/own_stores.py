@@ -8,7 +8,6 @@ accepted if the store cannot be asked from here, or if workers of the group run 
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
 import selectors
 import sqlite3
@@ -24,8 +23,6 @@ from tautolog.worker.sending.own_connections import Link, Steps, link_of
 from tautolog.worker.store import StoreError, without_login
 from tautolog.worker.store.postgresql.text import stored
 from tautolog.worker.store.sqlite.reports import Reports
-
-log = logging.getLogger("tautolog.worker")
 
 DEFAULT_STORE = "sqlite:///tautolog-worker.sqlite"
 NO_TABLE = (
@@ -96,13 +93,13 @@ def check(link: Link, group: str, store: str) -> Steps[None]:
         raise SendError(NO_TABLE)
     if may_be_store(link, table, group, store):
         return
-    named = os.environ.get("TAUTOLOG_STORE") or store
-    actual = store if (group, store) in _running else named
-    remedy = "give the Worker this database as store=, or set TAUTOLOG_STORE for `tautolog work`"
-    problem = f"transaction= is not connected to the store of the worker {group}, which is {without_login(actual)}"
-    if named != DEFAULT_STORE and not (yield from _has_workers(link, table, group)):
-        raise SendError(f"{problem}, so no relay would see the record: use a connection to the store, or {remedy}")
-    log.warning("%s: the record is sent only if workers run with this database as --store; %s", problem, remedy)
+    if not (yield from _has_workers(link, table, group)):
+        named = store if (group, store) in _running else os.environ.get("TAUTOLOG_STORE") or store
+        raise SendError(
+            f"transaction= is not connected to the store of the worker {group}, which is {without_login(named)}, so no "
+            "relay would see the record: use a connection to the store, give the Worker this database as store=, or "
+            "set TAUTOLOG_STORE for `tautolog work` and for this program"
+        )
     _accepted.add((group, store, table))
 
 

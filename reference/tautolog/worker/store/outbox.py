@@ -145,8 +145,9 @@ class Journal:
     | after a failed statement, and before the next one | not the transaction that has failed, because it reports the failure |
     | at any other time | the open transaction or savepoint |
 
-    A rollback undoes the entries that belong to what it ends. Closing a connection is no rollback, unless an exception causes it.
-    The rule does not ask whether a transaction has written, because nobody can tell: PostgreSQL gives a transaction id to each 33rd `nextval`.
+    A rollback undoes the entries that belong to what it ends. It does not ask whether the transaction has written.
+    A close counts as a rollback only if an exception causes it, or if it discards changes, because a handler that
+    only reads has no reason to commit.
 
     The entries stay in memory until the commit, but only the database knows its savepoints. So before a statement that may set or end
     one, the store writes the number of entries into the transaction. A rollback restores an earlier number, and the entries above it are dropped.
@@ -160,7 +161,6 @@ class Journal:
         after_commit, after_failure: The indexes of the entries that no rollback undoes. The second also has those from before a block.
         ambiguous: The part of `after_commit` that a rollback has spared. "Insert, commit, send" and "send, insert, commit" make the same
             calls in the middle of a loop, and only the first wants these records, so the log names them.
-        discarded_at: The number of entries at the beginning of the first transaction whose changes a close has discarded.
         entered: The messages for which the handler has entered Django's `atomic(message)`.
         has_cleanup: A write after that block may release what the handler has claimed before it (`handling/undone_cleanups.py`).
         finalizers: Blocking functions to call when the transaction has ended, with or without a commit.
@@ -176,7 +176,6 @@ class Journal:
         self.after_failure: set[int] = set()
         self.after_commit: set[int] = set()
         self.ambiguous: set[int] = set()
-        self.discarded_at: int | None = None
         self.entered: set[object] = set()
         self.has_cleanup = False
         self.finalizers: list[Callable[[], None]] = []
@@ -216,15 +215,6 @@ class Journal:
             elif index not in self.after_failure:
                 self.undone.append(self.entries[index])
                 self.entries[index] = None
-
-    def note_discarded(self, start: int) -> None:
-        """A close has discarded the changes of a transaction that began at this number of entries."""
-        self.discarded_at = start if self.discarded_at is None else min(start, self.discarded_at)
-
-    def after_discarded(self) -> list[object]:
-        """The entries that are kept although earlier changes were discarded, except the entries that have named their transaction."""
-        indexes = () if self.discarded_at is None else range(self.discarded_at, len(self.entries))
-        return [self.entries[index] for index in indexes if index not in self.explicit]
 
     def added_after(self, error: BaseException) -> set[int]:
         """The indexes of the entries that were added while this exception was handled."""

@@ -49,8 +49,8 @@ SELECT CASE WHEN pg_current_xact_id_if_assigned() IS NOT NULL THEN (
         mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND (SELECT relkind <> 'S' FROM pg_class WHERE oid = relation)
     ) FROM pg_locks WHERE pid = pg_backend_pid()
 ) END"""
-"""A query that serves only a warning. It is true if the work since the last `commit` has a transaction id of its own,
-and a table is locked for a write."""
+"""Whether a close discards changes: the work since the last `commit` has a transaction id of its own, and a table is
+locked for a write. The id alone proves nothing, because each 33rd `nextval` gets one."""
 SESSION_TIMED_OUT = ("25P03", "25P04")
 """The SQLSTATEs of `idle_in_transaction_session_timeout` and `transaction_timeout`."""
 MARK_SECONDS = 60.0
@@ -322,6 +322,10 @@ class Attempt(Revocable):
         if end.explicit or end.error:
             self.journal.undo(start, spared={*self.kept, *self.journal.explicit, *self._reports(end)})
 
+    def undo_discarded(self, start: int) -> None:
+        """Undo the entries of a transaction whose changes a close has discarded, except the reports of a failure."""
+        self.undo_since(start, End(explicit=True, error=self.error))
+
     def _reports(self, end: End) -> set[int]:
         return self.journal.added_after(end.error) if end.error else set()
 
@@ -409,7 +413,7 @@ class Attempt(Revocable):
     def settled(self, statements: list[str], first: PGresult | None) -> None:
         """Record that the handler's `commit` or `rollback` has succeeded. `first` is the first result of the last text."""
         if first is not None and first.ntuples and first.get_value(0, 0) == b"t":
-            self.journal.note_discarded(self._settled)
+            self.undo_discarded(self._settled)
         self._has_savepoint |= "SAVEPOINT tautolog" in statements
         self._changed = False
         self._settled = len(self.journal.entries)
