@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from tautolog.testing.conforms import assert_conforms
     from tautolog.testing.fixtures.brokers import Kafka
     from tautolog.testing.holds import assert_holds
     from tautolog.testing.scenarios.drawn_plans import assert_plan_holds, plans
@@ -31,6 +32,7 @@ __all__ = [
     "Scenario",
     "SimulatedKafka",
     "Workload",
+    "assert_conforms",
     "assert_holds",
     "assert_plan_holds",
     "plans",
@@ -45,6 +47,7 @@ _MODULES = {
     "Workload": "tautolog.testing.stateful.examples.strategies",
     "Kafka": "tautolog.testing.fixtures.brokers",
     "Scenario": "tautolog.testing.scenarios.scenario",
+    "assert_conforms": "tautolog.testing.conforms",
     "assert_holds": "tautolog.testing.holds",
     "assert_plan_holds": "tautolog.testing.scenarios.drawn_plans",
     "plans": "tautolog.testing.scenarios.drawn_plans",

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 
 import attrs
 
+from tautolog_modelcheck.conform.complete import debt
+from tautolog_modelcheck.conform.first_vocabulary import with_new_names
 from tautolog_modelcheck.conform.ids import Ids
 from tautolog_modelcheck.conform.trace_file import Logged, Recording
 from tautolog_modelcheck.conform.transitions import Blocked, Stored
@@ -29,6 +31,21 @@ class _SafeValidator(Validator):
             return Conformance("violated", 0, line=1)
         return super().run(recording, ids)
 
+    def unfinished(self, recording: Recording, ids: Mapping[int, Ids]) -> Conformance | None:
+        """After a run that holds: the violation of the first part that still owes a step at its end."""
+        parts: list[list[Logged]] = [[]]
+        for event in recording.events:
+            if event.begins_part:
+                parts.append([])
+            parts[-1].append(event)
+        accepted = 0
+        for events, states in zip(parts, self.last_states, strict=True):
+            accepted += sum(not event.begins_part for event in events)
+            line = max((event.line for event in events), default=1)
+            if owed := debt(self._transitions, events, states, ids.get(line, {})):
+                return Conformance("violated", accepted, line, owed.reason, len(states), guarantee=owed.guarantee)
+        return None
+
     def _reached(self, event: Logged, states: set[Stored]) -> set[Stored]:
         safe = set()
         for state in states:
@@ -45,16 +62,21 @@ class _SafeValidator(Validator):
 
 
 def validate_with_guarantees(
-    model: Model, absent: Mapping[str, str], recording: Recording, ids: Mapping[int, Ids]
+    model: Model, absent: Mapping[str, str], recording: Recording, ids: Mapping[int, Ids], *, is_complete: bool = False
 ) -> Conformance:
-    """Validate the steps of a trace, and the safety guarantees in its states. An impossible step is reported first."""
+    """Validate the steps of a trace, and the safety guarantees in its states. An impossible step is reported first.
+
+    The end of each part of a complete trace must also keep the liveness guarantees.
+    """
+    recording = with_new_names(recording, model)
     safe = _SafeValidator(model, recording.bounds, absent)
     with_guarantees = safe.run(recording, ids)
     if with_guarantees.verdict == "holds":
-        return with_guarantees
+        violation = safe.unfinished(recording, ids) if is_complete else None
+        return violation or with_guarantees
     of_steps = Validator(model, recording.bounds, absent).run(recording, ids)
     if with_guarantees.verdict == "violated" and of_steps.verdict != "violated" and safe.broken:
         return attrs.evolve(with_guarantees, guarantee=safe.broken, reason="")
     if of_steps.verdict != "holds":
         return of_steps
-    return attrs.evolve(with_guarantees, reason=f"{with_guarantees.reason}; --steps-only needs fewer")
+    return attrs.evolve(with_guarantees, reason=f"{with_guarantees.reason}; a check of the steps alone needs fewer")

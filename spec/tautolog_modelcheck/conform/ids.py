@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
@@ -23,6 +23,8 @@ from tautolog_spec.language.relations import Kind
 Id = int | str
 Ids = Mapping[str, Sequence[Id]]
 """For each sort that has ids, its ids in the order of their numbers."""
+MAX_IDS: Final = 10_000_000
+"""The maximum size of a sort with ids. Other sorts have the limit of `Bound`."""
 
 
 @attrs.frozen
@@ -41,6 +43,17 @@ class Numbered:
     counted: tuple[str, ...]
 
 
+def sorts_with_ids(model: Model) -> list[str]:
+    """The sorts whose elements the model cannot tell apart."""
+    rigid = {sort for relation in model.relations if relation.kind is Kind.RIGID for sort in relation.sorts}
+    return [sort.name for sort in model.sorts if not sort.ordered and sort not in rigid]
+
+
+def sizes_of(model: Model, bounds: Mapping[str, int]) -> dict[str, int]:
+    """The sizes of the sorts in a log, which may have far more ids than an instance that is explored."""
+    return model.sizes(bounds, dict.fromkeys(sorts_with_ids(model), MAX_IDS))
+
+
 def numbered(recording: Recording, model: Model) -> Numbered:
     """Replace the ids with numbers, in the order of their first lines. Each part of a trace begins at 0 again.
 
@@ -48,8 +61,7 @@ def numbered(recording: Recording, model: Model) -> Numbered:
         LanguageError: a sort cannot have ids, has more ids than its size, or needs its size.
 
     """
-    rigid = {sort for relation in model.relations if relation.kind is Kind.RIGID for sort in relation.sorts}
-    symmetric = {sort.name for sort in model.sorts if not sort.ordered and sort not in rigid}
+    symmetric = set(sorts_with_ids(model))
     countable = symmetric - {bound.sort.name for bound in model.bounds} - recording.bounds.keys()
     counted = tuple(name for name in model.bound_names() if name in countable)
     for step, sort in _quantified_sorts(model):
@@ -67,7 +79,7 @@ def numbered(recording: Recording, model: Model) -> Numbered:
             raise LanguageError(f"line {event.line}: {error}") from error
         ids[event.line] = numbering.ids
     bounds = {**recording.bounds, **{name: max(1, numbering.max_ids[name]) for name in counted}}
-    sizes = model.sizes(bounds)
+    sizes = sizes_of(model, bounds)
     for name, count in numbering.max_ids.items():
         if count > sizes[name]:
             raise LanguageError(f"line 1: {name} has {sizes[name]} elements, but the log has {count} ids of this sort")

@@ -9,10 +9,11 @@ the values of its choice relations. It returns the next state, or None if the gu
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from functools import cached_property, lru_cache
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from types import CodeType
 
+from tautolog_modelcheck.conform.causes import Cause, causes, conjuncts
 from tautolog_modelcheck.explore.ground import picks
 from tautolog_spec.language.formulas import (
     AtMost,
@@ -43,6 +44,7 @@ class Program:
         stored: the names of the relations in a state, in order.
         sorts: the Python name of the elements of each sort.
         relations: the Python name of the rows of each relation.
+        kinds: the kind of each relation.
         actions: the actions by name.
         picks: the choice relations of each action.
 
@@ -54,6 +56,7 @@ class Program:
         self.stored = tuple(relation.name for relation in self.model.relations if relation.kind in kinds)
         self.sorts = {sort.name: f"sort{number}" for number, sort in enumerate(model.sorts)}
         self.relations = {relation.name: f"rows{number}" for number, relation in enumerate(self.model.relations)}
+        self.kinds = {relation.name: relation.kind for relation in self.model.relations}
         self.actions = {act.name: act for act in self.model.actions}
         self.picks = {act.name: picks(act) for act in self.model.actions}
         self._compiled: dict[str, CodeType] = {}
@@ -71,59 +74,76 @@ class Program:
         """For each safety guarantee, the definition of a function `step` that says whether a step has broken it.
 
         It gets the states before and after the step; None stands for the time before the initial state. A log may have
-        thousands of ids, so the function tries only those elements that are in a row which the step has changed.
+        thousands of ids, so the function tries only the elements near the rows that the step has changed (`causes`).
         """
         guarantees = [invariant for invariant in self.model.invariants if invariant.is_safety]
         return {guarantee.name: self._guarantee(guarantee.name, guarantee.formula) for guarantee in guarantees}
 
+    def search(
+        self, variables: Sequence[Variable], formula: Formula, known: Sequence[Variable], choices: Sequence[str]
+    ) -> CodeType:
+        """The definition of a function `step` that yields the values of `variables` for which the formula holds.
+
+        It gets a state, the values of the `known` variables, and the rows of the choice relations.
+        """
+        names = with_names({}, [*known, *variables])
+        arguments = ["state", *(names[variable] for variable in known), *(self.relations[name] for name in choices)]
+        row = tuple_of([names[variable] for variable in variables])
+        lines = [
+            f"def step({', '.join(arguments)}):",
+            f"    {self._state} = state",
+            f"    return ({row} {self._loops(variables, conjuncts(formula), names)})",
+        ]
+        return compile("\n".join(lines), "<search>", "exec")
+
+    @property
+    def _state(self) -> str:
+        return tuple_of([self.relations[relation] for relation in self.stored])
+
     def _guarantee(self, name: str, formula: Formula) -> CodeType:
         lines = [
             "def step(before, state):",
-            f"    {_tuple([self.relations[relation] for relation in self.stored])} = state",
+            f"    {self._state} = state",
             "    if before is None:",
             f"        return not {self._formula(formula, {})}",
         ]
-        for conjunct in _conjuncts(formula):
-            variables, body = _under_forall(conjunct)
-            for relation, columns in dict.fromkeys(_columns_of(frozenset(variables), body)):
-                if relation not in self.stored:
-                    continue
-                place = self.stored.index(relation)
-                lines += [
-                    f"    if before[{place}] is not state[{place}]:",
-                    f"        for row in before[{place}] ^ state[{place}]:",
-                    f"            if {self._counterexample(variables, body, dict(columns))}:",
-                    "                return True",
-                ]
-        return compile("\n".join([*lines, "    return False"]), f"<{name}>", "exec")
+        checks = [self._check(cause) for cause in causes(formula) if cause.atom.relation.name in self.stored]
+        return compile("\n".join([*lines, *dict.fromkeys(checks), "    return False"]), f"<{name}>", "exec")
 
-    def _counterexample(self, variables: Sequence[Variable], body: Formula, columns: Mapping[Variable, int]) -> str:
-        """Whether the body is false for some values, of which those in `columns` are taken from `row`."""
-        names = _with_names({}, variables)
-        given = "".join(f"for {names[variable]} in (row[{column}],) " for variable, column in columns.items())
-        others = [variable for variable in variables if variable not in columns]
-        return f"any(True {given}{self._loops(others, _conjuncts(Not(body)), names)})"
+    def _check(self, cause: Cause) -> str:
+        """The statement that looks for a counterexample with each row of a cause."""
+        place = self.stored.index(cause.atom.relation.name)
+        names = with_names({}, [*cause.columns, *cause.variables])
+        given = "".join(f"for {names[variable]} in (row[{column}],) " for variable, column in cause.columns.items())
+        is_broken = f"any(True {given}{self._loops(cause.variables, cause.conjuncts, names)})"
+        lines = [
+            f"    if before[{place}] is not state[{place}]:",
+            f"        for row in before[{place}] ^ state[{place}]:",
+            f"            if (row in state[{place}]) is {cause.is_added} and {is_broken}:",
+            "                return True",
+        ]
+        return "\n".join(lines)
 
     def _function(self, act: Action) -> CodeType:
-        names = _with_names({}, act.parameters)
+        names = with_names({}, act.parameters)
         arguments = ["state", *names.values(), *(self.relations[relation.name] for relation in picks(act))]
         before = {name: self.relations[name] for name in self.stored}
         updates = [update for update in act.updates if update.relation.name in before]
         after = before | {update.relation.name: self._updated(update, names) for update in updates}
         lines = [
             f"def step({', '.join(arguments)}):",
-            f"    {_tuple(list(before.values()))} = state",
+            f"    {self._state} = state",
             f"    if {self._formula(act.guard, names)}:",
-            f"        return {_tuple(list(after.values()))}",
+            f"        return {tuple_of(list(after.values()))}",
         ]
         return compile("\n".join(lines), f"<{act.name}>", "exec")
 
     def _updated(self, update: Update, names: Names) -> str:
         """The rows of a relation after an update."""
         rows = self.relations[update.relation.name]
-        inner = _with_names(names, update.ranging)
-        row = _tuple([inner[variable] for variable in update.arguments])
-        selected = f"{{{row} {self._loops(update.ranging, _conjuncts(update.condition), inner)}}}"
+        inner = with_names(names, update.ranging)
+        row = tuple_of([inner[variable] for variable in update.arguments])
+        selected = f"{{{row} {self._loops(update.ranging, conjuncts(update.condition), inner)}}}"
         if update.effect is Effect.INSERT:
             return f"{rows} | {selected}"
         # Most relations have far fewer rows than their sorts allow, so a removal reads the rows and not the sorts.
@@ -144,7 +164,7 @@ class Program:
             case Truth(value=value):
                 return str(value)
             case Holds(relation=relation, arguments=arguments):
-                return f"({_tuple([names[variable] for variable in arguments])} in {self.relations[relation.name]})"
+                return f"({tuple_of([names[variable] for variable in arguments])} in {self.relations[relation.name]})"
             case Equal(left=left, right=right):
                 return f"({names[left]} == {names[right]})"
             case AtMost(left=left, right=right):
@@ -160,72 +180,34 @@ class Program:
             case Quantified(every=True, variables=variables, body=body):
                 return self._formula(Not(Quantified(every=False, variables=variables, body=Not(body))), names)
             case Quantified(variables=variables, body=body):
-                return f"any(True {self._loops(variables, _conjuncts(body), _with_names(names, variables))})"
+                return f"any(True {self._loops(variables, conjuncts(body), with_names(names, variables))})"
         raise AssertionError(type(formula))
 
-    def _loops(self, variables: Sequence[Variable], conjuncts: Iterator[Formula], names: Names) -> str:
-        """The clauses of a comprehension over all values for which the conjuncts hold.
+    def _loops(self, variables: Sequence[Variable], conditions: Iterable[Formula], names: Names) -> str:
+        """The clauses of a comprehension over all values for which the conditions hold.
 
-        Each conjunct is tested as soon as its variables have values, so that it cuts the inner loops short.
+        Each condition is tested as soon as its variables have values, so that it cuts the inner loops short.
         """
-        levels = {variable: level for level, variable in enumerate(variables, 1)}
-        loops = ["for _ in (0,)", *(f"for {names[name]} in {self.sorts[name.sort.name]}" for name in variables)]
-        for conjunct in conjuncts:
-            level = max((levels.get(variable, 0) for variable in free_variables(conjunct)), default=0)
-            loops[level] += f" if {self._formula(conjunct, names)}"
+        conditions = list(conditions)
+        sources = dict(self._sources(variables, conditions, names))
+        levels = {variable: level for level, variable in enumerate(sources, 1)}
+        loops = ["for _ in (0,)", *(f"for {names[variable]} in {source}" for variable, source in sources.items())]
+        for condition in conditions:
+            level = max((levels.get(variable, 0) for variable in free_variables(condition)), default=0)
+            loops[level] += f" if {self._formula(condition, names)}"
         return " ".join(loops)
 
-
-@lru_cache(maxsize=64)
-def program_of(model: Model, *, ghosts: bool) -> Program:
-    """The program of a model. No guard reads a ghost relation, so only an observer of such a relation needs them."""
-    return Program(model, ghosts=ghosts)
-
-
-def _conjuncts(formula: Formula) -> Iterator[Formula]:
-    """Formulas whose conjunction is this one."""
-    match formula:
-        case Junction(every=True, parts=parts):
-            pass
-        case Not(body=Junction(every=False, parts=alternatives)):
-            parts = tuple(map(Not, alternatives))
-        case Not(body=Implies(left=left, right=right)):
-            parts = left, Not(right)
-        case Not(body=Not(body=body)):
-            parts = (body,)
-        case _:
-            yield formula
-            return
-    for part in parts:
-        yield from _conjuncts(part)
+    def _sources(
+        self,
+        variables: Sequence[Variable],
+        conditions: Sequence[Formula],  # noqa: ARG002  # `IndexedProgram` reads it
+        names: Names,  # noqa: ARG002  # same
+    ) -> Iterator[tuple[Variable, str]]:
+        """The variables from the outermost loop on, each with the values to try."""
+        return ((variable, self.sorts[variable.sort.name]) for variable in variables)
 
 
-def _under_forall(formula: Formula) -> tuple[tuple[Variable, ...], Formula]:
-    variables: tuple[Variable, ...] = ()
-    while isinstance(formula, Quantified) and formula.every:
-        variables += formula.variables
-        formula = formula.body
-    return variables, formula
-
-
-def _columns_of(
-    variables: frozenset[Variable], formula: Formula
-) -> Iterator[tuple[str, tuple[tuple[Variable, int], ...]]]:
-    """Each use of a relation in the formula, with the columns in which it has one of these variables."""
-    match formula:
-        case Holds(relation=relation, arguments=arguments):
-            yield relation.name, tuple((name, column) for column, name in enumerate(arguments) if name in variables)
-        case Not(body=body) | Quantified(body=body):
-            yield from _columns_of(variables, body)
-        case Junction(parts=parts):
-            for part in parts:
-                yield from _columns_of(variables, part)
-        case Implies(left=left, right=right) | Iff(left=left, right=right):
-            yield from _columns_of(variables, left)
-            yield from _columns_of(variables, right)
-
-
-def _with_names(names: Names, variables: Sequence[Variable]) -> Names:
+def with_names(names: Names, variables: Sequence[Variable]) -> Names:
     """The scope with more variables. Each gets a name that no outer variable has."""
     inner = dict(names)
     for variable in variables:
@@ -233,5 +215,6 @@ def _with_names(names: Names, variables: Sequence[Variable]) -> Names:
     return inner
 
 
-def _tuple(items: Sequence[str]) -> str:
+def tuple_of(items: Sequence[str]) -> str:
+    """The code of a tuple."""
     return f"({''.join(f'{item}, ' for item in items)})"

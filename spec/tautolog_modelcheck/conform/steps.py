@@ -31,7 +31,7 @@ class Steps:
 
     def rows(self, relation: str) -> Rows:
         """The rows of a relation."""
-        return self._transitions.rows(self.state, relation)
+        return frozenset(self._transitions.rows(self.state, relation))
 
     def holds(self, relation: str, row: tuple[int, ...]) -> bool:
         """Whether a relation has this row."""

@@ -123,9 +123,17 @@ def recording_of(lines: Iterable[dict[str, Any]]) -> Recording:
     return _recording(enumerate(lines, 1))
 
 
-def _recording(lines: Iterable[tuple[int, str | dict[str, Any]]], *, with_ids: bool = False) -> Recording:
+def recording_of_events(model: str, bounds: Mapping[str, int], lines: Iterable[str]) -> Recording:
+    """The same for a log with ids that has no first line. Its events are numbered from 1."""
+    header = _header({"model": model, "bounds": dict(bounds)})
+    return _recording(enumerate(lines, 1), header, with_ids=True)
+
+
+def _recording(
+    lines: Iterable[tuple[int, str | dict[str, Any]]], header: Recording | None = None, *, with_ids: bool = False
+) -> Recording:
     element = _id if with_ids else _number
-    found: Recording | None = None
+    found = header
     events: list[Logged] = []
     for number, line in lines:
         try:

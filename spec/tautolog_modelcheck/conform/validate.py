@@ -15,9 +15,8 @@ import attrs
 
 from tautolog_modelcheck.conform.first_vocabulary import with_new_names
 from tautolog_modelcheck.conform.ids import Ids, id_of
-from tautolog_modelcheck.conform.program import program_of
 from tautolog_modelcheck.conform.trace_file import Logged, Recording, Seen
-from tautolog_modelcheck.conform.transitions import Blocked, Stored, Transitions
+from tautolog_modelcheck.conform.transitions import Blocked, Stored, Transitions, program_of, sorted_rows
 from tautolog_spec.language.formulas import LanguageError, Sort
 from tautolog_spec.language.models import Action, Model
 from tautolog_spec.language.relations import Kind
@@ -47,7 +46,8 @@ class Conformance:
         reason: why this event is impossible, or why the verdict is unknown.
         states: the number of possible states at the end.
         detail: the false part of the conjunct in `reason`, with the elements for which it is false, if it has parts.
-        guarantee: the name of the guarantee that is broken by `line`, if each step is possible.
+        guarantee: the name of the guarantee that is broken by `line`, if each step is possible. For a liveness
+            guarantee, `line` is the last one of its part.
 
     """
 
@@ -79,6 +79,8 @@ class Validator:
         self._transitions = Transitions(model, bounds, ghosts=self.needs_ghosts)
         self.model = self._transitions.model
         self.states = {self._transitions.initial}
+        self.last_states: list[set[Stored]] = []
+        """The possible states at the end of each part that the last run has accepted."""
         self._sizes = self._transitions.sizes
         self._relations = {relation.name: relation for relation in self.model.relations}
         self._program = program_of(model, ghosts=False)
@@ -94,9 +96,11 @@ class Validator:
         if any(self._relations[seen.relation].kind is Kind.GHOST for event in recording.events for seen in event.seen):
             self._transitions = Transitions(self._whole, self._bounds, ghosts=True)
         self.states = {self._transitions.initial}
+        self.last_states = []
         accepted = 0
         for batch in _batches(recording.events):
             if batch[0].begins_part:
+                self.last_states.append(self.states)
                 self.states = {self._transitions.initial}
                 continue
             try:
@@ -111,6 +115,7 @@ class Validator:
         if recording.shortened:
             reason = f"the trace ends early: {recording.shortened}"
             return Conformance("unknown", accepted, reason=reason, states=len(self.states))
+        self.last_states.append(self.states)
         return Conformance("holds", accepted, states=len(self.states))
 
     def _through(self, batch: tuple[Logged, ...]) -> dict[tuple[int, ...], set[Stored]]:
@@ -209,8 +214,7 @@ class Validator:
                 raise LanguageError(f"{list(row)} is not a tuple of {known[name]} ({columns})")
 
     def _sees(self, seen: Seen, state: Stored) -> bool:
-        rows = self._transitions.rows(state, seen.relation)
-        return {row for row in rows if row[: len(seen.of)] == seen.of} == seen.rows
+        return self._transitions.rows_of(state, seen.relation, seen.of) == seen.rows
 
     def _rejected(
         self,
@@ -236,7 +240,7 @@ class Validator:
         reached = self._reached(event, states)
         if reached:
             return self._not_observed(event, reached, ids)
-        asked = sorted(states, key=_sorted_rows)[:ASKED]
+        asked = sorted(states, key=sorted_rows)[:ASKED]
         blocked = [
             self._transitions.why_not(asked, name, event.values, event.chosen, ids) for name in self._possible(event)
         ]
@@ -250,8 +254,7 @@ class Validator:
             if not any(self._sees(seen, state) for state in reached):
                 as_logged = partial(_row_as_logged, ids, self._relations[seen.relation].sorts)
                 where = f" of {list(as_logged(seen.of))}" if seen.of else ""
-                rows = self._transitions.rows(min(reached, key=_sorted_rows), seen.relation)
-                expected = sorted(row for row in rows if row[: len(seen.of)] == seen.of)
+                expected = sorted(self._transitions.rows_of(min(reached, key=sorted_rows), seen.relation, seen.of))
                 reason = f"after {actions}, {seen.relation}{where} cannot be {list(map(as_logged, sorted(seen.rows)))}"
                 return Blocked(reason, f"the model has {list(map(as_logged, expected))}")
         return Blocked(f"the observations after {actions} contradict each other", "")
@@ -259,10 +262,6 @@ class Validator:
 
 def _row_as_logged(ids: Ids, sorts: tuple[Sort, ...], row: tuple[int, ...]) -> tuple[int | str, ...]:
     return tuple(id_of(ids, sort, number) for sort, number in zip(sorts, row, strict=False))
-
-
-def _sorted_rows(state: Stored) -> list[list[tuple[int, ...]]]:
-    return [sorted(rows) for rows in state]
 
 
 def _batches(events: tuple[Logged, ...]) -> Iterator[tuple[Logged, ...]]:

@@ -42,6 +42,9 @@ Facts = Mapping[str, frozenset[tuple[int, ...]]]
 The elements of a sort are numbered from 0.
 """
 
+MAX_SIZE = 10_000
+"""The default limit of the size of a sort."""
+
 BY_CONSTRUCTION = "True by construction"
 """Marks the meaning of a guarantee that holds without any guard, because the updates alone keep it."""
 
@@ -297,7 +300,7 @@ class Bound:
     sort: Sort
     extra: int = 0
     least: int = 1
-    most: int = 10_000
+    most: int = MAX_SIZE
     optional: bool = False
 
 
@@ -457,13 +460,16 @@ class Model:
                 return one
         raise LanguageError(f"model {self.name} has no guarantee {name}; it has {', '.join(one.name for one in every)}")
 
-    def sizes(self, bounds: Mapping[str, int]) -> dict[str, int]:
-        """The sizes of all sorts, from bounds by name of a sort or of a `Bound`."""
+    def sizes(self, bounds: Mapping[str, int], limits: Mapping[str, int] | None = None) -> dict[str, int]:
+        """The sizes of all sorts, from bounds by name of a sort or of a `Bound`.
+
+        `limits` replaces the default maximum of some sorts that have no `Bound`.
+        """
         named = {bound.name: bound for bound in self.bounds}
         derived = {bound.sort.name for bound in self.bounds}
         for sort in self.sorts:
             if sort.name not in derived:
-                named[sort.name] = Bound(sort.name, sort)
+                named[sort.name] = Bound(sort.name, sort, most=(limits or {}).get(sort.name, MAX_SIZE))
         sizes = {}
         for name, value in bounds.items():
             if name not in named:
