@@ -49,6 +49,7 @@ PARTS: dict[str, dict[str, Section]] = {
                 "remote-storage.committed_is_readable",
                 "remote-claim.published_is_readable",
                 "delivery.at_least_once",
+                "delivery-resets.none_left_out",
             ),
             exceptions=(
                 "All replicas that have the record can lose it, or [be offline while a replica that has lost it is "
@@ -182,7 +183,7 @@ PARTS: dict[str, dict[str, Section]] = {
     "Applications and workers": {
         "not-exactly-once": Section(
             "A worker has one effect for each record only with [the right setting](../how-to/choose-a-guarantee.md).",
-            ("delivery.effect_at_most_once", "delivery.dead_letter_xor_effect"),
+            ("delivery.effect_at_most_once", "delivery.dead_letter_xor_effect", "delivery-resets.effect_once"),
             exceptions=(
                 f"{LATE_REQUEST} Tautolog's worker is safe from that flaw, but it [remembers ids](handlers.md#ids) "
                 f"only for two weeks. {REUSED_OFFSETS} {STORE_FAILOVER}"

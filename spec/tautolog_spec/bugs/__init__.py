@@ -17,6 +17,7 @@ from tautolog_spec.bugs import (
     remote_claim,
     remote_storage,
     replication,
+    resets,
     share,
     transactions,
 )
@@ -36,6 +37,7 @@ BUGS: tuple[Bug, ...] = (
     *share.BUGS,
     *transactions.BUGS,
     *delivery.BUGS,
+    *resets.BUGS,
     *delay.BUGS,
     *disks.BUGS,
 )

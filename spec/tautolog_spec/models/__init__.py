@@ -35,6 +35,7 @@ MODULES = {
     "share": "share",
     "delivery": "delivery",
     "delivery-outbox": "delivery.outbox",
+    "delivery-resets": "delivery.resets",
     "delay": "delay",
 }
 """The name of each model on the command line -> its module."""
