@@ -46,6 +46,8 @@ TIMESTAMP: Final = "tautolog.timestamp"
 """A worker with `expires_after=` counts the age of a redriven message from this time."""
 RECORD: Final = "tautolog.id.record"
 """With this header, `once` recognises a redriven message whose block has already been committed."""
+PASS: Final = "tautolog.id.pass"  # noqa: S105  # no password
+"""A message that has failed after a reset of its group runs, even if it has had an effect before that reset."""
 DIGEST: Final = f"{ABOUT}sha256"
 """A stub has the hash of the key and the value of its message."""
 DESCRIBE_CONFIGS: Final = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
@@ -105,10 +107,10 @@ class Sources:
         own_id = given.get(ID) if given.get(ID_TOPIC) in {None, letter.source.encode()} else None
         identity = letter.header(ID) or own_id or f"{topic.id}:{letter.partition}:{letter.offset}".encode()
         ours = {ID: identity, ID_TOPIC: letter.source.encode(), REDRIVEN: letter.place.encode()}
-        ours |= {name: value for name in (TIMESTAMP, RECORD) if (value := letter.header(name))}
+        ours |= {name: value for name in (TIMESTAMP, RECORD, PASS) if (value := letter.header(name))}
         if not self._all_groups and (group := letter.header(f"{ABOUT}group")):
             ours[ONLY_GROUP] = group
-        dropped = {*ours, ONLY_GROUP, OMITTED, ORIGINAL}
+        dropped = {*ours, ONLY_GROUP, PASS, OMITTED, ORIGINAL}
         own = [(name, value) for name, value in message.headers if name not in dropped and not name.startswith(ABOUT)]
         partition = letter.partition if (letter.source, letter.partition) in topic.leaders else None  # or by its key
         return Redrive(letter, NewRecord(message.key, message.value, [*own, *ours.items()], partition))
