@@ -1,47 +1,84 @@
-"""Copies a topic of any Kafka cluster into a file, and from the file into a new topic.
+"""Copies a topic of any Kafka cluster into a file. `restore.py` makes a new topic from it.
 
-A backup gets its file name only when it is complete and synced. Neither direction replaces a file or a topic.
+A backup has each record that was committed at its start and still exists. So it waits for the transactions that were
+open then, because they hide the committed records behind them. Records that expire before they are read are reported.
+
+It also has a value for each key that has existed all the time. The cleaner may remove an old value that the backup has
+not read yet, because a new one lies behind the backup's end. So after a pass with a gap in its offsets, another pass
+reads on to the new end of that partition.
+
+A backup gets its file name only when it is complete and synced, and it never replaces a file.
 """
 
 from __future__ import annotations
 
+import os
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, Final, NoReturn
+from typing import IO, Any, Final, NoReturn
 
-from tautolog.client import backup_file, positions, sending
-from tautolog.client.admin.configs import change_topic
-from tautolog.client.admin.topics import create_topic, describe_topic
-from tautolog.client.backup_file import Content, Header
+from tautolog.client import backup_file
+from tautolog.client.admin.topics import describe_topic, id_of
+from tautolog.client.backup_file import Header
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.positions import by_index
-from tautolog.client.reading.fetching import TopicReader
+from tautolog.client.protocol import EARLIEST, LATEST
+from tautolog.client.reading.fetching import Fetched, TopicReader
+from tautolog.client.reading.partitions import all_offsets, of_topic
 from tautolog.common.durable import full_sync, sync_name
 from tautolog.protocol.topic_partition import TopicPartition
 
-OVERHEAD_BYTES: Final = 128
-"""A batch with one record needs fewer bytes than this, in addition to the key, the value and the headers."""
-NO_LIMIT: Final = str(2**63 - 1)
+MAX_PASSES: Final = 5
+TRANSACTION_SECONDS: Final = 120.0
+"""Within this time, a cluster aborts the transaction of a crashed producer that has the default timeout of 60 s."""
+NOTICE_SECONDS: Final = 3.0
+POLL_SECONDS: Final = 0.2
+OF_RECORDS: Final = frozenset(
+    {
+        "cleanup.policy",
+        "compression.type",
+        "delete.retention.ms",
+        "max.compaction.lag.ms",
+        "max.message.bytes",
+        "message.timestamp.after.max.ms",
+        "message.timestamp.before.max.ms",
+        "message.timestamp.type",
+        "min.compaction.lag.ms",
+        "retention.bytes",
+        "retention.ms",
+    }
+)
+"""The configs that decide which records a topic accepts and keeps, and in which form. They are saved even if inherited.
+
+Those for replicas and disks, such as `min.insync.replicas`, are not: another cluster has chosen them for its own hosts.
+"""
 
 
 @contextmanager
 def new_file(file: str) -> Iterator[IO[bytes]]:
-    """Open a temporary file, and give it its name if the block succeeds."""
+    """Open a temporary file, and give it its name if the block succeeds. Only its owner can read it."""
     path = Path(file)
-    try:
-        if path.exists():
+
+    def require_free_name() -> None:
+        if os.path.lexists(path):
             raise InvalidInput(f"{file} exists: delete it or choose another name")
+
+    try:
+        require_free_name()
         with tempfile.TemporaryDirectory(prefix=".tautolog-backup-", dir=path.parent) as folder:
-            with (Path(folder) / path.name).open("wb") as out:
+            unfinished = Path(folder) / path.name
+            unfinished.touch(0o600)
+            with unfinished.open("wb") as out:
                 yield out
                 out.flush()
                 full_sync(out.fileno())
-            Path(out.name).replace(path)
+            require_free_name()
+            unfinished.replace(path)
         sync_name(path)
     except OSError as error:
         raise InvalidInput(f"{file}: {error.strerror}") from None
@@ -50,87 +87,78 @@ def new_file(file: str) -> Iterator[IO[bytes]]:
 def save(cluster: Cluster, topic: str, out: IO[bytes]) -> int:
     """Write the configs of a topic, and all records that are committed now. Return the number of records."""
     with connect(cluster, CHANGE_MS) as link:
-        header, starts, ends = _describe(link, topic)
-        fetcher = TopicReader(link, topic, by_index(ends), committed=True, unreadable=_damaged, deleted=_deleted)
-        return backup_file.write(out, header, fetcher.read(by_index(starts)))
+        described = describe_topic(link, topic)
+        header = _header(cluster, described)
+        return backup_file.write(out, header, _records(link, header, described["id"]))
 
 
-def _describe(link: Link, topic: str) -> tuple[Header, dict[TopicPartition, int], dict[TopicPartition, int]]:
-    """Return the topic, and the start and the last stable offset of each partition."""
-    cluster, found = link.cluster, describe_topic(link, topic)
-    if not found["configs"]:
+def _header(cluster: Cluster, described: dict[str, Any]) -> Header:
+    topic = described["topic"]
+    if not described["configs"]:
         raise Failed(f"{cluster} does not show the configs of topic {topic}: the user needs DescribeConfigs permission")
-    configs = {
-        name: entry["value"]
-        for name, entry in found["configs"].items()
-        # throttled replicas are ids of brokers, which mean nothing in another cluster
-        if entry["source"] == "DYNAMIC_TOPIC_CONFIG"
-        and entry["value"] is not None
-        and not name.endswith(".throttled.replicas")
-    }
-    partitions = {(topic, entry["partition"]): entry for entry in found["partitions"]}
-    starts, ends = positions.bounds(link, list(partitions), committed=True)
-    for partition, entry in partitions.items():
-        if ends[partition] < (entry["end"] or 0):
-            cluster.warn(
-                f"partition {partition[1]} is saved up to an open transaction at offset {ends[partition]}; "
-                "to save the later records, run the backup again after that transaction has ended"
+    own, inherited = {}, {}
+    for name, entry in described["configs"].items():
+        # Throttled replicas are ids of brokers, which mean nothing in another cluster.
+        if entry["value"] is None or name.endswith(".throttled.replicas"):
+            continue
+        if entry["source"] == "DYNAMIC_TOPIC_CONFIG":
+            own[name] = entry["value"]
+        elif name in OF_RECORDS:
+            inherited[name] = entry["value"]
+    copies = min(len(entry["replicas"]) for entry in described["partitions"])  # a moving partition has more
+    return Header(topic, len(described["partitions"]), copies, own, inherited)
+
+
+def _records(link: Link, header: Header, topic_id: str | None) -> Iterator[Fetched]:
+    topic = header.topic
+    is_compacted = "compact" in (header.inherited | header.configs).get("cleanup.policy", "")
+    starts = by_index(all_offsets(link, [(topic, index) for index in range(header.partitions)], EARLIEST))
+    for _ in range(MAX_PASSES):
+        ends = _decided_ends(link, [(topic, index) for index in starts])
+        reader = TopicReader(link, topic, ends, committed=True, unreadable=_damaged, truncated=_truncated)
+        yield from reader.read(starts)
+        # With `compact,delete`, retention can also take the old value of a key whose new one lies behind the end.
+        with_gaps = (reader.compacted | reader.expired) if is_compacted else reader.compacted
+        starts = {index: reader.positions[index] for index in sorted(with_gaps)}
+        if not starts:
+            break
+    else:
+        if by_index(all_offsets(link, [(topic, index) for index in starts], LATEST)) != starts:
+            raise Failed(
+                f"topic {topic} is compacted faster than it is read, so the backup could lack keys after {MAX_PASSES} "
+                "passes: raise its min.compaction.lag.ms, and run the backup again"
             )
-    copies = min(len(entry["replicas"]) for entry in partitions.values())  # a moving partition has more
-    return Header(topic, len(partitions), copies, configs), starts, ends
+    if id_of(of_topic(link, topic)) != topic_id:
+        raise Failed(f"topic {topic} was deleted and created again during the backup")
+
+
+def _decided_ends(link: Link, partitions: list[TopicPartition]) -> dict[int, int]:
+    """Return the present ends of these partitions, as soon as each transaction before them has ended."""
+    ends = all_offsets(link, partitions, LATEST)
+    began = time.monotonic()
+    has_warned = False
+    while True:
+        stable = all_offsets(link, partitions, LATEST, committed=True)
+        partitions = [partition for partition in partitions if stable[partition] < ends[partition]]
+        if not partitions:
+            return by_index(ends)
+        topic, index = partitions[0]
+        transaction = f"the open transaction at offset {stable[topic, index]} of partition {index} of {topic}"
+        seconds = time.monotonic() - began
+        if seconds > TRANSACTION_SECONDS:
+            raise Failed(
+                f"{transaction} has not ended within {TRANSACTION_SECONDS:g} s, and hides the later records: "
+                "see tautolog transaction list"
+            )
+        if seconds > NOTICE_SECONDS and not has_warned:
+            has_warned = True
+            link.cluster.warn(f"waiting for {transaction}")
+        time.sleep(POLL_SECONDS)
 
 
 def _damaged(error: ClientError) -> NoReturn:
     raise type(error)(f"the topic cannot be saved: {error.message}")
 
 
-def _deleted(_: str) -> NoReturn:
-    raise Failed("the cluster deleted records before they were saved: run the backup again")
-
-
-def restore(cluster: Cluster, file: IO[bytes], name: str, content: Content, wanted: Header) -> bool:
-    """Create the topic `wanted` with the records of the backup `name`. `content` is the result of `backup_file.verify`.
-
-    Return whether some records are so old that retention will delete them.
-    """
-    cluster.ignore("acks", "enable.idempotence")
-    topic, configs, shape = wanted.topic, wanted.configs, (wanted.partitions, wanted.replication_factor)
-    with connect(cluster, CHANGE_MS) as link:
-        planned = create_topic(link, topic, *shape, configs, validate_only=True)
-        effective = {one.name: one.value for one in planned.configs or () if one.value is not None} | configs
-        if "compact" in effective.get("cleanup.policy", "") and not content.all_have_keys:
-            advice = "add --config cleanup.policy=delete"
-            raise InvalidInput(f"{name} has records without a key, and a compacted topic refuses them: {advice}")
-        temporary = _temporary_configs(effective, content)
-        create_topic(link, topic, *shape, configs | temporary)
-        try:
-            with sending.sender(cluster) as sender:
-                for record in backup_file.read(file, name):
-                    sender.send(topic, record)
-                sender.finish()
-            change_topic(link, topic, {key: configs.get(key) for key in temporary})
-        except BaseException:
-            cluster.warn(f"topic {topic} is incomplete: delete it before you restore it again")
-            raise
-    retention_ms = int(effective.get("retention.ms", -1))
-    return "delete" in effective.get("cleanup.policy", "delete") and 0 <= retention_ms < _age_ms(content.oldest_ms)
-
-
-def _age_ms(timestamp: int | None) -> float:
-    return 0 if timestamp is None else 1000 * time.time() - timestamp
-
-
-def _temporary_configs(effective: dict[str, str], content: Content) -> dict[str, str]:
-    """Return the configs that the topic needs during the restore, so that it accepts each record with its timestamp."""
-    configs = {}
-    if effective.get("message.timestamp.type") == "LogAppendTime":
-        configs["message.timestamp.type"] = "CreateTime"
-    for name in ("message.timestamp.before.max.ms", "message.timestamp.difference.max.ms"):
-        if effective.get(name, NO_LIMIT) != NO_LIMIT:
-            configs[name] = NO_LIMIT
-    if -_age_ms(content.newest_ms) > int(effective.get("message.timestamp.after.max.ms", NO_LIMIT)):
-        configs["message.timestamp.after.max.ms"] = NO_LIMIT
-    needed = content.largest_bytes + OVERHEAD_BYTES  # the first producer may have compressed it
-    if needed > int(effective.get("max.message.bytes", NO_LIMIT)):
-        configs["max.message.bytes"] = str(needed)
-    return configs
+def _truncated(_: str) -> NoReturn:
+    raise Failed("a partition was truncated during the backup: run it again")

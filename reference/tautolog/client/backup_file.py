@@ -22,20 +22,23 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog_files import MAX_LONG_LINE, UnreadableError, json_objects, lines, parse_json
 
 FORMAT: Final = "tautolog-backup"
-VERSION: Final = 1
+VERSION: Final = 2
+"""Version 1 had no `inherited` configs."""
 _CUT_OFF: Final = "copy the file again, or make a new backup"
 _END: Final = re.compile(r'\s*\{\s*"records"\s*:\s*([0-9]{1,20})\s*\}\s*')
 _COMPRESSION: Final = 3
+_CONFIGS: Final = deep_mapping(instance_of(str), instance_of(str), instance_of(dict))
 
 
 @attrs.frozen
 class Header:
-    """The saved topic. `configs` are those that were set on the topic itself."""
+    """The saved topic. `configs` are those that were set on the topic itself, and `inherited` those of its cluster."""
 
     topic: str = attrs.field(validator=instance_of(str))
     partitions: int = attrs.field(validator=[instance_of(int), ge(1)])
     replication_factor: int = attrs.field(validator=[instance_of(int), ge(1)])
-    configs: dict[str, str] = attrs.field(validator=deep_mapping(instance_of(str), instance_of(str), instance_of(dict)))
+    configs: dict[str, str] = attrs.field(validator=_CONFIGS)
+    inherited: dict[str, str] = attrs.field(factory=dict, validator=_CONFIGS)
 
 
 class Content(NamedTuple):
@@ -71,7 +74,7 @@ def verify(file: IO[bytes], name: str) -> Content:
     """Read the whole file. Raises `InvalidInput` if it is not a complete backup."""
     header = _header(next(_lines(file, name), (0, ""))[1], name)
     count, largest, keys = 0, 0, True
-    times: list[int] = []
+    oldest = newest = None
     for number, record in _records(file, name):
         count += 1
         if record.partition not in range(header.partitions):
@@ -81,8 +84,11 @@ def verify(file: IO[bytes], name: str) -> Content:
         largest = max(largest, record.size)
         keys = keys and record.key is not None
         if record.timestamp is not None and record.timestamp >= 0:
-            times = [min([*times, record.timestamp]), max([*times, record.timestamp])]
-    return Content(header, count, largest, min(times, default=None), max(times, default=None), keys)
+            if oldest is None or record.timestamp < oldest:
+                oldest = record.timestamp
+            if newest is None or record.timestamp > newest:
+                newest = record.timestamp
+    return Content(header, count, largest, oldest, newest, keys)
 
 
 def read(file: IO[bytes], name: str) -> Iterator[records.NewRecord]:
@@ -99,7 +105,7 @@ def _records(file: IO[bytes], name: str) -> Iterator[tuple[int, records.NewRecor
                     f"{name} is damaged: its last line does not match the number of records, {count}; {_CUT_OFF}"
                 )
             return
-        yield number, records.from_json(line.encode(), f"{name} is damaged: line {number}")
+        yield number, records.from_json(line, f"{name} is damaged: line {number}")
     raise InvalidInput(f"{name} is incomplete: its end is missing; {_CUT_OFF}")
 
 

@@ -3,6 +3,7 @@
 import gzip
 import io
 import json
+import time
 from contextlib import closing
 
 import pytest
@@ -12,8 +13,9 @@ from support.command import command
 from support.served import TIMEOUT_S
 from support.storage.logs import sealed
 from support.wire.raw_client import PRODUCE, RawClient, produce_request
-from tautolog.client import backup_file, positions, sending
+from tautolog.client import backup, backup_file, sending
 from tautolog.client.errors import InvalidInput
+from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.protocol.records.record import build, records
 
 RECORDS = [
@@ -73,7 +75,7 @@ def test_restored_topic_equals_the_saved_one(broker, run, tmp_path, monkeypatch,
 
 
 @pytest.mark.quick
-def test_aborted_and_open_transactions_are_not_saved(broker, run, tmp_path):
+def test_aborted_transaction_is_not_saved(broker, run, tmp_path):
     topic, file = tmp_path.name, tmp_path / "backup.gz"
     run("topic", "create", topic)
     producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": topic})
@@ -81,14 +83,12 @@ def test_aborted_and_open_transactions_are_not_saved(broker, run, tmp_path):
     for value, end in (
         ("committed", producer.commit_transaction),
         ("aborted", producer.abort_transaction),
-        ("open", producer.flush),
     ):
         producer.begin_transaction()
         producer.produce(topic, value)
         producer.flush(TIMEOUT_S)
         end(TIMEOUT_S)
     assert run("backup", topic, file)[0] == 0
-    producer.abort_transaction(TIMEOUT_S)
     assert [record.value for record in backup_file.read(io.BytesIO(file.read_bytes()), "f")] == [b"committed"]
 
 
@@ -112,7 +112,7 @@ def test_each_cut_and_each_changed_byte_is_noticed(saved):
         (lambda lines: lines[:2] + lines[3:], "number of records, 4"),
         (lambda lines: lines + lines, "number of records, 5"),
         (lambda lines: lines[1:], "describes no topic"),
-        (lambda lines: [b'{"tautolog-backup": 2}\n'], "a newer Tautolog"),
+        (lambda lines: [b'{"tautolog-backup": 3}\n'], "a newer Tautolog"),
     ],
 )
 def test_damaged_backup_creates_no_topic(run, saved, change, words):
@@ -123,6 +123,25 @@ def test_damaged_backup_creates_no_topic(run, saved, change, words):
     assert run("topic", "describe", "never")[0] == 1
 
 
+def test_only_its_owner_can_read_a_backup(saved):
+    assert saved.stat().st_mode & 0o077 == 0
+
+
+def test_expired_backup_needs_a_chosen_retention(run, tmp_path):
+    def backup_with(*timestamps):
+        header = {"tautolog-backup": 1, "topic": "t", "partitions": 1, "replication_factor": 1, "configs": {}}
+        lines = [{"value": "v", "partition": 0, "timestamp": timestamp} for timestamp in timestamps]
+        return "\n".join(map(json.dumps, [header, *lines, {"records": len(lines)}]))
+
+    now_ms = time.time_ns() // 1_000_000
+    last_week = now_ms - 8 * 86_400_000
+    restore = "restore", "-", "--topic", tmp_path.name
+    code, text = run(*restore, stdin=backup_with(last_week))
+    assert (code, text.endswith("--config retention.ms=-1")) == (64, True)
+    assert run(*restore, "--config", "retention.ms=30d", stdin=backup_with(last_week))[0] == 0  # so it did not exist
+    assert run("restore", "-", "--topic", f"{tmp_path.name}-busy", stdin=backup_with(last_week, now_ms))[0] == 0
+
+
 def test_nothing_is_replaced(run, saved):
     assert run("backup", saved.parent.name, saved) == (64, f"{saved} exists: delete it or choose another name")
     assert "already exists" in run("restore", saved)[1]
@@ -130,18 +149,16 @@ def test_nothing_is_replaced(run, saved):
 
 
 def test_failed_backup_leaves_no_file(run, saved, tmp_path, monkeypatch):
-    def out_of_range(_admin, places, **_):
-        return dict.fromkeys(places, 50), dict.fromkeys(places, 60)
-
-    monkeypatch.setattr(positions, "bounds", out_of_range)
-    assert "deleted records before they were saved" in run("backup", saved.parent.name, tmp_path / "backup.gz")[1]
+    offsets = {EARLIEST: 50, LATEST: 60}  # as if the log had been longer at the start
+    monkeypatch.setattr(backup, "all_offsets", lambda _, places, at, **__: dict.fromkeys(places, offsets[at]))
+    assert "was truncated during the backup" in run("backup", saved.parent.name, tmp_path / "backup.gz")[1]
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize(
     ("option", "words"),
     [
-        ("--delete-config=retention.mss", "has only these configs: max.message.bytes, retention.ms"),
+        ("--delete-config=retention.mss", "has only these configs: cleanup.policy, compression.type"),
         ("--config=cleanup.policy=compact", "has records without a key"),
         ("--replication-factor=32768", "at most 32767"),
         ("--check", "--check creates no topic"),

@@ -98,6 +98,15 @@ def test_topic_comes_back_with_its_offsets_and_configs_and_needs_the_old_store_n
     assert "already exists" in restore(new, new.folder / "store")[1]
 
 
+def test_expired_records_need_a_chosen_retention(new, lost):
+    for path in lost.rglob("state-*"):
+        state = decode_state(path.read_bytes())
+        path.write_bytes(encode_state(state._replace(configs=state.configs | {"retention.ms": "1"})))
+    code, said = restore(new, lost, "--topic", "expired")
+    assert (code, said.endswith("--config retention.ms=-1")) == (64, True), said
+    assert restore(new, lost, "--topic", "expired", "--config", "retention.ms=-1")[0] == 0
+
+
 @pytest.mark.parametrize("step", every(2, ["put", "delete"]))
 def test_interrupted_restore_continues(new, lost, monkeypatch, step):
     """It ends during the copy, or after the topic is created."""

@@ -22,6 +22,7 @@ from tautolog.client import backup as backups
 from tautolog.client import backup_file
 from tautolog.client.backup_file import Header
 from tautolog.client.cluster import Cluster
+from tautolog.client.restore import restore as restore_file
 
 
 @click.command()
@@ -32,6 +33,7 @@ def backup(topic: str, file: str, *, cluster: Cluster) -> None:
     """Back up the records and configs of TOPIC to a new FILE. `-` is standard output.
 
     The backup contains all records that were committed when it started, with their keys, headers, timestamps and partitions.
+    It waits up to two minutes for the transactions that were open then.
     """
     cluster.ignore("auto.offset.reset", "group.id", "isolation.level")
     if file != "-":
@@ -109,13 +111,23 @@ def restore(
     if check and (topic or replication_factor or configs or dropped):
         raise Usage("--check creates no topic: leave out the options for the new topic")
     configs_from = partial(_configs, name, changes, dropped)
+    is_retention_chosen = "retention.ms" in changes
     if isinstance(file, str):
         require_posix("--remote-storage")
         from tautolog.cli.topics import remote_restore
 
         assert remote_storage is not None
         options = remote_restore.RestoreOptions(
-            remote_storage, file, source, offsets, check, topic, replication_factor, configs_from, foreign
+            remote_storage,
+            file,
+            source,
+            offsets,
+            check,
+            topic,
+            replication_factor,
+            configs_from,
+            foreign,
+            is_retention_chosen,
         )
         remote_restore.restore(cluster, options)
         return
@@ -145,17 +157,16 @@ def restore(
             f"{name} is complete: topic {saved.topic}, {printing.count(saved.partitions, 'partition')}, {records}"
         )
         return
+    configs_from(saved.inherited | saved.configs)  # it refuses a name that the backup lacks
     wanted = Header(
         topic or saved.topic,
         saved.partitions,
         replication_factor or saved.replication_factor,
-        configs_from(dict(saved.configs)),
+        _without(saved.configs, dropped) | changes,
+        _without(saved.inherited, dropped),
     )
-    expires = backups.restore(cluster, file, name, content, wanted)
+    restore_file(cluster, file, name, content, wanted, is_retention_chosen=is_retention_chosen)
     printing.line(f"restored {records} to topic {wanted.topic}")
-    if expires:
-        advice = "to keep them, restore with --config retention.ms=-1"
-        printing.problem(f"the cluster will delete the records that are older than retention.ms; {advice}")
 
 
 def _configs(name: str, changes: dict[str, str], dropped: tuple[str, ...], saved: dict[str, str]) -> dict[str, str]:
@@ -164,4 +175,8 @@ def _configs(name: str, changes: dict[str, str], dropped: tuple[str, ...], saved
         if key not in saved:
             known = f"only these configs: {', '.join(sorted(saved))}" if saved else "no configs"
             raise Usage(f"--delete-config {key}: {name} has {known}")
-    return {key: value for key, value in saved.items() if key not in dropped} | changes
+    return _without(saved, dropped) | changes
+
+
+def _without(configs: dict[str, str], dropped: tuple[str, ...]) -> dict[str, str]:
+    return {key: value for key, value in configs.items() if key not in dropped}

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.server.serve import store_url
-from tautolog.client.admin import configs
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
-from tautolog.client.link import connect
 from tautolog.client.remote_restore import copying, description, restoring
 from tautolog.client.remote_restore.bucket import Bucket
 from tautolog.client.remote_restore.description import NO_END, Description, OffsetRange
@@ -35,6 +32,7 @@ class RestoreOptions(NamedTuple):
     replication_factor: int | None
     configs_from: Callable[[dict[str, str]], dict[str, str]]
     foreign: bool = False
+    is_retention_chosen: bool = False
 
 
 def restore(cluster: Cluster, options: RestoreOptions) -> None:
@@ -72,7 +70,6 @@ def restore(cluster: Cluster, options: RestoreOptions) -> None:
         printing.line(f"{found.folder} {result}: {size}")
     else:
         printing.line(f"restored {size} to topic {name}")
-        _warn_of_retention(cluster, name, found)
 
 
 async def _run(
@@ -89,7 +86,10 @@ async def _run(
                 return
             factor = options.replication_factor or found.state.replication_factor
             wanted = restoring.RestoredTopic(
-                options.new_name or options.topic, factor, options.configs_from(found.state.configs)
+                options.new_name or options.topic,
+                factor,
+                options.configs_from(found.state.configs),
+                options.is_retention_chosen,
             )
             await restoring.restore(cluster, bucket, found, wanted, progress)
 
@@ -111,17 +111,3 @@ def _offsets(text: str) -> tuple[int, OffsetRange]:
     if found is None or int(found[2] or 0) > int(found[3] or NO_END):
         raise Usage(f"--offsets {text}: write PARTITION:START:END, such as 0:5000: or 0::5000")
     return int(found[1]), OffsetRange(int(found[2] or 0), int(found[3] or NO_END))
-
-
-def _warn_of_retention(cluster: Cluster, name: str, found: Description) -> None:
-    """The topic is restored, so a failure here is no failure of the command."""
-    try:
-        with connect(cluster) as link:
-            config = configs.of_topics(link, [name], ["retention.ms"]).get(name, {}).get("retention.ms")
-    except Failed:
-        return
-    now_ms = 1000 * time.time()
-    oldest_ms = min((log.segments[0].newest_ms for log in found.logs if log.segments), default=now_ms)
-    if config is not None and 0 <= int(config.value or -1) < now_ms - oldest_ms:
-        advice = "to keep them, restore with --config retention.ms=-1"
-        printing.problem(f"the cluster will delete the records that are older than retention.ms; {advice}")

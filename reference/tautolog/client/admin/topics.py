@@ -77,7 +77,7 @@ def describe_topic(link: Link, name: str) -> dict[str, Any]:
     }
     return {
         "topic": name,
-        "id": _id(found),
+        "id": id_of(found),
         "internal": found.is_internal,
         "partitions": partitions,
         "configs": configs,
@@ -109,7 +109,8 @@ def _eligible(link: Link, name: str) -> dict[int, list[int]]:
     return {one.partition_index: list(one.eligible_leader_replicas or ()) for one in partitions}
 
 
-def _id(topic: MetadataResponseTopic) -> str | None:
+def id_of(topic: MetadataResponseTopic) -> str | None:
+    """Return the id of a topic, or None if its cluster has no ids."""
     return None if topic.topic_id == ZERO_UUID else str(UUID(bytes=bytes(topic.topic_id)))
 
 
@@ -181,7 +182,7 @@ def describe_new(link: Link, made: CreatableTopicResult) -> tuple[dict[str, Any]
     (found,) = link.metadata([made.name]).topics
     document = {
         "topic": made.name,
-        "id": _id(found),
+        "id": id_of(found),
         "partitions": len(found.partitions) or made.num_partitions,
         "replication_factor": len(found.partitions[0].replica_nodes) if found.partitions else made.replication_factor,
     }

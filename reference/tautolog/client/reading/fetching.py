@@ -76,7 +76,12 @@ class TopicReader:
     A position is always the offset after the last record that was yielded, so a caller can stop at any record and commit it.
     Nothing is left out in silence: `unreadable` is told of a batch that cannot be decoded, and `deleted` of records that the
     cluster no longer has. The read continues after them, unless the function raises an exception. The default of `deleted` is a
-    warning.
+    warning. `truncated` takes its place if a position lies beyond the end of the log.
+
+    Attributes:
+        compacted: The partitions in which an offset had no record, and belonged to no marker or aborted batch.
+        expired: The partitions whose start had passed their position.
+
     """
 
     def __init__(
@@ -88,11 +93,15 @@ class TopicReader:
         committed: bool,
         unreadable: Callable[[ClientError], None],
         deleted: Callable[[str], None] | None = None,
+        truncated: Callable[[str], None] | None = None,
     ) -> None:
         self.positions: dict[int, int] = {}
+        self.compacted: set[int] = set()
+        self.expired: set[int] = set()
         self._link, self._topic, self._ends = link, topic, ends
         self._committed = committed
         self._unreadable, self._deleted = unreadable, deleted or link.cluster.warn
+        self._truncated = truncated or self._deleted
         self._leaders: dict[int, int] = {}
         self._trouble = ""
         """Why the last poll could not read a partition."""
@@ -188,9 +197,13 @@ class TopicReader:
         for first, following, records in _batches(data):
             if following <= self.positions[index]:
                 continue
+            missing = min(following, end) - self.positions[index]
+            if records is None:  # a marker, or an aborted batch
+                missing -= max(0, min(following, end) - max(first, self.positions[index]))
             try:
-                for record in records if first < end else ():
+                for record in records if records is not None and first < end else ():
                     if self.positions[index] <= record.offset < end:
+                        missing -= 1
                         self.positions[index] = record.offset + 1
                         yield Fetched(self._topic, index, *record)
             except RecordsError as error:
@@ -200,6 +213,8 @@ class TopicReader:
                     (InvalidInput, "a batch that exceeds the size limit") if large else (Failed, "a damaged batch")
                 )
                 self._unreadable(kind(f"partition {index} of {self._topic} has {what} at {offsets}: {error}"))
+            if missing > 0:
+                self.compacted.add(index)
             self.positions[index] = int(min(following, end))
 
     def _start_again(self, index: int) -> None:
@@ -208,13 +223,20 @@ class TopicReader:
         if start is None:
             self._trouble = f"the leader of partition {index} did not return its start offset"
             return
-        lost = f"partition {index} of {self._topic} no longer has offset {self.positions[index]}"
-        self._deleted(f"{lost}; reading continues at its first offset, {start}")
+        position = self.positions[index]
+        lost = f"partition {index} of {self._topic} no longer has"
+        if position < start:
+            self.expired.add(index)
+            self._deleted(
+                f"{lost} the offsets {position} to {start - 1}; reading continues at its first offset, {start}"
+            )
+        else:
+            self._truncated(f"{lost} offset {position}; reading continues at its first offset, {start}")
         self.positions[index] = start
 
 
-def _batches(data: PartitionData) -> Iterator[tuple[int, int, Iterator[Record]]]:
-    """Yield the first offset of each batch, the offset after the batch, and its visible records.
+def _batches(data: PartitionData) -> Iterator[tuple[int, int, Iterator[Record] | None]]:
+    """Yield the first offset of each batch, the offset after the batch, and its records, or None if they are hidden.
 
     The records are decoded only when they are read.
     """
@@ -229,7 +251,7 @@ def _batches(data: PartitionData) -> Iterator[tuple[int, int, Iterator[Record]]]
     try:
         for start, stop, magic, offset, end, _, _, visible in batches.split(buffer, data.aborted_transactions or ()):
             if magic == MAGIC:
-                yield offset, end, decoded(start) if visible else iter(())
+                yield offset, end, decoded(start) if visible else None
             else:  # the header has only the last offset
                 yield 0, end, batches.old_records(offset, bytes(buffer[start + batches.OLD_CHECKED_FROM : stop]))
     except RecordsError as error:

@@ -17,6 +17,7 @@ from tautolog.client.protocol import Api
 from tautolog.client.remote_restore import copying
 from tautolog.client.remote_restore.bucket import Bucket
 from tautolog.client.remote_restore.description import Description
+from tautolog.client.restore import planned_configs, refuse_expired, warn_of_expired
 from tautolog.core.remote import keys, restores
 from tautolog.core.remote.restores import NOTE
 from tautolog.core.runtime.store_calls import URL
@@ -38,6 +39,7 @@ class RestoredTopic(NamedTuple):
     name: str
     replication_factor: int
     configs: dict[str, str]
+    is_retention_chosen: bool = False
 
 
 async def restore(
@@ -77,17 +79,22 @@ async def restore(
         raise Failed(f"{refusal}; choose fewer than {wanted.replication_factor} replicas with --replication-factor")
     cluster.check(f"topic {wanted.name}", checked)
     folder = f"{parent}/{topic_id.hex()}"
+    effective = planned_configs(checked) | wanted.configs
+    times = [segment.newest_ms for log in description.logs for segment in log.segments if segment.newest_ms >= 0]
     if checked.topic_id == topic_id:
         cluster.warn(
             f"an interrupted run has already created topic {wanted.name}, with the offsets that the store had then; "
             "if you need newer records, restore again under another name with --topic"
         )
     else:
+        if not wanted.is_retention_chosen:
+            refuse_expired(effective, max(times, default=None))
         await target.put(f"{folder}/{NOTE}", note)
         await copying.copy(source, description, target, folder, progress)
         await target.put(f"{folder}/{restores.LIST}", restores.encode_list(topic_id, logs))
         cluster.check(f"topic {wanted.name}", create(topic_id, validate_only=False))
     await target.delete([f"{folder}/{restores.LIST}", f"{folder}/{NOTE}"])
+    warn_of_expired(cluster, effective, min(times, default=None))
 
 
 def _store_of(cluster: Cluster) -> tuple[str, Bucket]:
