@@ -58,7 +58,7 @@ def value(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
         record = next(whole(link, topic, [(partition, offset)]), None)
     if record is None or record.timestamp != asked.get("timestamp"):  # the topic may have been created again
         raise Failed(f"{topic}:{partition} no longer has this record")
-    if asked.get("decoded") and decoder is not None and (decoded := decoder.value(record.value, record.headers)):
+    if asked.get("decoded") and decoder is not None and (decoded := decoder.value(topic, record.value, record.headers)):
         return {"value": decoded.json}
     return {"value": json.loads(records.to_json(record))["value"]}
 

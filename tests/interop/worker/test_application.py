@@ -17,6 +17,7 @@ from support.workers import Environment, running, until
 from tautolog.testing.schema_registry.served import ServedRegistry
 from tautolog.worker import AsyncTestClient, Message, SchemaRegistry, SendError, TestClient, UsageError, Worker
 from tautolog.worker.store import StoreError
+from tautolog.worker.values.unknown_schemas import MAX_WAITS
 
 
 def test_late_thread_writes_nothing_and_its_key_waits(tmp_path):
@@ -122,6 +123,31 @@ def test_registry_decodes_each_format():
     assert [text in letter.reason for text, letter in zip(texts, client.dead_letters, strict=True)] == [True] * 4
     with pytest.raises(UsageError, match="address of the schema registry"):
         SchemaRegistry("registry:8081")
+
+
+def test_messages_wait_for_a_lagging_registry_but_only_one_for_a_missing_id(monkeypatch):
+    monkeypatch.setattr("tautolog.client.schemas.decoder.UNKNOWN_SECONDS", 0)
+    worker, got = Worker("shop"), []
+    with mock_registry() as registry:
+
+        @worker.on("orders", decode=SchemaRegistry(registry.url), retries=0)
+        async def process(order: Message[Order]):
+            got.append((order.offset, order.attempt))
+
+        lagging = registry.add(ORDER) + TEA
+        respond = registry._answer
+        registry._answer = lambda request: (
+            respond(request) if len(registry.asked) > 20 else (404, {"error_code": 40403})
+        )
+        with TestClient(worker) as client:
+            client.send_batch("orders", [lagging] * 3, key="k")
+            assert (got, client.dead_letters) == ([(0, 1), (1, 1), (2, 1)], [])
+            registry.asked.clear()
+            client.send_batch("orders", [b"\0\0\0\0\2" + TEA] * 3, key="k")
+            assert ["has no schema 2" in letter.reason for letter in client.dead_letters] == [True] * 3
+            assert len(registry.asked) == 2 * (MAX_WAITS + 3)
+            client.send("orders", registry.add(ORDER) + TEA, key="k")
+            assert got[3:] == [(6, 1)]
 
 
 def test_registry_that_is_down_is_waited_for(broker, monkeypatch):

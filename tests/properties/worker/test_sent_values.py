@@ -9,7 +9,7 @@ import types
 import uuid
 from collections import deque
 from decimal import Decimal
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar, Union
 
 import attrs
 import pydantic
@@ -19,6 +19,8 @@ from hypothesis import strategies as st
 from pydantic import AliasChoices, AliasPath, ConfigDict, Field, computed_field
 from pydantic.alias_generators import to_camel
 
+from support.classes import FAMILIES, as_attrs
+from support.sizes import size
 from tautolog.worker import Reject
 from tautolog.worker.handling import pool
 from tautolog.worker.values.encoding import encode
@@ -204,3 +206,39 @@ def test_wrong_value_is_still_refused():
 def test_number_keeps_its_digits_as_a_decimal():
     digits = "12345678901234567.123456789"
     assert Validator(tuple[Decimal, float], {}).from_json(f"[{digits}, 0.5]") == (Decimal(digits), 0.5)
+    assert Validator(Decimal, {}).from_json("1e-400") == Decimal("1e-400")
+
+
+@st.composite
+def unions(draw):
+    """A union of classes that often have the same fields, and one of its values."""
+    members = []
+    for number in range(draw(st.integers(2, 4))):
+        names = draw(st.lists(st.sampled_from("abc"), unique=True, max_size=3))
+        fields = {name: (draw(st.sampled_from([int, float, str])), draw(st.booleans())) for name in names}
+        members.append((drawn_class(draw, f"Event{number}", fields), fields))
+    cls, fields = draw(st.sampled_from(members))
+    return Union[tuple(member for member, _ in members)], cls(**{name: kind(1) for name, (kind, _) in fields.items()})  # noqa: UP007  # `|` takes no tuple
+
+
+def drawn_class(draw, name, fields):
+    """`fields` has the type of each field, and whether it has a default."""
+    hints = {field: kind for field, (kind, _) in fields.items()}
+    defaults = {field: kind() for field, (kind, has_default) in fields.items() if has_default}
+    return draw(st.sampled_from(FAMILIES))(name, hints, defaults)
+
+
+@settings(deadline=None, max_examples=size(100, 3000))
+@given(unions(), st.sampled_from(["root", "list", "field"]))
+def test_member_of_a_union_arrives_as_its_class_or_is_refused(drawn, place):
+    kind, value = drawn
+    if place == "list":
+        kind, value = list[kind], [value]
+    elif place == "field":
+        kind = as_attrs("Outer", {"event": kind}, {})
+        value = kind(event=value)
+    try:
+        read = Validator(kind, {}).from_json(encode(value))
+    except Reject as error:
+        read = error
+    assert "fits both" in str(read) if isinstance(read, Reject) else read == value

@@ -26,6 +26,8 @@ class MockRegistry:
         self.asked = []
         self.documents = {}
         self.deleted = set()
+        self.by_subject = {}
+        """The status and the body for an id that is asked for with a subject."""
         self._last_id = 0
 
     def add(self, schema, kind=None, *, subject=None, references=None):
@@ -51,6 +53,9 @@ class MockRegistry:
         path = environ["PATH_INFO"]
         if self.login and environ.get("HTTP_AUTHORIZATION") != f"Basic {base64.b64encode(self.login).decode()}":
             return 401, {"error_code": 401, "message": "Unauthorized"}
+        (subject,) = parse_qs(environ["QUERY_STRING"]).get("subject", [None])
+        if subject and (response := self.by_subject.get((int(path.rpartition("/")[2]), subject))):
+            return response
         hidden = path in self.deleted and parse_qs(environ["QUERY_STRING"]).get("deleted") != ["true"]
         if path in self.documents and not hidden:
             return 200, self.documents[path]

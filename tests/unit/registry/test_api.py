@@ -421,4 +421,4 @@ def test_descriptor_of_a_connector_needs_no_import_for_its_options(registry):
     encoded = base64.b64encode(file.SerializeToString()).decode()
     schema_id = ask(registry, "POST /subjects/rows/versions", encoded, schemaType="PROTOBUF")["id"]
     served = ask(registry, f"GET /schemas/ids/{schema_id}")["schema"]
-    assert protobuf.reader(Schema("PROTOBUF", served, {}))(BytesIO(b"\0"), BytesIO(b"\x08\x07")) == ({"size": 7}, None)
+    assert protobuf.reader(Schema("PROTOBUF", served, {}))(BytesIO(b"\0"), BytesIO(b"\x08\x07")).value == {"size": 7}

@@ -281,3 +281,83 @@ def test_any_kind_of_text_is_read_as_it_is_sent(kind, value):
 
 def test_text_is_checked():
     assert "at most 3 characters" in run(Message[SHORT], "milk")[1][0]
+
+
+class Paid(pydantic.BaseModel):
+    order_id: int
+
+
+class Cancelled(pydantic.BaseModel):
+    order_id: int
+
+
+class Returned(pydantic.BaseModel):
+    order_id: int
+    reason: str = ""
+
+
+class History(pydantic.BaseModel):
+    events: dict[str, list[Paid | Cancelled | None]]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "classes"),
+    [
+        (Paid | Cancelled, Cancelled(order_id=7), "Paid and Cancelled"),
+        (Paid | Cancelled | Returned, Cancelled(order_id=7), "Paid and Cancelled"),
+        (Returned | Cancelled, Cancelled(order_id=7), "Returned and Cancelled"),
+        (list[Paid] | list[Cancelled], [Cancelled(order_id=7)], "Paid and Cancelled"),
+        (History, History(events={"a": [None, Cancelled(order_id=7)]}), "Paid and Cancelled"),
+    ],
+    ids=range(5),
+)
+@pytest.mark.parametrize("decode", [None, json.loads])
+def test_value_that_fits_two_classes_equally_is_a_dead_letter(kind, value, classes, decode):
+    got, (reason,) = run(Message[kind], value, decode=decode)
+    assert (got, f"the value fits both {classes}: give the classes a Literal field" in reason) == ([], True), reason
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Paid | Returned, Paid(order_id=7)),
+        (Paid | Returned, Returned(order_id=7)),
+        (Returned | Cancelled, Returned(order_id=7)),
+        (Annotated[Paid | Cancelled, pydantic.Field(union_mode="left_to_right")], Paid(order_id=7)),
+        (History, History(events={"a": [None]})),
+    ],
+    ids=range(5),
+)
+def test_value_that_fits_one_class_best_arrives(kind, value):
+    assert run(Message[kind], value) == ([value], [])
+
+
+class Login(pydantic.BaseModel):
+    token: pydantic.SecretStr
+
+
+class Reset(Login):
+    note: str = "**********"
+
+    @pydantic.field_serializer("token", when_used="json")
+    def reveal(self, token):
+        return token.get_secret_value()
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        Login(token="9f2c"),
+        pydantic.SecretStr("9f2c"),
+        {"keys": (1, {pydantic.SecretBytes(b"9f2c")})},
+        AttrsOrder(pydantic.Secret[int](7)),
+    ],
+    ids=range(4),
+)
+def test_secret_is_not_sent_as_stars(value):
+    with pytest.raises(TypeError, match=r"would be sent as stars.*field_serializer"):
+        encode(value)
+
+
+def test_revealed_secret_and_plain_stars_are_sent():
+    assert run(Message[Reset], Reset(token="9f2c")) == ([Reset(token="9f2c")], [])

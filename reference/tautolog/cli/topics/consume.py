@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import lru_cache
 from typing import Any, Final, NoReturn
 
 import click
@@ -156,9 +157,9 @@ class _Decoding:
         reasons: dict[str, str] = {}
         for part, decode in self._parts.items():
             try:
-                if decoded := decode(getattr(record, part), record.headers):
+                if decoded := decode(record.topic, getattr(record, part), record.headers):
                     fields[part] = decoded.json
-                    fields[f"{part}_schema"] = json_text({"id": decoded.schema_id, "format": decoded.format})
+                    fields[f"{part}_schema"] = _schema_json(decoded.schema_id, decoded.format, decoded.name)
             except Undecodable as error:
                 reasons[part] = error.message
                 fields[f"{part}_error"] = json_text(error.message)
@@ -177,6 +178,14 @@ class _Decoding:
         """Raise `InvalidInput` if a value was not decoded. A key does not count, because a binary number may look like an id."""
         if number := self._undecodable["value"]:
             raise InvalidInput(f"{count(number, 'value')} could not be decoded")
+
+
+@lru_cache(maxsize=1000)
+def _schema_json(schema_id: int | str, schema_format: str, name: str | None) -> str:
+    schema = {"id": schema_id, "format": schema_format}
+    if name is not None:
+        schema["name"] = name
+    return json_text(schema)
 
 
 class _Writer:

@@ -277,7 +277,7 @@ class Search:
 
     def _decode(self, decode: Callable[..., Decoded | None], data: bytes | None, record: Record) -> DecodedField | None:
         try:
-            found = decode(data, record.headers)
+            found = decode(self._query.topic, data, record.headers)
         except Undecodable as error:
             return DecodedField(error=error.message)
         except RegistryFailed as error:

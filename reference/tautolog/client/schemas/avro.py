@@ -1,21 +1,23 @@
 """Reads Avro with fastavro. Any producer chooses the bytes, so they must not be able to stop the process.
 
-A schema is refused if it has an array of empty items, or a record with more than 200 values for each of its bytes, because a few bytes
-could then fill the memory. A value with more than 100 levels of records, arrays and maps counts as one that does not fit its schema.
+A schema is refused if it has a record with more than 200 values for each of its bytes, because a few bytes could then
+fill the memory. A value counts as one that does not fit its schema if it has more than 100 levels of records, arrays
+and maps, or arrays with more than 10,000 values that need no bytes.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
-from functools import partial
+from collections.abc import Iterator
+from contextvars import ContextVar
 from io import BytesIO
 from typing import Any, Final
 
 import fastavro
-from fastavro.read import LOGICAL_READERS
 
+from tautolog.client.schemas.avro_logical_types import OWN, register
 from tautolog.client.schemas.registry import Schema
+from tautolog.client.schemas.values import Content, NamedRecord, Read, RecordType, named_record, short_name
 from tautolog.common.text import count
 
 MOST_LEVELS: Final = 100
@@ -26,16 +28,13 @@ union, a name and the type. So 64 levels always fit.
 """
 MOST_VALUES_A_BYTE: Final = 2 * MOST_LEVELS
 """Nulls and records need no bytes. With two fields of the type before, each record of a schema would double their number."""
+MAX_EMPTY_VALUES: Final = 10_000
+"""The limit for the items of arrays that need no bytes, such as nulls. Ten bytes could be 2^62 of them."""
 _ROOT: Final = "_TautologRoot"
 _NAMED: Final = frozenset({"record", "enum", "fixed"})
-_OWN: Final = "tautolog-"
-"""The prefix of our own logical types. The application may use fastavro, too, so its types stay as they are."""
-_CONVERTED: Final = frozenset(
-    {"date", "decimal", "uuid"}
-    | {f"{kind}-{unit}" for kind in ("time", "timestamp", "local-timestamp") for unit in ("millis", "micros")}
-)
-"""The logical types that have a form in JSON. Others stay as written: fastavro makes 30 days of a duration's month."""
-_TOO_DEEP: Final = {"type": "null", "logicalType": "tautolog-too-deep"}
+_RECORDS: Final = ("record", "error")
+_EMPTY_VALUES: ContextVar[int] = ContextVar("tautolog.avro.empty_values")
+"""How many of them the current value has had."""
 
 
 class _TooDeepError(Exception):
@@ -46,52 +45,64 @@ def _refuse(*_: Any) -> None:
     raise _TooDeepError(f"it is nested too deeply: the limit is {MOST_LEVELS} levels")
 
 
-def _or_as_written(convert: Callable[..., Any], value: Any, *schemas: Any) -> Any:
-    """Python has no time after the year 9999, for example, so such a value stays a number."""
-    try:
-        return convert(value, *schemas)
-    except (ArithmeticError, LookupError, TypeError, ValueError):
-        return value
+def _count_empty_item(wrapper: dict[str, Any], schema: Any, _reader: Any) -> Any:
+    _EMPTY_VALUES.set(_EMPTY_VALUES.get() + schema["empty_values"])
+    if _EMPTY_VALUES.get() > MAX_EMPTY_VALUES:
+        raise ValueError(f"its arrays have more than {MAX_EMPTY_VALUES} values that have no content")
+    return wrapper["item"]
 
 
-LOGICAL_READERS.update(
-    {
-        name.replace("-", f"-{_OWN}", 1): partial(_or_as_written, convert)
-        for name, convert in LOGICAL_READERS.items()
-        if name.partition("-")[2] in _CONVERTED
-    }
-)
-LOGICAL_READERS["null-tautolog-too-deep"] = _refuse
+_TOO_DEEP: Final = {"type": "null", "logicalType": register("null", "too-deep", _refuse)}
+_EMPTY_ITEM: Final = register("record", "empty-item", _count_empty_item)
+_BRANCH: Final = register("record", "branch", lambda fields, schema, _: named_record(fields, schema["record_type"]))
+_ANY_SYMBOLS: Final = register("enum", "any-symbols", lambda symbol, schema, _: schema["written_symbols"][symbol])
 
 
-def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None]]:
+def reader(schema: Schema) -> Read:
     """Return the function that reads a value of this schema."""
-    if json.loads(schema.text) in ("bytes", {"type": "bytes"}):  # the serializers write these without a length
-        return lambda _prefix, content: (content.read(), None)
-    parsed = _parse(schema)
-    read_one: Any = fastavro.schemaless_reader
+    if _is_plain_bytes(json.loads(schema.text)):
+        return lambda _prefix, content: Content(content.read())
+    named = _named_types(schema)
+    branches = _record_branches(named)
+    has_ambiguous_types = any(branch.is_ambiguous for branch in branches.values())
+    root = _definition(named[_ROOT]["fields"][0]["type"], named)
+    root_type = RecordType(root["name"]) if root["type"] in _RECORDS else None
+    parsed = fastavro.parse_schema(_unrolled(named, branches))
+    read_root: Any = fastavro.schemaless_reader
 
-    def read(_prefix: BytesIO, content: BytesIO) -> tuple[Any, None]:
+    def read(_prefix: BytesIO, content: BytesIO) -> Content:
+        _EMPTY_VALUES.set(0)
         try:
-            value = read_one(content, parsed)["value"]
+            value = read_root(content, parsed)["value"]
         except IndexError:
             raise ValueError("it ends too early, or chooses a branch or a symbol that does not exist") from None
-        if rest := len(content.read()):
-            raise ValueError(f"it has {count(rest, 'trailing byte')}")
-        return value, None
+        if rest := content.read():
+            raise ValueError(f"it has {count(len(rest), 'trailing byte')}")
+        kind = value.type if type(value) is NamedRecord else root_type
+        return Content(value, kind, None, has_ambiguous_types)
 
     return read
 
 
-def _parse(schema: Schema) -> Any:
-    """Return a record with the value as its only field. fastavro keeps references only for a record."""
+def _is_plain_bytes(kind: Any) -> bool:
+    """Confluent's serializers write such a whole value without a length. They take no decimal in its place."""
+    if isinstance(kind, dict):
+        return bool(kind.get("type") == "bytes" and kind.get("logicalType") != "decimal")
+    return bool(kind == "bytes")
 
-    def adapted(found: dict[str, Any]) -> dict[str, Any]:
+
+def _named_types(schema: Schema) -> dict[str, Any]:
+    """Return the types by full name. `_ROOT` has the value as its field: fastavro keeps references only for a record."""
+
+    def adapted(part: dict[str, Any]) -> dict[str, Any]:
         # Only the schema of a reader needs defaults, and registries accept some that fastavro refuses.
-        found.pop("default", None)
-        if "logicalType" in found:
-            found["logicalType"] = f"{_OWN}{found['logicalType']}"
-        return found
+        part.pop("default", None)
+        if "logicalType" in part:
+            part["logicalType"] = f"{OWN}{part['logicalType']}"
+        if part.get("type") == "enum" and not "".join(part.get("symbols", ())).isascii():  # Java allows any letter
+            written = {f"s{index}": symbol for index, symbol in enumerate(part["symbols"])}
+            part |= {"symbols": list(written), "logicalType": _ANY_SYMBOLS, "written_symbols": written}
+        return part
 
     def load(text: str) -> Any:
         return json.loads(text, object_hook=adapted)
@@ -102,10 +113,51 @@ def _parse(schema: Schema) -> Any:
     fastavro.parse_schema(
         {"type": "record", "name": _ROOT, "fields": [{"name": "value", "type": load(schema.text)}]}, named
     )
-    return fastavro.parse_schema(_unrolled(named))
+    return named
 
 
-def _unrolled(named: dict[str, Any]) -> Any:
+def _definition(kind: Any, named: dict[str, Any]) -> dict[str, Any]:
+    """Return any spelling of a type as a dictionary."""
+    if isinstance(kind, list):
+        return {"type": "union"}
+    if isinstance(kind, str):
+        return dict(named.get(kind, {"type": kind}))
+    return dict(kind)
+
+
+def _unions(kind: Any) -> Iterator[list[Any]]:
+    """Yield the unions in a type, without those in its named types."""
+    if isinstance(kind, list):
+        yield kind
+        for branch in kind:
+            yield from _unions(branch)
+    elif isinstance(kind, dict) and kind["type"] == "array":
+        yield from _unions(kind["items"])
+    elif isinstance(kind, dict) and kind["type"] == "map":
+        yield from _unions(kind["values"])
+
+
+def _record_branches(named: dict[str, Any]) -> dict[str, RecordType]:
+    """Return the records that share a union with another record or with a map. Without a name, all are dictionaries."""
+    branches: dict[str, RecordType] = {}
+    records = [kind for kind in named.values() if kind["type"] in _RECORDS]
+    for union in (union for record in records for field in record["fields"] for union in _unions(field["type"])):
+        kinds = [_definition(branch, named) for branch in union]
+        has_map = any(kind["type"] == "map" for kind in kinds)
+        fields = {
+            kind["name"]: {field["name"] for field in kind["fields"]} for kind in kinds if kind["type"] in _RECORDS
+        }
+        if len(fields) < 2 and not has_map:
+            continue
+        for name, own_fields in fields.items():
+            known = branches.get(name, RecordType(name))
+            alternatives = known.alternatives.union(map(short_name, fields)) - {short_name(name)}
+            has_twin = list(fields.values()).count(own_fields) > 1
+            branches[name] = RecordType(name, alternatives, known.is_ambiguous or has_map or has_twin)
+    return branches
+
+
+def _unrolled(named: dict[str, Any], branches: dict[str, RecordType]) -> Any:
     """Return the root with a copy of each named type for each level at which it occurs, and `_TOO_DEEP` below the last level.
 
     Before 1.16, fastavro has no limit of depth, so a long linked list would overflow the stack of the process.
@@ -135,11 +187,17 @@ def _unrolled(named: dict[str, Any]) -> Any:
         if kind["type"] == "map":
             return {"type": "map", "values": copy(kind["values"], level + 1)}
         if kind["type"] == "array":
-            items = copy(kind["items"], level + 1)
-            if not size(items)[1]:  # ten bytes could be 2^62 items
-                raise ValueError("it has an array whose items have no content, which Tautolog does not decode")
-            return {"type": "array", "items": items}
+            return {"type": "array", "items": counted_if_empty(copy(kind["items"], level + 1))}
         return once(kind, level)
+
+    def counted_if_empty(item: Any) -> Any:
+        values, least_bytes = size(item)
+        if least_bytes:
+            return item
+        name = f"empty.Item{len(sizes)}"
+        sizes[name] = values, 0
+        wrapper = {"type": "record", "name": name, "fields": [{"name": "item", "type": item}]}
+        return wrapper | {"logicalType": _EMPTY_ITEM, "empty_values": values}
 
     def once(kind: Any, level: int) -> Any:
         name = f"level{level}.{kind['name']}"
@@ -157,6 +215,9 @@ def _unrolled(named: dict[str, Any]) -> Any:
                 "which is the decoder's limit: use fewer nested records and null fields"
             )
         sizes[name] = values, least_bytes
-        return {"type": "record", "name": name, "fields": fields}
+        record: dict[str, Any] = {"type": "record", "name": name, "fields": fields}
+        if kind["name"] in branches:
+            record |= {"logicalType": _BRANCH, "record_type": branches[kind["name"]]}
+        return record
 
     return copy(_ROOT, 0)

@@ -6,21 +6,16 @@ place of the message type in the schema follows the id. Decoding has three resul
 | result | meaning |
 |---|---|
 | None | the bytes name no schema |
-| `Undecodable` | the bytes are wrong, or their schema is missing or invalid; a retry does not help |
+| `Undecodable` | the bytes are wrong, or their schema is invalid or missing; only `UnknownSchema` may end by itself |
 | `RegistryFailed` | the registry is down or refuses; the bytes may be right, so the caller must not skip them |
 """
 
 from __future__ import annotations
 
-import base64
-import datetime as dt
-import json
-import math
-import re
 import threading
 import time
 from collections.abc import Callable, Iterable
-from decimal import Decimal
+from functools import partial
 from importlib.util import find_spec
 from io import BytesIO
 from typing import Any, Final, NamedTuple
@@ -28,28 +23,42 @@ from uuid import UUID
 
 from tautolog.client.errors import InvalidInput
 from tautolog.client.schemas.registry import Registry, RegistryFailed, Schema, Undecodable, UnknownSchema
+from tautolog.client.schemas.values import Content, Read, as_json
 from tautolog.common.extras import how_to_install
-from tautolog.common.text import json_text
 
 MOST_SCHEMAS: Final = 1000
 REFUSAL_SECONDS: Final = 10.0
-"""How long a missing or invalid schema is remembered. Someone may restore it in the registry."""
+"""How long an invalid schema is remembered. Someone may repair it in the registry."""
+UNKNOWN_SECONDS: Final = 0.5
+"""How long an unknown id is remembered, so that a flood of such records is no flood of requests."""
 _LIBRARIES: Final = ("fastavro", "grpc_tools", "jsonschema")
-_JSON_TOKENS: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|[,:]|\s+')
 
 Headers = Iterable[tuple[str, bytes | None]]
-Read = Callable[[BytesIO, BytesIO], tuple[Any, str | None]]
-"""Gets the rest of the prefix and the content, which may be one stream. Returns the value, and its JSON if it was written as JSON."""
+_Key = tuple[str | None, int | str]
+"""The subject and the id of a schema."""
 
 
 class Decoded(NamedTuple):
-    """`value` consists of the types of JSON, and for Avro also of bytes, decimals, times and UUIDs."""
+    """A key or a value, with its schema."""
 
     schema_id: int | str
     format: str
-    value: Any
-    json: str
-    """The value as one line of JSON. Bytes are Base64, times are ISO-8601, and decimals are strings."""
+    content: Content
+
+    @property
+    def value(self) -> Any:
+        """It consists of the types of JSON, and for Avro also of bytes, decimals, times and UUIDs."""
+        return self.content.value
+
+    @property
+    def json(self) -> str:
+        """The value as one line of JSON. It is made on each call, because a handler needs none."""
+        return as_json(self.content)
+
+    @property
+    def name(self) -> str | None:
+        """The full name of the Avro record or the Protobuf message."""
+        return None if self.content.type is None else self.content.type.name
 
 
 class NotLoaded(Exception):  # noqa: N818  # the state of a schema
@@ -64,26 +73,32 @@ class Decoder:
             raise InvalidInput(f"a schema registry needs {', '.join(missing)}: {how_to_install('schemas')}")
         self.registry = registry
         self._loading = threading.Lock()
-        self._readers: dict[int | str, tuple[str, Read]] = {}
-        self._refusals: dict[int | str, tuple[float, type[Undecodable], str]] = {}
+        self._readers: dict[_Key, tuple[str, Read]] = {}
+        self._refusals: dict[_Key, tuple[float, Callable[[], Undecodable]]] = {}
 
-    def value(self, data: bytes | None, headers: Headers = (), *, load: bool = True) -> Decoded | None:
-        """Decode the value of a record with these headers. Raises `Undecodable` and `RegistryFailed`, or `NotLoaded` without `load`."""
-        return self._decode(data, dict(headers).get("__value_schema_id"), load=load)
+    def value(
+        self, topic: str | None, data: bytes | None, headers: Headers = (), *, load: bool = True
+    ) -> Decoded | None:
+        """Decode the value of a record. Raises `Undecodable` and `RegistryFailed`, or `NotLoaded` without `load`."""
+        if data is None:
+            return None
+        by_name = dict(headers)
+        return self._decode(_subject(topic, by_name, "value"), data, by_name.get("__value_schema_id"), load=load)
 
-    def key(self, data: bytes | None, headers: Headers = ()) -> Decoded | None:
-        """Like `value`. But a key is often a binary number, which also begins with 0. So a key with an unknown id is a plain key."""
-        header = dict(headers).get("__key_schema_id")
+    def key(self, topic: str | None, data: bytes | None, headers: Headers = ()) -> Decoded | None:
+        """Like `value`. But a binary number also begins with 0, so a key with an unknown id is a plain key."""
+        if data is None:
+            return None
+        by_name = dict(headers)
+        header = by_name.get("__key_schema_id")
         try:
-            return self._decode(data, header)
+            return self._decode(_subject(topic, by_name, "key"), data, header)
         except UnknownSchema:
             if header is not None:
                 raise
             return None
 
-    def _decode(self, data: bytes | None, header: bytes | None, *, load: bool = True) -> Decoded | None:
-        if data is None:
-            return None
+    def _decode(self, subject: str | None, data: bytes, header: bytes | None, *, load: bool = True) -> Decoded | None:
         prefix = BytesIO(data if header is None else header)
         magic = prefix.read(1)
         schema_id: int | str
@@ -95,33 +110,42 @@ class Decoder:
             schema_id = str(UUID(bytes=guid))
         else:
             raise Undecodable("its header has no schema id")
-        found = self._readers.get(schema_id)
-        if found is None and not load:
+        loaded = self._readers.get((subject, schema_id))
+        if loaded is None and not load:
             raise NotLoaded
-        kind, read = found or self._load(schema_id)
+        kind, read = loaded or self._load(subject, schema_id)
         try:
-            value, written = read(prefix, prefix if header is None else BytesIO(data))
-            # JSON keeps its text, because a float would change 19.90, and lose digits
-            text = json_text(_plain(value)) if written is None else _JSON_TOKENS.sub(_token, written)
+            return Decoded(schema_id, kind, read(prefix, prefix if header is None else BytesIO(data)))
         except Exception as error:  # noqa: BLE001  # the libraries raise many types for wrong bytes
             raise Undecodable(f"it does not match schema {schema_id}: {_reason(error)}") from None
-        return Decoded(schema_id, kind, value, text)
 
-    def _load(self, schema_id: int | str) -> tuple[str, Read]:
+    def _load(self, subject: str | None, schema_id: int | str) -> tuple[str, Read]:
+        key = subject, schema_id
         with self._loading:
-            if schema_id in self._readers:
-                return self._readers[schema_id]
-            until, kind, message = self._refusals.get(schema_id, (0.0, Undecodable, ""))
-            if time.monotonic() < until:
-                raise kind(message)
+            if key in self._readers:
+                return self._readers[key]
+            if key in self._refusals:
+                until, refusal = self._refusals[key]
+                if time.monotonic() < until:
+                    raise refusal()
             try:
-                schema = self.registry.schema(schema_id)
-                found = schema.format, _reader(schema_id, schema)
-            except Undecodable as error:
-                _keep(self._refusals, schema_id, (time.monotonic() + REFUSAL_SECONDS, type(error), error.message))
+                schema = self.registry.schema(schema_id, subject)
+                loaded = schema.format, _reader(schema_id, schema)
+            except UnknownSchema:
+                _keep(self._refusals, key, (time.monotonic() + UNKNOWN_SECONDS, partial(UnknownSchema, schema_id)))
                 raise
-            _keep(self._readers, schema_id, found)
-            return found
+            except Undecodable as error:
+                _keep(self._refusals, key, (time.monotonic() + REFUSAL_SECONDS, partial(Undecodable, error.message)))
+                raise
+            _keep(self._readers, key, loaded)
+            return loaded
+
+
+def _subject(topic: str | None, headers: dict[str, bytes | None], part: str) -> str | None:
+    """The subject by the serializers' default strategy. A dead letter has the schema of the topic that it came from."""
+    if source := headers.get("__dlq.errors.topic"):
+        topic = source.decode(errors="replace")
+    return None if topic is None else f"{topic}-{part}"
 
 
 def _keep(cache: dict[Any, Any], key: Any, value: Any) -> None:
@@ -153,26 +177,3 @@ def _reason(error: Exception) -> str:
     if isinstance(error, EOFError):
         return "it ends too early"
     return " ".join(str(error)[:300].split()) or type(error).__name__
-
-
-def _plain(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {name: _plain(item) for name, item in value.items()}
-    if isinstance(value, list):
-        return list(map(_plain, value))
-    if isinstance(value, float) and not math.isfinite(value):  # as in the JSON of Protobuf
-        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
-    if isinstance(value, bytes):
-        return base64.b64encode(value).decode()
-    if isinstance(value, dt.date | dt.time):
-        return value.isoformat()
-    if isinstance(value, Decimal):
-        return f"{value:f}"
-    return str(value) if isinstance(value, UUID) else value
-
-
-def _token(found: re.Match[str]) -> str:
-    text = found[0]
-    if text[0] == '"':
-        return text if text.isprintable() else json_text(json.loads(text))
-    return f"{text} " if text in ",:" else ""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from io import BytesIO
 from typing import Any, NoReturn
 from urllib.parse import urljoin
@@ -16,9 +15,10 @@ from referencing.jsonschema import DRAFT7, specification_with
 
 from tautolog.client.schemas.json_keywords import tolerant
 from tautolog.client.schemas.registry import Schema
+from tautolog.client.schemas.values import Content, Read
 
 
-def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None]]:
+def reader(schema: Schema) -> Read:
     """Return the function that reads a value of this schema. A schema without `$schema` has draft 7, as in the registry."""
     root = json.loads(schema.text)
     dialect = validator_for(root, Draft7Validator)
@@ -29,12 +29,12 @@ def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None
     resources = [(urljoin(base, name), one) for base in bases for name, one in others.items()]
     validator = tolerant(dialect)(own.contents, registry=Registry().with_resources(resources).crawl())
 
-    def read(_prefix: BytesIO, content: BytesIO) -> tuple[Any, str]:
+    def read(_prefix: BytesIO, content: BytesIO) -> Content:
         text = content.read().decode()
         value = json.loads(text, parse_constant=_refuse)
         if (error := best_match(validator.iter_errors(value))) is not None:
             raise ValueError(f"at {error.json_path}, {error.message}")
-        return value, text
+        return Content(value, text=text)
 
     return read
 

@@ -15,7 +15,8 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
+from functools import cache
 from importlib.util import find_spec
 from io import BytesIO
 from pathlib import Path
@@ -37,8 +38,9 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSe
 from google.protobuf.message import DecodeError
 from google.type import date_pb2
 
-from tautolog.client.schemas.protobuf_json import to_dict
+from tautolog.client.schemas.protobuf_json import has_bytes, to_dict, with_marked_bytes
 from tautolog.client.schemas.registry import Schema
+from tautolog.client.schemas.values import Content, Read, RecordType, short_name
 
 COMPILE_SECONDS: Final = 60.0
 PRINTED: Final = "// Printed from a descriptor."
@@ -57,7 +59,7 @@ _MARK: Final = "no_standard_descriptor_accessor"
 """A registry may write a map as a message with the option `map_entry`, which protoc refuses in a text. This option stands in for it."""
 
 
-def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None]]:
+def reader(schema: Schema) -> Read:
     """Return the function that reads a message of this schema, in the JSON mapping of Protobuf with the names of the schema."""
     pool = descriptor_pool.DescriptorPool()
     for file in _compile(schema, COMPILE_SECONDS):
@@ -70,15 +72,27 @@ def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None
     # Java does not count the entry type of `map<K, V>` as a nested message, but the serializers that work on descriptors do.
     count_entries = comes_from_descriptor(schema.text)
 
-    def read(prefix: BytesIO, content: BytesIO) -> tuple[Any, None]:
+    parts = {short_name(field.type_name) for message in root.message_type for field in message.field}
+    whole_values = frozenset(message.name for message in root.message_type) - parts
+
+    @cache
+    def message_type(name: str) -> tuple[Any, RecordType, bool]:
+        kind = pool.FindMessageTypeByName(name)
+        return message_factory.GetMessageClass(kind), RecordType(name, whole_values - {kind.name}), has_bytes(kind)
+
+    def read(prefix: BytesIO, content: BytesIO) -> Content:
         indexes = [_varint(prefix) for _ in range(_varint(prefix))] or [0]
         name = _name(root, indexes, entries=count_entries) or _name(root, indexes, entries=not count_entries)
         if name is None:
             raise ValueError(f"the schema has no message at the indexes {indexes}")
-        message = message_factory.GetMessageClass(pool.FindMessageTypeByName(name)).FromString(content.read())
+        message_class, record_type, may_have_bytes = message_type(name)
+        message = message_class.FromString(content.read())
         if not message.IsInitialized():
             raise ValueError(f"it lacks {', '.join(message.FindInitializationErrors())}")
-        return to_dict(message, pool), None
+        value = to_dict(message, pool)
+        if may_have_bytes:
+            value = with_marked_bytes(value, message.DESCRIPTOR, pool)
+        return Content(value, record_type)
 
     return read
 

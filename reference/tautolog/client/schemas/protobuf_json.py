@@ -15,6 +15,8 @@ from typing import Any
 from google.protobuf import json_format, message_factory
 from google.protobuf.message import DecodeError
 
+from tautolog.client.schemas.values import Base64Text
+
 _NO_FORM = (TypeError, ValueError, json_format.Error, DecodeError)
 
 
@@ -37,6 +39,47 @@ def to_dict(message: Any, pool: Any) -> Any:
     if name in {"google.protobuf.Timestamp", "google.protobuf.Duration"}:
         return {"seconds": str(message.seconds), "nanos": message.nanos}
     return _field_by_field(message, pool)
+
+
+def has_bytes(kind: Any) -> bool:
+    """Whether a message of this type can have a `bytes` field at any depth."""
+    seen = {kind.full_name}
+    waiting = [kind]
+    while waiting:
+        for field in waiting.pop().fields:
+            if field.type == field.TYPE_BYTES:
+                return True
+            if field.message_type is not None and field.message_type.full_name not in seen:
+                seen.add(field.message_type.full_name)
+                waiting.append(field.message_type)
+    return False
+
+
+def with_marked_bytes(value: Any, kind: Any, pool: Any) -> Any:
+    """Return the result of `to_dict` for a message of this type, with a `Base64Text` for each `bytes` field."""
+    if kind.full_name == "google.protobuf.BytesValue":
+        return Base64Text(value)
+    if kind.full_name == "google.protobuf.Any" and "@type" in value and "@bytes" not in value:
+        kind = pool.FindMessageTypeByName(value["@type"].rpartition("/")[2])
+        if kind.file.package == "google.protobuf" and "value" in value:
+            return value | {"value": with_marked_bytes(value["value"], kind, pool)}
+    if kind.file.package == "google.protobuf":  # their JSON does not follow their fields
+        return value
+    fields = (field for field in kind.fields if field.name in value)
+    return value | {field.name: _marked_field(value[field.name], field, pool) for field in fields}
+
+
+def _marked_field(value: Any, field: Any, pool: Any) -> Any:
+    kind = field.message_type
+    if kind is None and field.type != field.TYPE_BYTES:
+        return value
+    if isinstance(value, list):
+        return [_marked_field(item, field, pool) for item in value]
+    if kind is None:
+        return Base64Text(value)
+    if kind.GetOptions().map_entry:
+        return {key: _marked_field(item, kind.fields_by_name["value"], pool) for key, item in value.items()}
+    return with_marked_bytes(value, kind, pool)
 
 
 def _mapped(message: Any, pool: Any) -> Any:

@@ -41,7 +41,11 @@ class Undecodable(InvalidInput):
 
 
 class UnknownSchema(Undecodable):
-    """The registry has no schema with the id in the bytes."""
+    """The registry has no schema with the id in the bytes. A follower or a mirror may still get it."""
+
+    def __init__(self, schema_id: int | str) -> None:
+        super().__init__(f"the schema registry has no schema {schema_id}")
+        self.schema_id = schema_id
 
 
 class Schema(NamedTuple):
@@ -70,17 +74,27 @@ class Registry:
         """Whether the requests carry a password."""
         return any(login for _, login in self._servers)
 
-    def schema(self, schema_id: int | str) -> Schema:
-        """Return the schema with this number or GUID. Raises `RegistryFailed` and `Undecodable`."""
-        found = self._get(f"schemas/{'ids' if isinstance(schema_id, int) else 'guids'}/{schema_id}")
+    def schema(self, schema_id: int | str, subject: str | None) -> Schema:
+        """Return the schema with this number or GUID. Raises `RegistryFailed` and `Undecodable`.
+
+        Each context of a registry counts its own ids, and the subject finds the context. But a producer may name its
+        subjects in another way, and some registries then hide the id. So the second request has no subject.
+        """
+        if isinstance(schema_id, str):
+            found = self._get(f"schemas/guids/{schema_id}")
+        elif subject is None:
+            found = self._get(f"schemas/ids/{schema_id}")
+        else:
+            found = self._get(f"schemas/ids/{schema_id}?subject={quote(subject, safe='')}", f"schemas/ids/{schema_id}")
         if found is None:
-            raise UnknownSchema(f"the schema registry has no schema {schema_id}")
+            raise UnknownSchema(schema_id)
         references: dict[str, str] = {}
         seen: set[str] = set()
 
         def follow(document: dict[str, Any]) -> None:
             for one in document.get("references") or ():
-                name, subject, version = one["name"], one["subject"], one["version"]
+                name, version = one["name"], one["version"]
+                subject = _in_context_of(document, one["subject"])
                 if name in seen:
                     continue
                 seen.add(name)
@@ -97,13 +111,13 @@ class Registry:
         follow(found)
         return Schema(str(found.get("schemaType") or "AVRO"), found["schema"], references)
 
-    def _get(self, path: str) -> dict[str, Any] | None:
+    def _get(self, *paths: str) -> dict[str, Any] | None:
         """Ask the addresses in turn. The one that answers is the first one next time."""
         if time.monotonic() >= self._failure[0]:
             servers = self._servers
             for number, (url, login) in enumerate(servers):
                 try:
-                    found = _ask(url, login, path)
+                    found = _ask_in_turn(url, login, paths)
                 except RegistryFailed as error:
                     failure = error
                 else:
@@ -126,6 +140,30 @@ def _server(url: str, login: str | None) -> tuple[str, str | None]:
         raise InvalidInput(f"the address of the schema registry is not {form}; write special characters as %XX")
     own, _, host = parts.netloc.rpartition("@")
     return f"{parts.scheme}://{host}{parts.path.rstrip('/')}", unquote(own) or login
+
+
+def _in_context_of(document: dict[str, Any], subject: str) -> str:
+    """A reference that names no context is in that of its schema.
+
+    >>> _in_context_of({"subject": ":.shop:orders-value"}, "money")
+    ':.shop:money'
+    """
+    context = re.match(r":\.[^:]*:", str(document.get("subject")))
+    if context is None or subject.startswith(":."):
+        return subject
+    return context[0] + subject
+
+
+def _ask_in_turn(url: str, login: str | None, paths: tuple[str, ...]) -> dict[str, Any] | None:
+    """Ask for the next path if the registry lacks or forbids a path. A temporary failure says nothing about it."""
+    for path in paths[:-1]:
+        try:
+            if (document := _ask(url, login, path)) is not None:
+                return document
+        except RegistryFailed as error:
+            if error.temporary:
+                raise
+    return _ask(url, login, paths[-1])
 
 
 def _ask(url: str, login: str | None, path: str) -> dict[str, Any] | None:

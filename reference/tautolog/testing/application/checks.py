@@ -162,7 +162,7 @@ class Setting(NamedTuple):
         decoded = decoder(self.registry)
 
         def read(topic: str) -> list[Record]:
-            return [decoded(one) for one in self.read(topic)]
+            return [decoded(topic, record) for record in self.read(topic)]
 
         return {**self.arguments.places, **{one: partial(read, one) for one in self.arguments.results_topics}}
 
@@ -351,24 +351,24 @@ def _cleaner(setting: Setting, of_input: Mapping[str, int]) -> Callable[[], None
     return clean
 
 
-def decoder(registry: str | None) -> Callable[[Record], Record]:
+def decoder(registry: str | None) -> Callable[[str, Record], Record]:
     """Return the function that turns Avro and Protobuf into JSON, so that their fields have names. Without it, bytes are compared."""
     if registry is None:
-        return lambda record: record
+        return lambda _topic, record: record
     from tautolog.client.schemas.decoder import Decoder  # noqa: PLC0415  # few tests need it
     from tautolog.client.schemas.registry import Registry  # noqa: PLC0415  # same
 
     try:
         schemas = Decoder(Registry(registry))
     except InvalidInput:  # the extra is not installed
-        return lambda record: record
+        return lambda _topic, record: record
 
-    def decoded(record: Record) -> Record:
+    def decoded(topic: str, record: Record) -> Record:
         with suppress(InvalidInput):
-            if key := schemas.key(record.key, record.headers):
+            if key := schemas.key(topic, record.key, record.headers):
                 record = record._replace(key=key.json.encode())
         with suppress(InvalidInput):
-            if value := schemas.value(record.value, record.headers):
+            if value := schemas.value(topic, record.value, record.headers):
                 record = record._replace(value=value.json.encode())
         return record
 

@@ -21,9 +21,10 @@ from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.hangs import HANG_SECONDS
 from tautolog.worker.handling.steps import NotNow, Proceed, Step, Unfit
 from tautolog.worker.message import Message
-from tautolog.worker.schema_registry import SchemaRegistry
+from tautolog.worker.schema_registry import SchemaRegistry, UnknownSchemaId
 from tautolog.worker.subscription import Subscription
 from tautolog.worker.values.hints import UNIONS, Warn, name_of, type_of_values
+from tautolog.worker.values.unknown_schemas import UnknownSchemas
 
 if TYPE_CHECKING:
     from tautolog.worker.values.validation import Validator
@@ -65,21 +66,29 @@ class Decoding:
             )
         self._validator = None if kind is Any else _validator(subscription, kind)
         self._next_report = 0.0
+        self._unknown_schemas = UnknownSchemas()
 
     async def __call__(self, messages: list[Message], proceed: Proceed) -> None:
         """Decode all messages of an attempt, and then continue it."""
         unfit = {}
+        awaited_schema = None
         for message in messages:
             try:
                 message.data = self._tombstone() if message.value is None else await self._value(message, message.value)
             except Retry as retry:
                 raise self._not_now(retry) from None
+            except UnknownSchemaId as error:  # the loop goes on, so that all ids of a batch wait at the same time
+                if self._unknown_schemas.should_wait(error.schema_id, message):
+                    awaited_schema = error.schema_id
+                unfit[message] = str(error)
             except Reject as error:
                 unfit[message] = str(error) or reason(error)
             except (Exception, SystemExit) as error:  # noqa: BLE001  # a decoder or a validator of the user
                 if self._policy.waits_on(error):
                     raise AttemptFailed(error) from None
                 unfit[message] = f"the value cannot be decoded: {reason(error)}"
+        if awaited_schema is not None:
+            raise self._not_now(Retry(f"the schema registry has no schema {awaited_schema} yet"))
         if unfit:
             raise Unfit(unfit)
         await proceed()
@@ -92,11 +101,9 @@ class Decoding:
                 return validator.from_python(value.decode())
             return validator.from_json(value)
         if isinstance(decode, SchemaRegistry):
-            decoded = await decode.read(value, message.headers)
-            if validator is not None and decoded.format == "JSON":  # a float would change 19.90
-                return validator.from_json(decoded.json)
-            found = decoded.value
-        elif inspect.isawaitable(found := decode(value)):
+            decoded = await decode.read(value, message.headers, topic=self._topic)
+            return decoded.value if validator is None else validator.from_registry(decoded.content)
+        if inspect.isawaitable(found := decode(value)):
             found = await self._in_time(found)
         return found if validator is None else validator.from_python(found)
 

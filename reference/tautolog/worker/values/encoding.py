@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+from collections import deque
+from functools import partial
+from typing import Any, Final
+
 import attrs
+
+_MASK: Final = "**********"
+"""What pydantic writes in the place of a secret."""
 
 
 def encode(value: object) -> bytes | None:
@@ -22,6 +29,8 @@ def encode(value: object) -> bytes | None:
 
     try:
         text = to_json(value, by_alias=True, inf_nan_mode="strings", fallback=_fields)  # JSON has no NaN
+        if _MASK.encode() in text:
+            _refuse_masked_secrets(value)
         if b"null" in text:  # a model writes it for `inf` and `nan`, too, but keeps them in this form
             exact = to_json(to_jsonable_python(value, by_alias=True, fallback=_fields), inf_nan_mode="strings")
             if exact.count(b"null") < text.count(b"null") and (b'Infinity"' in exact or b'"NaN"' in exact):
@@ -29,6 +38,27 @@ def encode(value: object) -> bytes | None:
     except PydanticSerializationError as error:
         raise TypeError(f"a {type(value).__name__} cannot be written as JSON: {error}") from None
     return text
+
+
+def _refuse_masked_secrets(value: object) -> None:
+    """The receiver would take the stars for the secret. Sending the secret instead could leak it, so the user decides."""
+    from pydantic import Secret, SecretBytes, SecretStr  # noqa: PLC0415  # bytes need no pydantic
+    from pydantic_core import SchemaSerializer, core_schema  # noqa: PLC0415  # same
+
+    def check(given: Any, written: Any) -> None:
+        if isinstance(given, Secret | SecretBytes | SecretStr) and written == _MASK:
+            raise TypeError(
+                f"a {type(given).__name__} would be sent as stars: to send the secret, give its field a "
+                "field_serializer that returns get_secret_value(); to leave it out, use Field(exclude=True)"
+            )
+        if isinstance(given, dict) and isinstance(written, dict):
+            check([*given, *given.values()], [*written, *written.values()])
+        elif isinstance(given, list | tuple | set | frozenset | deque) and isinstance(written, list):
+            for pair in zip(given, written, strict=False):
+                check(*pair)
+
+    dump = partial(SchemaSerializer(core_schema.any_schema()).to_python, value, by_alias=True, fallback=_fields)
+    check(dump(mode="python"), dump(mode="json"))
 
 
 def _fields(value: object) -> dict[str, object]:

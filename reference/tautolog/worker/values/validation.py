@@ -6,14 +6,19 @@ import contextlib
 import dataclasses
 import warnings
 from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
 import attrs
 from pydantic import BaseModel, GetCoreSchemaHandler, PydanticSchemaGenerationError, TypeAdapter, ValidationError
 from pydantic_core import core_schema
 
+from tautolog.client.schemas.values import Content, named_record
 from tautolog.worker.errors import Reject
+from tautolog.worker.values.core_schemas import ATTRS_CLASS, Schema, validator_of
 from tautolog.worker.values.hints import name_of
+from tautolog.worker.values.registry_values import for_registry_values
+from tautolog.worker.values.ties import Mirror, on_equal_terms
 from tautolog.worker.values.written import WrittenForm
 
 HOOK = "__get_pydantic_core_schema__"
@@ -22,6 +27,42 @@ MOST_PROBLEMS = 5
 
 class UnknownType(TypeError):  # noqa: N818  # the state of a type
     """pydantic has no rule for a type, or for a part of it."""
+
+
+class _Rules:
+    """A compiled schema. Its methods raise `ValidationError`, and `Reject` for a tie (`ties.py`)."""
+
+    def __init__(self, schema: Schema, validator: Any, mirror: Mirror | None) -> None:
+        self._validator = validator
+        self._written = WrittenForm(schema)
+        self._mirror = mirror
+        self._mirrored = None
+        if mirror is not None and mirror.schema is not None:
+            self._mirrored = _Rules(mirror.schema, validator_of(mirror.schema), None)
+
+    def from_json(self, text: bytes | str) -> Any:
+        value = self._validator.validate_json(self._written.readable(text))
+        if self._mirrored is not None:
+            self._refuse_tie(value, self._mirrored.from_json, text)
+        return value
+
+    def from_python(self, given: object) -> Any:
+        value = self._validator.validate_python(given)
+        if self._mirrored is not None:
+            self._refuse_tie(value, self._mirrored.from_python, given)
+        return value
+
+    def _refuse_tie(self, value: object, validate_mirrored: Callable[[Any], object], given: object) -> None:
+        assert self._mirror is not None
+        try:
+            mirrored = validate_mirrored(given)
+        except Exception:  # noqa: BLE001  # a validator of the user has changed its input, or refuses the other class
+            return
+        if tie := self._mirror.tie(value, mirrored):
+            raise Reject(
+                f"the value fits both {tie.first.__name__} and {tie.second.__name__}: "
+                "give the classes a Literal field that tells them apart"
+            )
 
 
 class Validator:
@@ -36,19 +77,38 @@ class Validator:
                 eval("_adapter.rebuild()", {"_adapter": self._adapter}, dict(local))  # noqa: S307  # a fixed text
         except PydanticSchemaGenerationError as error:
             raise UnknownType(error.message.partition(". ")[0]) from None
-        self._written = WrittenForm(self._adapter.core_schema)
+        self._schema = schema = on_equal_terms(self._adapter.core_schema)
+        validator = self._adapter.validator if schema is self._adapter.core_schema else validator_of(schema)
+        self._rules = _Rules(schema, validator, Mirror(schema))
+
+    @cached_property
+    def _registry_rules(self) -> _Rules:
+        schema = for_registry_values(self._schema)
+        return _Rules(schema, validator_of(schema), Mirror(schema))
 
     def from_json(self, text: bytes | str) -> Any:
         """Parse JSON. Raises `Reject`."""
         try:
-            return self._adapter.validate_json(self._written.readable(text))
+            return self._rules.from_json(text)
         except ValidationError as error:
             raise self._mismatch(error) from None
 
     def from_python(self, value: object) -> Any:
         """Convert dictionaries, lists and so on. An object of the right class stays as it is. Raises `Reject`."""
         try:
-            return self._adapter.validate_python(value)
+            return self._rules.from_python(value)
+        except ValidationError as error:
+            raise self._mismatch(error) from None
+
+    def from_registry(self, content: Content) -> Any:
+        """Convert a value of a schema registry. Raises `Reject`."""
+        if content.text is not None:  # a float would change 19.90
+            return self.from_json(content.text)
+        value = content.value
+        if content.type is not None and type(value) is dict:
+            value = named_record(value, content.type)
+        try:
+            return self._registry_rules.from_python(value)
         except ValidationError as error:
             raise self._mismatch(error) from None
 
@@ -93,7 +153,7 @@ def _attrs_taught(kind: Any, local: Mapping[str, Any]) -> Iterator[None]:
             return value if isinstance(value, cls) else build(value)
 
         return core_schema.json_or_python_schema(
-            built, core_schema.no_info_wrap_validator_function(keep, built), ref=name
+            built, core_schema.no_info_wrap_validator_function(keep, built), ref=name, metadata={ATTRS_CLASS: cls}
         )
 
     def inheriting_hook(cls: type, source: Any, handler: GetCoreSchemaHandler) -> core_schema.CoreSchema:

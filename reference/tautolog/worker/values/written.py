@@ -15,18 +15,18 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, NamedTuple, cast
 
-Schema = Mapping[str, Any]
+from tautolog.worker.values.core_schemas import OBJECTS, Schema, all_schemas, declared_fields, definitions
+
 Path = Sequence[str | int]
 
-_OBJECTS = {"model-fields", "typed-dict", "dataclass-args"}
 _INNER = ("schema", "json_schema", "lax_schema", "arguments_schema")
 """The keys under which a schema that only wraps another one has it."""
-_NO_SCHEMAS = {"default", "metadata", "serialization", "expected", "custom_error_context"}
 _SCALARS: dict[str, type | tuple[type, ...]] = {"str": str, "bool": bool, "int": int, "float": (int, float, str)}
-_LONG_NUMBER = re.compile(rb"[\d.]{17}")
+_LONG_NUMBER = re.compile(rb"[\d.]{17}|[eE][-+]?\d{3}")
+"""A number that may have more digits or a wider exponent than a float."""
 
 
 class _Number(float):
@@ -53,10 +53,10 @@ class WrittenForm:
 
     def __init__(self, schema: Schema) -> None:
         self._schema = schema
-        found = list(_all_schemas(schema, {}))
-        self._named = {one["ref"]: one for one, _ in found if "ref" in one}
+        found = list(all_schemas(schema, {}))
+        self._named = definitions(schema)
         self._objects = {
-            id(one): (_fields(one, config), _only_written(one)) for one, config in found if one["type"] in _OBJECTS
+            id(one): (_fields(one, config), _only_written(one)) for one, config in found if one["type"] in OBJECTS
         }
         self._differs = any(_differs(one, config) for one, config in found)
         self._has_decimals = any(one["type"] == "decimal" for one, _ in found)
@@ -89,7 +89,7 @@ class WrittenForm:
             return _Adapted(value, not isinstance(value, _SCALARS[kind]))
         if kind in {"union", "tagged-union"}:
             return self._adapt_union(value, schema)
-        if kind in _OBJECTS:
+        if kind in OBJECTS:
             return self._adapt_object(value, schema) if isinstance(value, dict) else _Adapted(value, 1)
         if "values_schema" in schema and isinstance(value, dict):
             values = [self._adapt(one, schema["values_schema"]) for one in value.values()]
@@ -141,21 +141,8 @@ def _misfits(parts: list[_Adapted]) -> int:
     return sum(one.misfits for one in parts)
 
 
-def _all_schemas(part: Any, config: Schema) -> Iterator[tuple[Schema, Schema]]:
-    """Each schema in this one, with the config that applies to it."""
-    if isinstance(part, dict):
-        if isinstance(part.get("type"), str):
-            config = part.get("config", config)
-            yield part, config
-            part = {key: one for key, one in part.items() if key not in _NO_SCHEMAS}
-        part = list(part.values())
-    if isinstance(part, list | tuple):
-        for one in part:
-            yield from _all_schemas(one, config)
-
-
 def _differs(schema: Schema, config: Schema) -> bool:
-    if schema["type"] not in _OBJECTS:
+    if schema["type"] not in OBJECTS:
         return bool(schema["type"] == "json")
     if _only_written(schema) and schema.get("extra_behavior", config.get("extra_fields_behavior")) in {
         "allow",
@@ -165,14 +152,9 @@ def _differs(schema: Schema, config: Schema) -> bool:
     return any([name] not in field.read for field in _fields(schema, config) for name in field.written)
 
 
-def _declared(schema: Schema) -> Mapping[str, Schema]:
-    fields = schema["fields"]
-    return fields if isinstance(fields, dict) else {one["name"]: one for one in fields}
-
-
 def _fields(schema: Schema, config: Schema) -> list[_Field]:
     found = []
-    for name, field in _declared(schema).items():
+    for name, field in declared_fields(schema).items():
         if field.get("init") is False:
             continue
         alias = field.get("validation_alias") if config.get("validate_by_alias", True) else None
@@ -189,7 +171,7 @@ def _fields(schema: Schema, config: Schema) -> list[_Field]:
 def _only_written(schema: Schema) -> set[str]:
     """The names of the computed fields, and of those that `__init__` does not take."""
     computed = {one.get("alias") or one["property_name"] for one in schema.get("computed_fields", ())}
-    return computed | {name for name, field in _declared(schema).items() if field.get("init") is False}
+    return computed | {name for name, field in declared_fields(schema).items() if field.get("init") is False}
 
 
 def _parts(schema: Schema) -> list[Schema]:

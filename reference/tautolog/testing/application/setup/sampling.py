@@ -203,7 +203,8 @@ class Sampling:
             raise self._watch.trouble(f"the results in {name} cannot be read: {error}") from None
 
     def _records(self, topic: str) -> list[Record]:
-        return list(map(decoder(self._service.env.get(REGISTRY)), self._watch.kafka.records(topic, "read_committed")))
+        decoded = decoder(self._service.env.get(REGISTRY))
+        return [decoded(topic, record) for record in self._watch.kafka.records(topic, "read_committed")]
 
     def _files(self, since: float) -> dict[str, int]:
         """Return the sizes of the program's files that have changed since a time."""
