@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import math
-from typing import Any
+import os
+import pathlib
+from typing import Any, Final
 
 import click
 
+from tautolog.cli.errors import Usage
 from tautolog.common import values
+from tautolog_files import outputs
+
+_CLAIMS: Final = "tautolog.paths"
+"""The key under which the context of click has the paths that the parameters have named so far."""
 
 
 def _path(value: Any) -> Any:
@@ -18,8 +25,47 @@ class Path(click.Path):
     """A path that may begin with `~`. A shell leaves it as it is in `--out=~/a`, in quotes and in a variable."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Find the home folder, then check the path."""
-        return super().convert(_path(value), param, ctx)
+        """Find the home folder, then check the path. Of two parameters that share a file, the later one fails."""
+        converted = super().convert(_path(value), param, ctx)
+        if param is not None and ctx is not None and not ctx.resilient_parsing and str(converted) != "-":
+            self._claim(pathlib.Path(os.fsdecode(converted)), param, ctx)
+        return converted
+
+    def _claim(self, path: pathlib.Path, param: click.Parameter, ctx: click.Context) -> None:
+        claims: list[tuple[click.Parameter, pathlib.Path]] = ctx.meta.setdefault(_CLAIMS, [])
+        for other, other_path in claims:
+            has_output = isinstance(self, Output) or isinstance(other.type, Output)
+            if other is not param and has_output and outputs.is_same_file(path, other_path):
+                raise Overwrite(f"{_name(other)} and {_name(param)} need different files, but both name {path}")
+        claims.append((param, path))
+
+
+class Output(Path):
+    """A file that a command writes. It may replace only a file of its `kind`, and no other file of the command."""
+
+    def __init__(self, kind: outputs.FileKind, **more: Any) -> None:
+        super().__init__(**{"path_type": pathlib.Path, **more})
+        self.kind = kind
+
+    def _claim(self, path: pathlib.Path, param: click.Parameter, ctx: click.Context) -> None:
+        super()._claim(path, param, ctx)
+        require_replaceable(_name(param), path, self.kind)
+
+
+class Overwrite(Usage):
+    """An output would destroy a file."""
+
+
+def require_replaceable(option: str, path: pathlib.Path, kind: outputs.FileKind) -> None:
+    """Check a file that a command writes because of this option. `Output` does that for the value of an option."""
+    try:
+        outputs.require_replaceable(path, kind)
+    except FileExistsError as error:
+        raise Overwrite(f"{option} {path}: {error.strerror}") from None
+
+
+def _name(param: click.Parameter) -> str:
+    return param.opts[0] if isinstance(param, click.Option) else param.human_readable_name
 
 
 class File(click.File):

@@ -5,33 +5,30 @@ A failed run saves three files with one stem: its plan, its history and a pictur
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
+
+from tautolog.history.file import HISTORY
+from tautolog_files.outputs import FileKind
+
+PLAN: Final = FileKind("a plan", rb'\{\s*"version":\s*\d+,\s*"seed"')
+TRACE: Final = FileKind("a trace", rb'\{\s*"model":[^\n]*"bounds"')
+PICTURE: Final = FileKind("a picture", rb"(?i)<!doctype html")
+_READERS: Final = {
+    PLAN: "`tautolog replay`",
+    TRACE: "`tautolog conform`",
+    HISTORY: "`tautolog check`",
+    PICTURE: "a browser",
+}
 
 
-class SavedFile(NamedTuple):
-    """A kind of file. `beginning` matches the first bytes as Tautolog writes them, and `use` says what reads it."""
-
-    name: str
-    beginning: bytes
-    use: str
-
-
-PLAN: Final = SavedFile("plan", rb'\{\s*"version":\s*\d+,\s*"seed"', "`tautolog replay`")
-TRACE: Final = SavedFile("trace", rb'\{\s*"model":[^\n]*"bounds"', "`tautolog conform`")
-HISTORY: Final = SavedFile("history", rb'\{[^\n]*"(process|format)":', "`tautolog check`")
-PICTURE: Final = SavedFile("picture", rb"(?i)<!doctype html", "a browser")
-_BEGINNING_BYTES: Final = 4096
-
-
-def advice(path: Path, wanted: SavedFile) -> str:
+def advice(path: Path, wanted: FileKind) -> str:
     """Return the end of the error message for a file that was not read as `wanted`, or "" if there is no advice."""
     kind = _kind_of(path)
     if kind is wanted:
         return ""
-    what_it_is = "" if kind is None else f"; this file is a {kind.name}, for {kind.use}"
+    what_it_is = "" if kind is None else f"; this file is {kind.name}, for {_READERS[kind]}"
     plan = _beside(path, ".json")
     if wanted is PLAN and plan is not None and path.suffix in {".jsonl", ".html"}:
         return f"{what_it_is}; the plan of this run is {plan}"
@@ -50,13 +47,8 @@ def advice(path: Path, wanted: SavedFile) -> str:
     return f"{what_it_is}; `tautolog replay {plan} --trace DIR` writes the traces of this run"
 
 
-def _kind_of(path: Path) -> SavedFile | None:
-    with suppress(OSError):
-        if path.is_file():  # a pipe can be read only once
-            with path.open("rb") as file:
-                beginning = file.read(_BEGINNING_BYTES)
-            return next((kind for kind in (PLAN, TRACE, HISTORY, PICTURE) if re.match(kind.beginning, beginning)), None)
-    return None
+def _kind_of(path: Path) -> FileKind | None:
+    return next((kind for kind in _READERS if kind.includes(path)), None)
 
 
 def _beside(path: Path, suffix: str) -> Path | None:

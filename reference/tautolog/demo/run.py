@@ -30,6 +30,7 @@ from tautolog.local.load.clients import (
 from tautolog.local.process import until
 from tautolog.local.python import TAUTOLOG, module
 from tautolog.local.served import QUICK_GROUPS, Served
+from tautolog_files.outputs import FileKind
 
 PARTITIONS, WORKERS, ORDERS, RATE = 6, 3, 6000, 1200
 GROUP_SECONDS, READ_SECONDS = 300.0, 300.0
@@ -38,6 +39,8 @@ TOPIC_PARTITIONS = [TopicPartition(TOPIC, part) for part in range(PARTITIONS)]
 RULES = "at-least-once"
 """The rules of the checkers for the demo's clients. The history names them."""
 HISTORY = "history.jsonl"
+_OF_DEMO = FileKind("the history of a demo", rb'\{[^\n]*"f": ?"rules", ?"value": ?"%s"' % RULES.encode())
+"""`tautolog record` writes a file of the same name, perhaps beside a folder `data` that a demo must not remove."""
 """The first file that a demo writes. A folder with this file belongs to an earlier demo."""
 
 Progress = Callable[[str, float], None]
@@ -83,7 +86,7 @@ def run(folder: Path, progress: Progress, defect: str | None = None, count: int 
     if (
         folder.exists()
         and not all(is_stray(path.name) for path in folder.iterdir())
-        and not (folder / HISTORY).exists()
+        and not _OF_DEMO.includes(folder / HISTORY)
     ):
         raise ForeignFolderError(f"{folder} is not empty and holds no earlier demo; choose another folder")
     for name in ("data", "store.sqlite", "store.sqlite-wal", "store.sqlite-shm", "broker.log", "workers.log"):

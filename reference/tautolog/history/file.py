@@ -6,25 +6,15 @@ operation that is still open at the end as unknown.
 
 from __future__ import annotations
 
-import errno
-import re
 import threading
 import time
 from pathlib import Path
 from typing import Any, Final, Self
 
 from tautolog.history.events import event, line
+from tautolog_files.outputs import FileKind, require_replaceable
 
-_EVENT: Final = re.compile(rb'\{.*"process" *:')
-_FIRST_LINE_BYTES: Final = 4096
-
-
-def _has_other_content(path: Path) -> bool:
-    if not path.is_file():
-        return False
-    with path.open("rb") as file:
-        first_line = file.readline(_FIRST_LINE_BYTES)
-    return bool(first_line) and not _EVENT.match(first_line)
+HISTORY: Final = FileKind("a history", rb'\{[^\n]*"(process|format)" *:')
 
 
 class HistoryFile:
@@ -34,16 +24,15 @@ class HistoryFile:
     and differs between the hosts whose files are joined.
 
     Raises:
-        OSError: the file cannot be written, or `append` would damage a file that is no history.
+        OSError: the file cannot be written, or it exists and is no history.
 
     """
 
     def __init__(self, path: Path, *, append: bool = False) -> None:
         self.path = path
+        require_replaceable(path, HISTORY)
         if not append:
             path.unlink(missing_ok=True)
-        elif _has_other_content(path):
-            raise FileExistsError(errno.EEXIST, "the file exists, and is not a history", str(path))
         self._file = path.open("ab", buffering=0)
         self._lock = threading.Lock()
         self._failure: OSError | None = None

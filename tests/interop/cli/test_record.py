@@ -113,7 +113,7 @@ def test_wrong_usage(options, words):
 def test_earlier_run_is_not_replaced(tmp_path, name):
     (tmp_path / name).write_text("evidence")
     code, text = command("record", "--chaos", "kill", "--out", tmp_path / "history.jsonl")
-    assert (code, f"{name} exists" in text, (tmp_path / name).read_text()) == (64, True, "evidence")
+    assert (code, f"{name}: the file exists" in text, (tmp_path / name).read_text()) == (64, True, "evidence")
 
 
 @pytest.mark.quick

@@ -245,12 +245,12 @@ def test_untouched_plan_of_a_release_is_not_called_edited():
 def test_wrong_out_is_refused_before_any_run(run, tmp_path):
     for out in (tmp_path, tmp_path / "absent" / "new.json", "-"):
         assert "expected the name of a file" in run("{}", "--out", str(out)).exception.message
-    assert "would overwrite the plan" in run("{}", "--out", str(tmp_path / "plan.json")).exception.message
-    assert "choose two files" in run("{}", "--out", "same", "--html", "same").exception.message
+    assert "is not a plan" in run("{}", "--out", str(tmp_path / "plan.json")).exception.message
+    assert "need different files" in run("{}", "--out", "same", "--html", "same").exception.message
 
 
 def test_page_must_not_replace_the_plan_or_the_json(run, tmp_path):
-    assert "would overwrite the plan" in run("{}", "--html", str(tmp_path / "plan.json")).exception.message
+    assert "is not HTML" in run("{}", "--html", str(tmp_path / "plan.json")).exception.message
     assert "both need standard output" in run("{}", "--html", "-", "--json").exception.message
 
 

@@ -15,7 +15,7 @@ def written(path, *names):
 
 def test_a_new_history_replaces_the_old_one_and_an_appended_one_keeps_it(tmp_path):
     path = tmp_path / "history.jsonl"
-    path.write_text("an earlier run\n")
+    path.write_text('{"process": "of an earlier run"}\n')
     with HistoryFile(path) as first:
         first.event("nemesis", "info", "kill", 1)
         with HistoryFile(path, append=True) as second:

@@ -15,6 +15,7 @@ import click
 
 from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import Usage
+from tautolog_files.outputs import MARKUP
 
 if TYPE_CHECKING:
     from tautolog.campaign.run import Result
@@ -35,11 +36,9 @@ if TYPE_CHECKING:
     "differs from the saved failure, or if a FIX stays disabled; otherwise 0]",
 )
 @click.option(
-    "--out", metavar="FILE", type=option_types.Path(path_type=Path), help="Save the plan of the run that fails."
+    "--out", metavar="FILE", type=option_types.Output(saved_files.PLAN), help="Save the plan of the run that fails."
 )
-@click.option(
-    "--html", "page", metavar="FILE", type=option_types.Path(path_type=Path), help="Draw the run as an HTML page."
-)
+@click.option("--html", "page", metavar="FILE", type=option_types.Output(MARKUP), help="Draw the run as an HTML page.")
 @click.option(
     "--trace",
     metavar="DIR",
@@ -76,10 +75,10 @@ def replay(
     from tautolog.sim.tying import TRIES
     from tautolog_checkers import Outcome
 
-    if page is not None:
-        _check_page(page, path, as_json=as_json)
+    if as_json and str(page) == "-":
+        raise Usage("--html - and --json both need standard output; give --html a file")
     if out is not None:
-        _check_out(out, path, page)
+        _check_out(out)
     try:
         known = known_bug(str(path)) if str(path) in Protection.__members__ else None
         plan = known or read(path)
@@ -251,29 +250,14 @@ def _print_tries(found: Reproduction, allowed: int) -> None:
         printing.line(f"the saved run broke a different guarantee: {guarantee}")
 
 
-def _check_out(out: Path, plan: Path, page: Path | None) -> None:
+def _check_out(out: Path) -> None:
     """The tries can take minutes, so a wrong path is refused before them."""
     if str(out) == "-" or os.path.isdir(out) or not os.path.isdir(out.parent):  # noqa: PTH112  # `is_dir` can raise
         raise Usage(f"--out {out}: expected the name of a file in an existing directory")
-    if page is not None and os.path.realpath(out) == os.path.realpath(page):
-        raise Usage(f"--out and --html both name {out}; choose two files")
-    _check_keeps_plan("--out", out, plan)
 
 
 def _clients_were_edited(plan: Plan) -> bool:
     return isinstance(plan.settings.get("checksums"), dict) and "clients" in (plan.edited() or ())
-
-
-def _check_page(page: Path, plan: Path, *, as_json: bool) -> None:
-    if as_json and str(page) == "-":
-        raise Usage("--html - and --json both need standard output; give --html a file")
-    _check_keeps_plan("--html", page, plan)
-
-
-def _check_keeps_plan(option: str, file: Path, plan: Path) -> None:
-    with suppress(OSError):  # usually the file does not exist yet
-        if file.samefile(plan):
-            raise Usage(f"{option} {file}: this would overwrite the plan; choose another file")
 
 
 def _advice(path: Path) -> str:

@@ -65,8 +65,11 @@ def write(path: Path, content: bytes) -> None:
     """Write a whole file, or keep the old one and end the command with one sentence. Half of a history would get a wrong verdict."""
     partial = path.with_name(f".{path.name}.{os.getpid()}")
     try:
-        partial.write_bytes(content)
-        partial.replace(path)
+        if path.exists() and not path.is_file():  # a rename would remove a pipe, or /dev/null
+            path.write_bytes(content)
+        else:
+            partial.write_bytes(content)
+            partial.replace(path)
     except OSError as error:
         raise Usage(f"{path}: {os.strerror(error.errno or 0)}") from error
     finally:

@@ -22,11 +22,13 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
 from tautolog.cli.server.observing import ObservingOptions, free_addresses
+from tautolog_files.outputs import FileKind, require_replaceable
 
 if TYPE_CHECKING:
     from tautolog.cli.server.child import Parent
 
 READY_FILE: Final = "TAUTOLOG_READY_FILE"
+_ADDRESSES: Final = FileKind("the ready file of an earlier run", rb'\{"bootstrap"')
 _LATE_SYNCS: Final = {"fsync": "interval"}
 _log = logging.getLogger("tautolog")
 
@@ -62,7 +64,7 @@ def development_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--ready-file",
         metavar="FILE",
-        type=option_types.Path(dir_okay=False, path_type=Path),
+        type=option_types.Output(_ADDRESSES, dir_okay=False),
         envvar=READY_FILE,
         show_envvar=True,
         help="When ready, write the addresses to this file as one line of JSON. The file is removed on exit.",
@@ -206,4 +208,5 @@ def _restricts_clients(settings: Mapping[str, str]) -> bool:
 def _remove(file: Path) -> None:
     with suppress(OSError):
         if file.is_file() and not file.is_symlink():  # never a name such as /dev/stdout
+            require_replaceable(file, _ADDRESSES)
             file.unlink()

@@ -23,6 +23,7 @@ from tautolog.cli.errors import Usage
 from tautolog.core.runtime.node import Address
 from tautolog.core.security import audit
 from tautolog.local.python import TAUTOLOG
+from tautolog_files.outputs import ANY_FILE
 
 FORMATS: Final = ("plain", "json")
 LAST_PORT: Final = 65_535
@@ -42,7 +43,7 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--audit-log",
         metavar="FILE",
-        type=option_types.Path(),
+        type=option_types.Output(ANY_FILE, path_type=str),
         help="Append authentication and authorization failures to this file instead of the log.",
     )
     @click.option(

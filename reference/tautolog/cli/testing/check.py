@@ -12,6 +12,7 @@ import click
 
 from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import Usage, abandon_output
+from tautolog_files.outputs import MARKUP
 
 if TYPE_CHECKING:
     from concurrent.futures import ProcessPoolExecutor
@@ -52,7 +53,7 @@ VERBOSE = click.option("--verbose", is_flag=True, help="Also print the details o
     "--html",
     "page",
     metavar="OUT",
-    type=option_types.Path(path_type=Path),
+    type=option_types.Output(MARKUP),
     help="Write an HTML timeline of a single history to OUT.",
 )
 @click.option(

@@ -9,11 +9,12 @@ import click
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
+from tautolog_files.outputs import ANY_FILE
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("source", metavar="IN", type=option_types.Path(path_type=Path))
-@click.argument("target", metavar="OUT", type=option_types.Path(path_type=Path))
+@click.argument("target", metavar="OUT", type=option_types.Output(ANY_FILE))
 @click.option("--format", "format_", metavar="NAME", help="The format of IN. Auto-detected by default.")
 @click.option("--lenient", is_flag=True, help="Skip malformed events and count them.")
 def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -> None:

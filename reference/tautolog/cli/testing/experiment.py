@@ -16,6 +16,7 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.errors import BUG, Usage
 from tautolog.client import library as client_library
 from tautolog.common.extras import how_to_install
+from tautolog_files.outputs import MARKUP
 
 if TYPE_CHECKING:
     from tautolog.experiments.experiment import Experiment, Row, Settings
@@ -40,9 +41,7 @@ BODY = """<h1>{title}</h1>
 @click.option(
     "--tcp", is_flag=True, help="Use real processes on this machine, not the simulator. Takes up to two minutes."
 )
-@click.option(
-    "--html", type=option_types.Path(path_type=Path), metavar="OUT", help="Write a page with a chart to this file."
-)
+@click.option("--html", type=option_types.Output(MARKUP), metavar="OUT", help="Write a page with a chart to this file.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def experiment(*, name: str, chosen: tuple[str, ...], seed: int, tcp: bool, html: Path | None, as_json: bool) -> int:
     """Answer a question about message queues with measurements.

@@ -29,6 +29,7 @@ from tautolog.client.admin.topics import create_topic, delete_topics
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, connect
+from tautolog_files.outputs import NO_FILE
 
 if TYPE_CHECKING:
     from tautolog.history.file import HistoryFile
@@ -59,7 +60,7 @@ class Workload(NamedTuple):
 )
 @click.option(
     "--out",
-    type=option_types.Path(dir_okay=False, path_type=Path),
+    type=option_types.Output(NO_FILE, dir_okay=False),
     default="history.jsonl",
     help="A new file for the history.",
 )
@@ -103,9 +104,8 @@ def record(
     faults = [] if chaos is None else _faults(chaos)
     if out.suffix != ".jsonl":
         raise Usage(f"--out {out}: the name of a history must end in .jsonl")
-    _refuse_to_replace(out)
     if faults:
-        _refuse_to_replace(out.with_suffix(".log"))
+        option_types.require_replaceable("--chaos writes its log to", out.with_suffix(".log"), NO_FILE)
     else:
         cluster.ignore(*OWN_CONFIGS)
         with connect(cluster) as link:  # a wrong address must leave no file
@@ -129,12 +129,6 @@ def record(
     elif not faults:
         _delete(cluster, workload.topic)
     return checked.verdict.exit_code
-
-
-def _refuse_to_replace(file: Path) -> None:
-    """An earlier history may be the only evidence of a loss. A run that could not begin leaves an empty one."""
-    if file.is_file() and file.stat().st_size:
-        raise Usage(f"{file} exists: delete it or choose another name with --out")
 
 
 def _faults(text: str) -> list[str]:

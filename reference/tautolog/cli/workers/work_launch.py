@@ -19,6 +19,7 @@ from tautolog.cli.windows import require_posix
 from tautolog.client import config_names, partitioners
 from tautolog.client import configs as client_config
 from tautolog.client.errors import Failed
+from tautolog.history.file import HISTORY
 from tautolog.local.python import TAUTOLOG
 from tautolog.net.security.settings import SettingsError
 
@@ -57,7 +58,7 @@ _OPTIONS = (
     click.option(
         "--history",
         metavar="FILE",
-        type=option_types.Path(),
+        type=option_types.Output(HISTORY, path_type=str),
         help="Write the events of the worker to FILE, for tautolog check.",
     ),
     click.option(

@@ -27,6 +27,7 @@ from tautolog.cli.testing.application.schemas import PLACEHOLDER, with_schema_re
 from tautolog.local.programs.names import ALL_MOMENTS, ERRORS_S, NAMES, OUTAGE_S
 from tautolog.testing.application.passwords import VARIABLE, Passwords
 from tautolog_files import expand
+from tautolog_files.outputs import MARKUP
 
 if TYPE_CHECKING:
     from tautolog.testing.application.places import Results
@@ -72,10 +73,13 @@ class WithReport(option_file.WithOptionFile):
         words = args[: args.index("--")] if "--" in args else list(args)
         try:
             return super().parse_args(ctx, args)
+        except option_types.Overwrite:
+            raise
         except click.ClickException:
             typed = re.findall(r"\0--junit-xml[=\0]([^\0]+)", "\0" + "\0".join(words))
             path = typed[-1] if typed else option_file.value_in_file(ctx, "junit-xml")
             if isinstance(path, str) and "--init" not in words:
+                option_types.require_replaceable("--junit-xml", expand(path), MARKUP)
                 write_without_verdict(expand(path), "the test has not started, because its options are wrong")
             raise
 
@@ -311,7 +315,7 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
 )
 @click.option("--verbose", is_flag=True, help="Also print where the time went, on standard error.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@click.option("--junit-xml", type=FILE, help="Write a JUnit XML report for CI.")
+@click.option("--junit-xml", type=option_types.Output(MARKUP, dir_okay=False), help="Write a JUnit XML report for CI.")
 @_reported
 @with_schema_registry
 def test(**options: Any) -> int:

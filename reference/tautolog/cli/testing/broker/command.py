@@ -6,7 +6,6 @@ No option comes from the environment, because an exported address or login can b
 from __future__ import annotations
 
 import math
-import os
 import re
 import secrets
 import shlex
@@ -20,6 +19,7 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.evidence.runs import FALLBACK
 from tautolog.cli.evidence.simulate import dask_address
+from tautolog_files.outputs import ANY_FILE, MARKUP
 
 if TYPE_CHECKING:
     from tautolog.testing.conformance.fixed.definition import FixedTest
@@ -91,8 +91,18 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
     "the name of a difference, as in 'difference Fetch session_id'.",
 )
 @click.option("--update-known", is_flag=True, help="Write the verdicts of the fixed tests into the file of --known.")
-@click.option("--junit-xml", metavar="FILE", type=_FILE, help="Write a JUnit XML report for CI.")
-@click.option("--markdown", metavar="FILE", type=_FILE, help="Write a page with each fixed test and each API.")
+@click.option(
+    "--junit-xml",
+    metavar="FILE",
+    type=option_types.Output(MARKUP, dir_okay=False),
+    help="Write a JUnit XML report for CI.",
+)
+@click.option(
+    "--markdown",
+    metavar="FILE",
+    type=option_types.Output(ANY_FILE, dir_okay=False),
+    help="Write a page with each fixed test and each API.",
+)
 @click.option("--seed", type=click.IntRange(0), help="Seed of the search or the comparison.  [default: random]")
 @click.option("--replay", metavar="FILE", type=_FILE, help="Run the saved steps of a failure again, and shrink them.")
 @click.option(
@@ -157,7 +167,6 @@ def test_broker(*, address: str | None, minutes: float, out: Path, as_json: bool
     if options["list_tests"]:
         return _list_tests(as_json=as_json)
     _refuse_misplaced_options(is_real=address is not None, is_replay=options["replay"] is not None)
-    _require_own_files(options)
     pages = Pages(options["junit_xml"], options["markdown"])
     pages.begin()
     dask = dask_address(options["executor"], is_alone=options["jobs"] == 1, others="--jobs")
@@ -250,14 +259,6 @@ def _refuse_misplaced_options(*, is_real: bool, is_replay: bool) -> None:
         of_real_brokers = (*_OF_CONNECTION, *_SHELL_LINES, *_OF_TESTS, "keep_topics", "update_known", "compare")
         misplaced |= dict.fromkeys(of_real_brokers, "needs the address of a broker")
     _refuse(misplaced)
-
-
-def _require_own_files(options: dict[str, Any]) -> None:
-    """A report must not replace the other one, or a file that the user has written."""
-    owners: dict[str, str] = {}
-    for name in ("command_config", "known", "junit_xml", "markdown"):
-        if options[name] is not None and (owner := owners.setdefault(os.path.realpath(options[name]), name)) != name:
-            raise Usage(f"--{owner} and --{name} need different files".replace("_", "-"))
 
 
 def _target(address: str | None, options: dict[str, Any]) -> Target:
