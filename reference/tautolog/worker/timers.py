@@ -1,6 +1,6 @@
 """Timers of equal length that are nearly always cancelled, such as one for each write that might become slow.
 
-A timer of the event loop for each would cost a handler that sends a tenth of its CPU time. These share one.
+They share one timer of the event loop, which is much cheaper than one for each.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Generic, TypeVar
+
+from tautolog.worker.monitoring.logs import new_context
 
 Key = TypeVar("Key")
 
@@ -36,7 +38,7 @@ class Timers(Generic[Key]):
         self._is_set = bool(self._due)
         if self._due:
             due = next(iter(self._due.values()))
-            asyncio.get_running_loop().call_at(due, self._expire, due)
+            asyncio.get_running_loop().call_at(due, self._expire, due, context=new_context())  # it serves all keys
 
     def _expire(self, due: float) -> None:
         now = max(due, asyncio.get_running_loop().time())  # a timer may end early

@@ -26,6 +26,7 @@ import time
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import Any, cast
 
+import attrs
 from aiokafka.errors import KafkaError
 
 from tautolog.client.partition_queue import (
@@ -64,12 +65,18 @@ from tautolog.worker.connections.refusals import (
 from tautolog.worker.connections.retries import backoff_seconds
 from tautolog.worker.message import Record
 from tautolog.worker.monitoring.logs import new_context
+from tautolog.worker.timers import Timers
 
 log = logging.getLogger("tautolog.worker")
 
 SLOW_SECONDS = 3.0
 """Records that have waited this long cause a warning."""
 NO_ANSWER = "no answer"
+
+
+@attrs.define(eq=False)
+class _Call:
+    topics: Iterable[str]
 
 
 class Producer:
@@ -101,6 +108,8 @@ class Producer:
         self._is_woken = False
         self._calls = 0
         self._is_closed = False
+        self._first_warnings = Timers(SLOW_SECONDS, self._warn)
+        self._later_warnings = Timers(WARN_SECONDS, self._warn)
         self._quiet_until = 0.0
 
     async def start(self) -> None:
@@ -153,26 +162,25 @@ class Producer:
 
     @contextlib.contextmanager
     def _call(self, topics: Iterable[str]) -> Iterator[None]:
-        timer: asyncio.TimerHandle
-
-        def warn() -> None:
-            nonlocal timer
-            timer = self._loop.call_later(WARN_SECONDS, warn)
-            if self._loop.time() >= self._quiet_until:
-                self._quiet_until = self._loop.time() + WARN_SECONDS
-                log.warning("records for %s wait for Kafka: %s", ", ".join(topics), self.problem)
-
         if not self._calls and not self._tasks:  # or else an error would name the cause of an earlier wait
             self.problem = NO_ANSWER
-        timer = self._loop.call_later(SLOW_SECONDS, warn)
+        call = _Call(topics)
+        self._first_warnings.start(call)
         self._calls += 1
         try:
             yield
         finally:
-            timer.cancel()
+            self._first_warnings.cancel(call)
+            self._later_warnings.cancel(call)
             self._calls -= 1
             if self._is_closed and not self._calls:
                 self._disconnect()
+
+    def _warn(self, call: _Call) -> None:
+        self._later_warnings.start(call)
+        if self._loop.time() >= self._quiet_until:
+            self._quiet_until = self._loop.time() + WARN_SECONDS
+            log.warning("records for %s wait for Kafka: %s", ", ".join(call.topics), self.problem)
 
     def _disconnect(self) -> None:
         for task in self._tasks:
@@ -260,7 +268,8 @@ class Producer:
         return None
 
     def _enqueue(self, entries: Iterable[QueuedRecord]) -> None:
-        topics, available = self._cluster.topics, dict[str, list[int]]()
+        topics = self._cluster.topics
+        available: dict[str, list[int]] = {}
         max_size = self._settings["max_request_size"]
         for entry in entries:
             record, delivery = entry.token, cast("Delivery", entry.delivery)

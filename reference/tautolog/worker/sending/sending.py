@@ -12,7 +12,6 @@ import logging
 import math
 import os
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
 from contextvars import Context, ContextVar
 from datetime import datetime, timedelta
@@ -94,24 +93,24 @@ def add_ids(records: Sequence[Record], group: str, causes: Sequence[Message]) ->
     handler has chosen stays. One that it has only copied from its message does not.
     """
     first, last = causes[0], causes[-1]
-    cause = "\0".join([group, first.topic, *(part for one in (first, last) for part in (one.id, fingerprint(one)))])
-    copied = [content for one in causes for name, content in one.headers if name == ID_HEADER]
-    seen = Counter[bytes]()
+    start = f"{first.id}\0{fingerprint(first)}"
+    end = start if last is first else f"{last.id}\0{fingerprint(last)}"
+    cause = f"{group}\0{first.topic}\0{start}\0{end}".encode(errors="surrogatepass")
+    copied = [content for message in causes for name, content in message.headers if name == ID_HEADER]
+    counts: dict[str, int] = {}
     for record in records:
-        headers = record.fields["headers"]
-        if any(name == ID_HEADER and content not in copied for name, content in headers):
-            continue
+        fields = record.fields
+        if headers := fields["headers"]:
+            if any(name == ID_HEADER and content not in copied for name, content in headers):
+                continue
+            headers = [header for header in headers if header[0] not in {ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER}]
+        topic = record.topic.encode()
         digest = blake2b(digest_size=16)
-        texts = (text.encode(errors="surrogatepass") for text in (cause, record.topic))
-        for part in (*texts, record.fields["key"], record.fields["value"]):
+        for part in (cause, topic, fields["key"], fields["value"]):
             digest.update(b"-" if part is None else b"%d:%b" % (len(part), part))
-        content = digest.hexdigest().encode()
-        seen[content] += 1
-        record.fields["headers"] = [
-            *(one for one in headers if one[0] not in {ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER}),
-            (ID_HEADER, b"%b-%d" % (content, seen[content])),
-            (ID_TOPIC_HEADER, record.topic.encode()),
-        ]
+        text = digest.hexdigest()
+        count = counts[text] = counts.get(text, 0) + 1
+        fields["headers"] = [*headers, (ID_HEADER, f"{text}-{count}".encode()), (ID_TOPIC_HEADER, topic)]
 
 
 def remove_copied_ids(records: Sequence[Record], own_topic: str, causes: Sequence[Message]) -> None:
