@@ -19,6 +19,7 @@ TABLES = {  # the arguments, and the number of lines
     "benchmarks.checkers": ("--scale 0.002 --only cas-worst queue log-memory log-file kafka-memory edn", 6),
     "benchmarks.delay": ("--seconds 0.01 --longest 0.1 --only transactional", 1),
     "benchmarks.metrics": ("--starts 1 --only small pipelined", 2),
+    "benchmarks.sending": ("--messages 200 --only loop-0 worker-20 faststream-20", 3),
     "benchmarks.simulated": ("--seconds 3 --seeds 1 --only speed seeds light", 3),
     "benchmarks.simulator": ("--seconds 5 --seeds 1", 4),
     "benchmarks.simulators": ("--seconds 5 --seeds 1", 2),
