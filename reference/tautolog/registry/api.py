@@ -136,14 +136,14 @@ def _route(store: Store, method: str, target: str, body: bytes) -> Any:
             subject = "".join(subjects)
             if not store.levels.has_config(subject) and "defaultToGlobal" not in query:
                 raise Refused(Code.NO_COMPATIBILITY, f"Subject '{subject}' has no compatibility level of its own")
-            return store.levels.config(subject)
+            return _config(store, subject)
         case "PUT", "config", *subjects if len(subjects) < 2:
             return _configure(store, "".join(subjects), _document(body, _LACKING_CONFIGS))
         case "DELETE", "config", *subjects if len(subjects) < 2:
             subject = "".join(subjects)
             if not store.levels.has_config(subject):
                 raise Refused(Code.NO_SUBJECT, f"Subject '{subject}' not found.")
-            config = store.levels.config(subject)
+            config = _config(store, subject)
             store.reset_config(subject)
             return config
         case "POST", "compatibility", "subjects", subject, "versions", *numbers if len(numbers) < 2:
@@ -175,14 +175,22 @@ def _properties(query: str) -> dict[str, str]:
     return dict(zip(keys, values, strict=True))
 
 
+def _config(store: Store, subject: str) -> dict[str, Any]:
+    config: dict[str, Any] = {"compatibilityLevel": store.level(subject)}
+    if (normalize := store.levels.normalizes(subject)) is not None:
+        config["normalize"] = normalize
+    return config
+
+
 def _configure(store: Store, subject: str, document: dict[str, Any]) -> dict[str, Any]:
     level, normalize = document.get("compatibility"), document.get("normalize")
     changed: dict[str, Any] = {}
     if level is not None or normalize is None:
         store.levels.choose(subject, level)
-        changed["compatibility"] = store.levels.of(subject)
+        changed["compatibility"] = store.level(subject)
     if normalize is not None:
-        changed["normalize"] = store.levels.normalize[subject] = str(normalize).lower() not in _OFF
+        changed["normalize"] = str(normalize).lower() not in _OFF
+        store.levels.normalize.put(subject, changed["normalize"])
     return changed
 
 

@@ -2,20 +2,26 @@
 
 The data directory of each broker has a whole copy. So the schemas move and end with the data, and survive a replaced disk as replicated
 records do. Each change has a higher revision, and a start takes the copy with the highest one.
+
+A copy is one JSON document with the whole state, followed by one line for each later change. So a change costs one
+append, whatever the number of schemas. A start and an orderly stop merge the lines into the document. A last line
+without its end was never acknowledged, and is dropped.
 """
 
 from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from tautolog.common.durable import full_sync, sync_name
 from tautolog.net.disk.directory import SCHEMAS
-from tautolog.registry.levels import Levels
+from tautolog.registry.levels import DEFAULT, GLOBAL
 from tautolog.registry.store import Content, Reference, Store, Version
 
 FORMAT = 2
@@ -29,58 +35,151 @@ class SchemaFiles:
     def __init__(self, nodes: Sequence[Path]) -> None:
         self._paths = [node / SCHEMAS / "schemas.json" for node in nodes]
         self._revision = 0
+        self._current: set[Path] = set()
+        """The copies that end with the latest revision, so that the next one can be appended."""
+        self._has_lines = False
 
     def load(self, store: Store) -> None:
         """Fill an empty store. Raises `ValueError` for a damaged copy, because it may have schemas that the others lack."""
-        revisions = []
-        for path in self._paths:
-            try:
-                document = json.loads(path.read_bytes())
-                if document["format"] not in (1, FORMAT):
-                    raise ValueError("it was written by a newer Tautolog")  # noqa: TRY301  # it gets the same prefix as the others
-                versions = [_version(**fields) for fields in document["versions"]]
-                if document["revision"] > self._revision:
-                    self._revision, store.versions = document["revision"], versions
-                    store.levels = Levels(document["levels"], document.get("chosen", {}), document.get("normalize", {}))
-                revisions.append(document["revision"])
-            except FileNotFoundError:
-                revisions.append(0)
-            except (ValueError, KeyError, TypeError) as error:
-                advice = "restore it, or move it away to start without it"
-                raise ValueError(f"{path} cannot be read ({error}): {advice}") from None
-        if min(revisions) < self._revision:
-            self.save(store)
+        copies = {path: _read(path) for path in self._paths}
+        newest = max(copies.values(), key=_revision)
+        self._revision = _revision(newest)
+        for change in newest:
+            change.apply(store)
+        store.commit()
+        if any(len(copy) > 1 or _revision(copy) < self._revision for copy in copies.values()):
+            self._replace_all(store)
 
     def save(self, store: Store) -> None:
-        """Replace all copies durably. Raises `OSError` if none was written; a broker with a failed disk does not stop the registry."""
-        self._revision += 1
-        document = {
-            "format": FORMAT,
-            "revision": self._revision,
-            "levels": store.levels.reported,
-            "chosen": store.levels.chosen,
-            "normalize": store.levels.normalize,
-        }
-        # Each registration writes the whole file, and with `indent` Python would take its slow encoder.
-        data = json.dumps(document | {"versions": [_fields(version) for version in store.versions]}).encode()
+        """Make the changes of the store durable. Raises `OSError`, and undoes them, if no copy was written.
+
+        So a broker with a failed disk does not stop the registry.
+        """
+        levels = store.levels
+        change = _Change(
+            self._revision + 1, store.versions.changes(), levels.chosen.changes(), levels.normalize.changes()
+        )
+        if change.versions or change.levels or change.normalize:
+            self._revision = change.revision
+            try:
+                self._write(store, change.line())
+            except OSError:
+                store.roll_back()
+                raise
+        store.commit()
+
+    def merge(self, store: Store) -> None:
+        """Leave each copy as one document."""
+        if self._has_lines:
+            self._replace_all(store)
+
+    def _replace_all(self, store: Store) -> None:
+        with suppress(OSError):  # it is in the log, and the copies still have each acknowledged change
+            self._write(store, None)
+
+    def _write(self, store: Store, line: bytes | None) -> None:
+        """Append the line to the current copies, and replace the others. Without a line, replace all."""
+        document = cache(lambda: _document(store, self._revision))
+        appendable, self._current = self._current, set()
+        self._has_lines = line is not None
         failures = []
         for path in self._paths:
             try:
-                _replace(path, data)
+                if line is None or path not in appendable or not path.exists():
+                    _replace(path, document)
+                else:
+                    _append(path, line)
             except OSError as error:
                 _log.warning(
                     "the schema registry cannot save its schemas in %s: %s; check the disk", path, error.strerror
                 )
                 failures.append(error)
-        if len(failures) == len(self._paths):
+            else:
+                self._current.add(path)
+        if not self._current:
             raise failures[0]
 
 
-def _replace(path: Path, data: bytes) -> None:
+class _Change(NamedTuple):
+    """The rows that one revision has put into the tables of a store. None removes a row."""
+
+    revision: int
+    versions: Sequence[tuple[tuple[str, int], Version | None]]
+    levels: Sequence[tuple[str, str | None]]
+    normalize: Sequence[tuple[str, bool | None]]
+
+    def apply(self, store: Store) -> None:
+        for place, version in self.versions:
+            store.versions.put(place, version)
+        for subject, level in self.levels:
+            store.levels.chosen.put(subject, level)
+        for subject, flag in self.normalize:
+            store.levels.normalize.put(subject, flag)
+
+    def line(self) -> bytes:
+        versions = [(*place, version and _fields(version)) for place, version in self.versions]
+        return json.dumps(self._asdict() | {"versions": versions}).encode() + b"\n"
+
+
+def _revision(copy: list[_Change]) -> int:
+    return copy[-1].revision if copy else 0
+
+
+def _read(path: Path) -> list[_Change]:
+    """Return the changes in a copy. Its document is the first one."""
+    try:
+        return list(_changes(path.read_bytes()))
+    except FileNotFoundError:
+        return []
+    except (ValueError, KeyError, TypeError) as error:
+        advice = "restore it, or move it away to start without it"
+        raise ValueError(f"{path} cannot be read ({error}): {advice}") from None
+
+
+def _changes(data: bytes) -> Iterator[_Change]:
+    text = data.decode("utf-8-sig").lstrip()
+    document, end = json.JSONDecoder().raw_decode(text)
+    if document["format"] not in (1, FORMAT):
+        raise ValueError("it was written by a newer Tautolog")
+    versions = [_version(**fields) for fields in document["versions"]]
+    levels = dict(document["levels"])
+    if GLOBAL not in document.get("chosen", {}) and levels.get(GLOBAL) == DEFAULT:
+        del levels[GLOBAL]
+    normalize = dict(document.get("normalize", {}))
+    places = [((version.subject, version.number), version) for version in versions]
+    yield _Change(document["revision"], places, list(levels.items()), list(normalize.items()))
+    for line in filter(str.strip, text[end:].split("\n")[:-1]):
+        change = _Change(**json.loads(line))
+        rows: Any = change.versions
+        yield change._replace(
+            versions=[((subject, number), fields and _version(**fields)) for subject, number, fields in rows]
+        )
+
+
+def _document(store: Store, revision: int) -> bytes:
+    document = {
+        "format": FORMAT,
+        "revision": revision,
+        "levels": {GLOBAL: DEFAULT, **store.levels.chosen},
+        "chosen": dict(store.levels.chosen),
+        "normalize": dict(store.levels.normalize),
+        "versions": [_fields(version) for version in store.versions.values()],
+    }
+    return json.dumps(document).encode() + b"\n"
+
+
+def _append(path: Path, line: bytes) -> None:
+    with path.open("ab") as file:
+        file.write(line)
+        file.flush()
+        full_sync(file.fileno())
+
+
+def _replace(path: Path, document: Callable[[], bytes]) -> None:
     path.parent.mkdir(exist_ok=True)
     sync_name(path.parent)
     with path.with_suffix(".new").open("wb") as file:
-        file.write(data)
+        file.write(document())
         file.flush()
         full_sync(file.fileno())
     path.with_suffix(".new").replace(path)

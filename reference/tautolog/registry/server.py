@@ -9,7 +9,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from copy import deepcopy
 from pathlib import Path
 from typing import Final
 from wsgiref.types import InputStream, StartResponse, WSGIApplication, WSGIEnvironment
@@ -35,14 +34,11 @@ def serving(address: tuple[str, int], nodes: Sequence[Path]) -> Iterator[WebServ
     def respond(method: str, target: str, body: bytes | None) -> api.Response:
         """A client gets an id only when its schema is durable, because it then writes records with this id."""
         with lock:
-            before = list(store.versions), deepcopy(store.levels)
             response = api.respond(store, method, target, body)
-            if before != (store.versions, store.levels):
-                try:
-                    files.save(store)
-                except OSError as error:
-                    store.versions, store.levels = before
-                    return api.refusal(Refused(Code.NOT_STORED, f"The change cannot be stored: {error.strerror}"))
+            try:
+                files.save(store)
+            except OSError as error:
+                return api.refusal(Refused(Code.NOT_STORED, f"The change cannot be stored: {error.strerror}"))
             return response
 
     try:
@@ -50,8 +46,12 @@ def serving(address: tuple[str, int], nodes: Sequence[Path]) -> Iterator[WebServ
         server = WebServer(*address)
     except (OSError, ValueError) as error:
         raise CannotStart(str(error)) from None
-    with server, server.serving(application(respond)):
-        yield server
+    try:
+        with server, server.serving(application(respond)):
+            yield server
+    finally:
+        with lock:
+            files.merge(store)
 
 
 def application(respond: Callable[[str, str, bytes | None], api.Response]) -> WSGIApplication:

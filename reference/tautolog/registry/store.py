@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import hashlib
 import json
-import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
+from urllib.parse import quote
 from uuid import UUID
 
 from tautolog.client.schemas.registry import Schema
 from tautolog.registry import avro_schemas
 from tautolog.registry.errors import CannotCheck, Code, Refused, unsupported
 from tautolog.registry.formats import FORMATS, read, without_comments
-from tautolog.registry.levels import GLOBAL, Levels
+from tautolog.registry.levels import DEFAULT, GLOBAL, Levels
+from tautolog.registry.tables import Table
 
 MOST_ID: Final = 2**31 - 1
 Metadata = Mapping[str, object]
@@ -63,22 +64,49 @@ class Version(NamedTuple):
     deleted: bool = False
 
 
+def _terms(version: Version) -> list[tuple[str, object]]:
+    content = version.content
+    return [
+        ("subject", version.subject),
+        ("id", str(version.id)),
+        ("guid", version.guid),
+        ("fingerprint", content.fingerprint),
+        ("canonical", content.canonical),
+    ]
+
+
 class Store:
     """Each method raises `Refused` for what is missing or invalid.
 
-    The store can check only the compatibility of Avro. A test that chooses a `level` other than NONE relies on a check, so it gets a
-    refusal of each new version in another format. Clients set levels by themselves, so theirs only cause a warning for these formats.
+    It enforces the level that it reports. It cannot check JSON Schema, so such a subject has the level NONE by default,
+    and refuses new versions at any other level.
     """
 
     def __init__(self, level: str | None = None) -> None:
-        self.versions: list[Version] = []
+        self.versions: Table[tuple[str, int], Version] = Table(_terms)
+        """By subject and number."""
         self.levels = Levels()
         self._read: dict[tuple[str, ...], tuple[str, str]] = {}
         """Each start of a program registers its schemas again, and protoc is slow."""
         self._first_level = level
         self.reset_config(GLOBAL)
-        self._needs_checks = level is not None and self.levels.of(GLOBAL) != "NONE"
-        self._warned: set[str] = set()
+
+    def commit(self) -> None:
+        """Note that the changes are stored."""
+        for table in (self.versions, self.levels.chosen, self.levels.normalize):
+            table.commit()
+
+    def roll_back(self) -> None:
+        """Undo the changes since the last `commit`."""
+        for table in (self.versions, self.levels.chosen, self.levels.normalize):
+            table.roll_back()
+
+    def level(self, subject: str) -> str:
+        """The level that a new version of the subject must meet."""
+        if chosen := self.levels.chosen_for(subject):
+            return chosen
+        earlier = self._live(subject)
+        return "NONE" if earlier and earlier[-1].content.format == "JSON" else DEFAULT
 
     def reset_config(self, subject: str) -> None:
         """The whole registry returns to the level that its test has chosen, so that a client's cleanup does not end the checks."""
@@ -88,11 +116,11 @@ class Store:
 
     def listed(self, *, deleted: bool = False) -> list[Version]:
         """All versions. Here and below, `deleted` includes those after a soft deletion."""
-        return [version for version in self.versions if deleted or not version.deleted]
+        return [version for version in self.versions.values() if deleted or not version.deleted]
 
     def of_subject(self, subject: str, *, deleted: bool = False) -> list[Version]:
         """The versions of a subject, from the oldest on."""
-        found = [version for version in self.listed(deleted=deleted) if version.subject == subject]
+        found = [version for version in self.versions.having(("subject", subject)) if deleted or not version.deleted]
         found.sort(key=lambda version: version.number)
         if not found:
             raise Refused(Code.NO_SUBJECT, f"Subject '{subject}' not found.")
@@ -107,7 +135,7 @@ class Store:
 
     def with_id(self, name: str) -> list[Version]:
         """The versions whose schema has this id or GUID."""
-        found = [one for one in self.versions if name in (str(one.id), one.guid)]
+        found = [*self.versions.having(("id", name)), *self.versions.having(("guid", name))]
         if not found:
             raise Refused(Code.NO_SCHEMA, f"Schema {name} not found")
         return found
@@ -146,12 +174,9 @@ class Store:
             raise Refused(Code.SUBJECT_DELETED if whole else Code.VERSION_DELETED, f"{name} was soft deleted")
         if any(other not in chosen for version in chosen for other in self.referring(version)):
             raise Refused(Code.REFERENCED, f"One or more references exist to {name}")
-        self.versions = [
-            version._replace(deleted=True) if version in chosen else version
-            for version in self.versions
-            if not (permanent and version in chosen)
-        ]
-        if all(version.subject != subject for version in self.listed()):
+        for version in chosen:
+            self.versions.put((subject, version.number), None if permanent else version._replace(deleted=True))
+        if not self._live(subject):
             self.levels.reset(subject)
         return [version.number for version in (chosen if permanent else live)]
 
@@ -181,30 +206,38 @@ class Store:
         identity = [kind, canonical, others, *([metadata] if metadata else [])]
         digest = hashlib.sha256(json.dumps(identity, sort_keys=True).encode()).digest()
         content = Content(kind, text, shown, references, canonical, UUID(bytes=digest[:16]), metadata)
-        if validate and kind == "AVRO" and not any(content.has_schema_of(stored.content) for stored in self.versions):
+        similar = self.versions.having(("canonical", canonical))
+        if validate and kind == "AVRO" and not any(content.has_schema_of(stored.content) for stored in similar):
             avro_schemas.validate(text, canonical)
         return content
 
-    def _referenced(self, reference: Reference) -> Version:
+    def _referenced(self, reference: Reference, *, deleted: bool = False) -> Version:
         try:
-            return self.version(reference.subject, reference.version)
+            return self.version(reference.subject, reference.version, deleted=deleted)
         except Refused as error:
             raise Refused(Code.INVALID_SCHEMA, f"Invalid reference {reference.name}: {error}") from None
 
-    def _needed(self, references: tuple[Reference, ...], found: dict[str, Content]) -> dict[str, Content]:
+    def _needed(
+        self, references: tuple[Reference, ...], found: dict[str, Content], *, deleted: bool = False
+    ) -> dict[str, Content]:
         """Add the schemas of these references to `found`, each after its own references."""
         for reference in references:
             if reference.name not in found:
-                content = self._referenced(reference).content
-                self._needed(content.references, found)[reference.name] = content
+                content = self._referenced(reference, deleted=deleted).content
+                self._needed(content.references, found, deleted=deleted)[reference.name] = content
         return found
 
     def _live(self, subject: str) -> list[Version]:
-        return self.of_subject(subject) if any(version.subject == subject for version in self.listed()) else []
+        versions = self.versions.having(("subject", subject))
+        return self.of_subject(subject) if any(not version.deleted for version in versions) else []
 
     def incompatibilities(self, subject: str, content: Content, number: int | None = None) -> list[str]:
-        """Say why a schema is not compatible with this version, or with those that the level names. Raises `CannotCheck`."""
-        level, earlier = self.levels.of(subject), self._live(subject)
+        """Say why a schema is not compatible with this version, or with those that the level names. Raises `CannotCheck`.
+
+        A script that asks wants a check, so JSON Schema is called compatible only if somebody has chosen NONE.
+        """
+        level = self.levels.chosen_for(subject) or DEFAULT
+        earlier = self._live(subject)
         if number is not None and number != -1:
             earlier = [version for version in earlier if version.number == number]
             if not earlier:
@@ -228,18 +261,17 @@ class Store:
         if content.format != version.content.format:
             yield f"the new schema is {content.format}, but version {version.number} is {version.content.format}"
             return
-        if content.format != "AVRO":
-            raise CannotCheck(f"{content.format} schemas")
+        read_problem = _check_of(content.format)
         try:
             new, old = (
-                [part.canonical for part in (schema, *self._needed(schema.references, {}).values())]
+                [part.canonical for part in (schema, *self._needed(schema.references, {}, deleted=True).values())]
                 for schema in (content, version.content)
             )
         except Refused:  # release 0.6 could store that
             raise CannotCheck("a stored schema that refers to a deleted version") from None
-        if not level.startswith("FORWARD") and (problem := avro_schemas.read_problem(new, old)):
+        if not level.startswith("FORWARD") and (problem := read_problem(new, old)):
             yield f"the new schema cannot read the data of version {version.number}: {problem}"
-        if not level.startswith("BACKWARD") and (problem := avro_schemas.read_problem(old, new)):
+        if not level.startswith("BACKWARD") and (problem := read_problem(old, new)):
             yield f"version {version.number} cannot read the data of the new schema: {problem}"
 
     def register(self, subject: str, content: Content) -> Version:
@@ -248,7 +280,7 @@ class Store:
         earlier = self._live(subject)
         if known := _find(earlier, content):
             return known
-        if earlier and self.levels.of(subject) != "NONE":
+        if earlier and self.level(subject) != "NONE":
             self._enforce_level(subject, content)
         return self.add(subject, content)
 
@@ -257,37 +289,25 @@ class Store:
 
         With the old number, a client that asks for such an id would find no version, or another schema.
         """
-        for index, version in enumerate(self.versions):
-            stored = version.content
-            if stored.fingerprint == content.fingerprint and {*stored.references} != {*content.references}:
-                self.versions[index] = version._replace(content=stored._replace(references=content.references))
+        if not content.references:
+            return
+        for version in list(self.versions.having(("fingerprint", content.fingerprint))):
+            if {*version.content.references} != {*content.references}:
+                renewed = version.content._replace(references=content.references)
+                self.versions.put((version.subject, version.number), version._replace(content=renewed))
 
     def _enforce_level(self, subject: str, content: Content) -> None:
-        level = self.levels.of(subject)
-        if not self.levels.is_enforced(subject):
-            self._warn(subject, "until a level is set" if content.format == "AVRO" else f"for {content.format} schemas")
-            return
+        level = self.level(subject)
         try:
             problems = self.incompatibilities(subject, content)
         except CannotCheck as error:
-            if self._needs_checks:
-                raise unsupported(
-                    f"checks of compatibility for {error}, which a new version of {subject} needs at the level {level}. "
-                    "To accept it unchecked, let the test choose the level NONE, or no level"
-                ) from None
-            self._warn(subject, f"for {error}")
-            return
+            raise unsupported(
+                f"checks of compatibility for {error}, which a new version of {subject} needs at the level {level}. "
+                f'To accept it unchecked, send {{"compatibility": "NONE"}} with PUT /config/{quote(subject, safe="")}'
+            ) from None
         if problems:
             text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}"'
             raise Refused(Code.INCOMPATIBLE, f"{text} at the level {level}, details: {'; '.join(problems)}")
-
-    def _warn(self, subject: str, case: str) -> None:
-        if case not in self._warned:
-            self._warned.add(case)
-            text = (
-                "the schema registry does not check compatibility %s: it accepts the new version of %r, and later ones"
-            )
-            logging.getLogger("tautolog.registry").warning(text, case, subject)
 
     def add(
         self, subject: str, content: Content, schema_id: int | None = None, number: int | None = None, guid: str = ""
@@ -303,26 +323,41 @@ class Store:
             if given is not None and not (type(given) is int and 0 < given <= MOST_ID):
                 raise Refused(Code.BAD_REQUEST, f"{name}={given!r}: expected a number from 1 to {MOST_ID}")
         self._renew_references(content)
-        same = [one for one in self.versions if one.content.fingerprint == content.fingerprint]
-        same = [one for one in same if schema_id in (None, one.id)]
-        for one in reversed(same):
-            if one.subject == subject and number in (None, one.number) and not one.deleted:
-                return one
-        taken = {one.id for one in self.versions}
-        if same:
-            schema_id, guid, content = same[0].id, same[0].guid, same[0].content
-        elif schema_id in taken:
-            raise Refused(Code.NOT_PERMITTED, f"Another schema has the id {schema_id}")
+        own = self.versions.having(("subject", subject))
+
+        def is_same(version: Version) -> bool:
+            return version.content.fingerprint == content.fingerprint and schema_id in (None, version.id)
+
+        for version in reversed(list(own)):
+            if is_same(version) and number in (None, version.number) and not version.deleted:
+                return version
+        same = next(filter(is_same, self.versions.having(("fingerprint", content.fingerprint))), None)
+        if same is not None:
+            schema_id, guid, content = same.id, same.guid, same.content
         elif schema_id is None:
             schema_id = content.fingerprint.int % MOST_ID + 1
-            while schema_id in taken:
+            while self.versions.having(("id", str(schema_id))):
                 schema_id = schema_id % MOST_ID + 1
-        numbers = [one.number for one in self.versions if one.subject == subject]
+        elif self.versions.having(("id", str(schema_id))):
+            raise Refused(Code.NOT_PERMITTED, f"Another schema has the id {schema_id}")
+        numbers = [version.number for version in own]
         if number in numbers:
             raise Refused(Code.NOT_PERMITTED, f"Another schema is version {number} of {subject}")
         number = number or max(numbers, default=0) + 1
-        self.versions.append(Version(subject, number, schema_id, guid or str(content.fingerprint), content))
-        return self.versions[-1]
+        added = Version(subject, number, schema_id, guid or str(content.fingerprint), content)
+        self.versions.put((subject, number), added)
+        return added
+
+
+def _check_of(schema_format: str) -> Callable[[list[str], list[str]], str | None]:
+    """The function that says why one schema cannot read the data of another. Raises `CannotCheck`."""
+    if schema_format == "AVRO":
+        return avro_schemas.read_problem
+    if schema_format == "PROTOBUF":
+        from tautolog.registry import protobuf_compatibility  # noqa: PLC0415  # only Protobuf needs the extra
+
+        return protobuf_compatibility.read_problem
+    raise CannotCheck(f"{schema_format} schemas")
 
 
 def _find(versions: list[Version], content: Content) -> Version | None:

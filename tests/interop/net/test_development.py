@@ -64,10 +64,9 @@ def test_topics_and_schemas_are_there_when_ready_and_after_a_restart(tmp_path):
         with connect(Cluster(line["bootstrap"], {}), CHANGE_MS) as link:
             assert topics.describe_topic(link, "orders")["configs"]["retention.ms"]["value"] == "3600000"
             assert topics.describe_topic(link, "users")["configs"]["cleanup.policy"]["value"] == "compact"
-        ids = [ask(line, "/subjects/a/versions", "POST", schema=schema)["id"] for schema in ('"long"', '"int"')]
+        ids = [ask(line, "/subjects/a/versions", "POST", schema=schema)["id"] for schema in ('"int"', '"long"')]
         ask(line, "/config/a", "PUT", compatibility="FULL")
     assert "group.initial.rebalance.delay.ms=0 and max.replication.factor=1 and fsync=interval" in line["log"]
-    assert "does not check compatibility" in line["log"]
     assert not file.exists()
 
     with child("--topic=orders:5", *options, KAFKA_CREATE_TOPICS="unread") as line:

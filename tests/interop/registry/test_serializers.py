@@ -6,7 +6,6 @@ responses that they understood. If a response changes, try these clients again.
 """
 
 import json
-import re
 import subprocess
 from contextlib import closing
 from http.client import HTTPConnection
@@ -31,7 +30,7 @@ def ask(registry, request, body):
         return json.load(connection.getresponse())
 
 
-def test_each_client_reads_what_the_others_wrote(caplog):
+def test_each_client_reads_what_the_others_wrote():
     drivers.build()
     with closing(ServedRegistry()) as registry:
         for recorded in map(json.loads, (FIXTURES / "requests.jsonl").read_text("utf-8").splitlines()):
@@ -42,7 +41,6 @@ def test_each_client_reads_what_the_others_wrote(caplog):
         read, own = [json.loads(line) for line in lines[:-3]], lines[-3:]
         assert [{name: value[name] for name in ORDER} for value in read] == [ORDER] * 12
         assert [value["counts"] for value in read[2::3]] == [{"a": 1}] * 4
-        assert re.findall(r"does not check compatibility for (\w+)", caplog.text) == ["JSON", "PROTOBUF"]
 
         with SchemaRegistryClient({"url": registry.url}) as client:
             readers = {"avro": AvroDeserializer(client), "json": JSONDeserializer(None, schema_registry_client=client)}

@@ -24,11 +24,12 @@ async function main() {
     const subject = `kafkajs-${format}-value`;
     await registry.register({ type, schema: file(money) }, { subject: name });
     const references = [{ name, subject: name, version: 1 }];
-    // The client sets the level BACKWARD after the first version. The second one has another field, which only the check of Avro notices.
+    // The client sets the level BACKWARD after the first version. The second one renames a field, which only
+    // Protobuf allows. JSON Schema cannot be checked.
     await registry.register({ type, schema: file(order).replace("item", "earlier"), references }, { subject });
     const second = () => registry.register({ type, schema: file(order), references }, { subject });
-    if (type === "AVRO") {
-      await rejects(second, { status: 409 });
+    if (type !== "PROTOBUF") {
+      await rejects(second, { status: type === "AVRO" ? 409 : 422 });
       await fetch(`${host}/subjects/${subject}`, { method: "DELETE" });
     }
     const { id } = await second();

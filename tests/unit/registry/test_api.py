@@ -69,9 +69,12 @@ def test_each_route_finds_what_was_registered(registry):
         assert ask(registry, request, ORDER) == expected, request
 
 
-def test_without_a_chosen_level_new_versions_are_accepted_with_one_warning(registry, caplog):
-    assert [ask(registry, f"POST {VERSIONS}", schema)["version"] for schema in ('"long"', '"int"')] == [2, 3]
-    assert caplog.text.count("does not check compatibility") == 1
+def test_default_level_is_enforced(registry):
+    assert ask(registry, "GET /config") == {"compatibilityLevel": "BACKWARD"}
+    required = {"name": "currency", "type": "string"}
+    optional = required | {"default": "EUR"}
+    responses = [ask(registry, f"POST {VERSIONS}", ORDER | {"fields": [field]}) for field in (required, optional)]
+    assert [response.get("error_code") for response in responses] == [409, None]
 
 
 def test_what_a_real_registry_ignores_is_ignored(registry):
@@ -261,16 +264,24 @@ def test_check_follows_references_and_skips_deleted_versions():
     assert ask(registry, f"POST {VERSIONS}", PRICE, references=references)["version"] == 2
 
 
-@pytest.mark.parametrize("of_test", [None, "BACKWARD"])
-def test_other_formats_get_no_verdict(of_test, caplog):
-    registry = SchemaRegistry(of_test)
-    registry.register("orders", {}, "JSON")
-    ask(registry, "PUT /config/orders", compatibility="FULL")
-    new = {"schema": {"type": "string"}, "schemaType": "JSON"}
-    assert ask(registry, f"POST /compatibility{VERSIONS}/latest", {}, schemaType="JSON")["is_compatible"]
-    assert ask(registry, f"POST /compatibility{VERSIONS}/latest", **new)["error_code"] == 400
-    assert ask(registry, f"POST {VERSIONS}", **new).get("error_code") == (42205 if of_test else None)
-    assert ("does not check compatibility for JSON" in caplog.text) == (not of_test)
+@pytest.mark.parametrize("config", ["/config", "/config/orders"])
+def test_json_schema_has_the_level_none_and_is_refused_as_unchecked_at_another(config):
+    def register(kind):
+        return ask(registry, f"POST {VERSIONS}", {"type": kind}, schemaType="JSON")
+
+    registry = SchemaRegistry(None)
+    assert [register(kind)["version"] for kind in ("string", "integer")] == [1, 2]
+    assert ask(registry, "GET /config/orders?defaultToGlobal=true") == {"compatibilityLevel": "NONE"}
+    check = f"POST /compatibility{VERSIONS}/latest"
+    assert ask(registry, check, {"type": "integer"}, schemaType="JSON")["is_compatible"]
+    assert ask(registry, check, {"type": "null"}, schemaType="JSON")["error_code"] == 400
+    ask(registry, f"PUT {config}", compatibility="BACKWARD")
+    refusal = register("null")
+    assert refusal["error_code"] == 42205
+    assert 'send {"compatibility": "NONE"} with PUT /config/orders' in refusal["message"]
+    assert register("string")["version"] == 1
+    ask(registry, "PUT /config/orders", compatibility="NONE")
+    assert register("null")["version"] == 3
 
 
 @pytest.mark.parametrize(
@@ -295,6 +306,7 @@ def test_invalid_avro_is_refused(registry, schema):
 
 
 def test_metadata_is_returned_and_finds_its_version(registry):
+    ask(registry, "PUT /config", compatibility="NONE")
     first, second = ({"properties": {"owner": owner}, "tags": {"Row.a": ["PII"]}} for owner in "ab")
     ids = [ask(registry, f"POST {VERSIONS}", row(), metadata=metadata)["id"] for metadata in (first, second)]
     assert [ask(registry, f"GET /schemas/ids/{number}")["metadata"] for number in ids] == [first, second]
@@ -306,16 +318,17 @@ def test_metadata_is_returned_and_finds_its_version(registry):
 def test_requests_of_scripts(registry):
     assert registry._respond("HEAD", "/subjects", b"")[::2] == ("200 OK", b"")
     assert ask(registry, "PUT /mode", mode="READWRITE") == {"mode": "READWRITE"}
+    ask(registry, "PUT /config", compatibility="NONE")
     schema = row() | {"doc": "http://a /* b */"}
     number = ask(registry, f"POST {VERSIONS}", f"/* a */ {json.dumps(schema)} // b")["id"]
     assert ask(registry, f"GET /schemas/ids/{number}/schema") == schema
     ask(registry, "PUT /config", compatibility="FULL", normalize=True)
     assert ask(registry, "DELETE /config") == {"compatibilityLevel": "FULL", "normalize": True}
-    assert ask(registry, f"POST {VERSIONS}", '"int"')["version"] == 3
+    assert ask(registry, f"POST {VERSIONS}", row(a=("int", 0)))["version"] == 3
     assert ask(registry, "DELETE /subjects/orders?permanent=0") == [1, 2, 3]
 
 
-def test_file_of_release_0_6_opens_and_only_a_level_chosen_since_then_is_enforced(tmp_path):
+def test_file_of_release_0_6_opens_and_its_levels_are_enforced(tmp_path):
     def start():
         started, files = SchemaRegistry(None), SchemaFiles([tmp_path])
         files.load(started._store)
@@ -336,7 +349,7 @@ def test_file_of_release_0_6_opens_and_only_a_level_chosen_since_then_is_enforce
     assert ask(registry, "GET /config/orders") == {"compatibilityLevel": "FULL"}
     assert ask(registry, "GET /subjects/new/versions/1")["metadata"] == {"sensitive": ["a"]}
     responses = [ask(registry, f"POST /subjects/{name}/versions", '"string"') for name in ("orders", "invalid", "new")]
-    assert [response.get("error_code") for response in responses] == [None, None, 409]
+    assert [response.get("error_code") for response in responses] == [409, 42205, 409]
 
 
 @pytest.mark.slow
@@ -378,7 +391,8 @@ def test_references_resolve_after_a_teardown_has_deleted_their_subjects(permanen
 def test_stale_reference_of_an_older_release_blocks_no_version_and_is_repaired():
     registry = SchemaRegistry(None)
     schema_id = register_price(registry)["id"]
-    registry._store.versions[0] = registry._store.versions[0]._replace(deleted=True)
+    versions = registry._store.versions
+    versions.put(("money", 1), versions["money", 1]._replace(deleted=True))
     ask(registry, "PUT /config", compatibility="FULL")
     assert register_price(registry, PRICE | {"doc": "new"})["version"] == 2
     assert register_price(registry)["version"] == 1

@@ -60,4 +60,4 @@ def test_reader_finds_a_nested_message_by_the_index_in_the_descriptor():
     file = protobuf.descriptor(Schema("PROTOBUF", PROTO_3, {}))
     printed, _ = formats.read(Schema("PROTOBUF", base64.b64encode(file.SerializeToString()).decode(), {}))
     second = BytesIO(bytes([4, 0, 4]))  # the indexes 0 and 2, where the entry of a map has the index 1
-    assert protobuf.reader(Schema("PROTOBUF", printed, {}))(second, BytesIO(b"\x08\x07")) == ({"numbers": [7]}, None)
+    assert protobuf.reader(Schema("PROTOBUF", printed, {}))(second, BytesIO(b"\x08\x07")).value == {"numbers": [7]}

@@ -37,8 +37,8 @@ def with_schema_registry(test: Callable[..., int]) -> Callable[..., int]:
     @click.option(
         "--schema-compatibility",
         type=click.Choice(LEVELS),
-        help="Start a schema registry with this compatibility level. Only Avro is checked, so every level except NONE "
-        "rejects new versions in other formats.",
+        help="Start a schema registry with this compatibility level. JSON Schema is not checked, so every level except "
+        "NONE rejects its new versions.",
     )
     @wraps(test)
     def command(
