@@ -103,6 +103,13 @@ class Traffic:
         """Return the position for the next call, and the events from `position` on."""
         return self._dropped + len(self._events), self._events[max(0, position - self._dropped) :]
 
+    def asked_offsets(self, request: Any) -> Iterator[tuple[str, list[Place]]]:
+        """The groups and the partitions of an OffsetFetch request, for each of its topics."""
+        for group in request.groups or [request]:
+            for topic in group.topics or ():
+                name = topic.name or self.topics.get(getattr(topic, "topic_id", b""), "")
+                yield group.group_id, [(name, number) for number in topic.partition_indexes]
+
     def forget(self) -> None:
         """Drop the events and the offsets, because their topics are deleted."""
         self._dropped += len(self._events)
@@ -291,9 +298,8 @@ class Conversation:
         elif exchange.key == api_keys.SHARE_FETCH:
             backlog.fetches_shared(self._actor, exchange.places)
         elif exchange.key == api_keys.OFFSET_FETCH:
-            for topic in (topic for group in request.groups or [request] for topic in group.topics or ()):
-                name = topic.name or self._traffic.topics.get(getattr(topic, "topic_id", b""), "")
-                backlog.assigned(self._actor, [(name, number) for number in topic.partition_indexes])
+            for _, places in self._traffic.asked_offsets(request):
+                backlog.assigned(self._actor, places)
 
     def _learn_acknowledgements(self, exchange: Exchange) -> None:
         if exchange.key not in {api_keys.SHARE_FETCH, api_keys.SHARE_ACKNOWLEDGE} or exchange.answer.error_code:

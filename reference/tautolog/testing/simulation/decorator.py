@@ -26,31 +26,47 @@ from tautolog.testing.simulation.run import Settings, Test
 Function = TypeVar("Function", bound=Callable[..., object])
 
 UNKNOWN: Final = "The verdict is unknown: no run has failed, but the test could have missed a bug."
+NO_GIVEN: Final = (
+    "{}: @given does not work with @simulated, because each example would run all seeds. Remove it, and write "
+    '@simulated(inputs={{"NAME": strategy}}), which gives each seed an example.'
+)
 
 
 def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function], Callable[..., None]]:
     """Run a test in the simulator, as a plain function or as an `async def`. Its argument `world` starts Kafka, Redis and programs.
 
     Each of the `seeds`, a number or a range, draws different faults, delays and event orderings. See `tautolog.testing.run.Settings`
-    for all settings. Fixtures, options and `parametrize` work as usual.
+    for all settings. Fixtures, options and `parametrize` work as usual. For Hypothesis, write `inputs=` instead of `@given`.
 
     The test also fails if it [could have missed a bug](simulated-python.md#doubts), as when no seed has had a fault.
     """
     chosen = Settings(seeds, **settings)
 
     def decorate(function: Function) -> Callable[..., None]:
+        if getattr(function, "is_hypothesis_test", False):
+            raise TypeError(NO_GIVEN.format(function.__qualname__))
         signature = inspect.signature(function)
         is_generator = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
         if is_generator or "world" not in signature.parameters:
             raise TypeError(
                 f"{function.__qualname__}: a simulated test is a `def` or an `async def` with the argument `world`"
             )
+        for name in chosen.inputs:
+            if name == "world" or name not in signature.parameters:
+                raise TypeError(f"{function.__qualname__}: inputs= has {name!r}, but the test has no such input")
 
         @functools.wraps(function)
         def test(*args: Any, **fixtures: Any) -> None:
             import pytest  # noqa: PLC0415  # a module with simulated tests can be imported without it
 
-            report = _check(functools.wraps(function)(lambda world: function(*args, world=world, **fixtures)), chosen)
+            if "hypothesis" in sys.modules and sys.modules["hypothesis"].currently_in_test_context():
+                pytest.fail(NO_GIVEN.format(function.__qualname__), pytrace=False)
+
+            @functools.wraps(function)
+            def with_fixtures(world: object, /, **inputs: Any) -> object:
+                return function(*args, world=world, **fixtures, **inputs)
+
+            report = _check(with_fixtures, chosen)
             if report.failure:
                 pytest.fail(report.failure, pytrace=False)
             sys.stdout.write(report.output)
@@ -59,7 +75,7 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
             if report.doubts:
                 pytest.fail("\n\n".join([UNKNOWN, *report.doubts]), pytrace=False)
 
-        rest = [parameter for name, parameter in signature.parameters.items() if name != "world"]
+        rest = [parameter for name, parameter in signature.parameters.items() if name not in {"world", *chosen.inputs}]
         test.__signature__ = signature.replace(parameters=rest)  # type: ignore[attr-defined]  # `inspect` reads it
         setattr(test, sim_options.MARK, test)  # decorators around this one copy it
         return test
@@ -86,7 +102,7 @@ def _check(test: Test, settings: Settings) -> Report:
         return fresh.check(config, place, request)
     if config.option.sim_seeds is not None:
         settings = attrs.evolve(settings, seeds=config.option.sim_seeds)
-    explorer = Explorer(with_test_databases(test), settings, place, config.rootpath, plugin.imports)
+    explorer = Explorer(with_test_databases(test), settings, place, config.rootpath, plugin.imports, plugin.say)
     plan = config.option.sim_plan
     if plan:
         plugin.outcome.report = explorer.replay(read_plan(plan), config.option.sim_seeds or TRIES)

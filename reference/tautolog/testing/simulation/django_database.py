@@ -26,7 +26,7 @@ def remember_names() -> None:
         _names.update({alias: str(one.get("NAME", "")) for alias, one in databases.items()})
 
 
-def with_test_databases(test: Callable[[Any], object]) -> Callable[[Any], object]:
+def with_test_databases(test: Callable[..., object]) -> Callable[..., object]:
     """Wrap a test so that each seed first gets the test databases on SQLite.
 
     Other databases are left out, because the simulator refuses their drivers.
@@ -48,11 +48,11 @@ def with_test_databases(test: Callable[[Any], object]) -> Callable[[Any], object
         targets[django.alias, name] = targets[django.alias, original] = files[name]
 
     @functools.wraps(test)
-    def prepared(world: Any) -> object:
+    def prepared(world: Any, /, **inputs: Any) -> object:
         for file, content in contents.items():
             _fill(file, content)
         _redirect(targets)
-        return test(world)
+        return test(world, **inputs)
 
     return prepared if targets else test
 

@@ -1,4 +1,4 @@
-"""Runs the seeds of a simulated test, and turns the first failure into a plan with few faults."""
+"""Runs the seeds of a simulated test, and turns the first failure into a plan with few faults and simple inputs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from contextlib import closing
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
@@ -30,9 +30,12 @@ from tautolog.testing.simulation import measuring
 from tautolog.testing.simulation.forks import RunDied, run_all
 from tautolog.testing.simulation.imports import ImportLog
 from tautolog.testing.simulation.programs import notes_of_crash, prepare
-from tautolog.testing.simulation.run import Result, Settings, Test, processors_of, run
+from tautolog.testing.simulation.run import Case, Result, Settings, Test, processors_of, run
 from tautolog.testing.simulation.runtime.loading import preload
 from tautolog.testing.simulation.runtime.unsupported import CannotSimulate, MissingExtra, load_compiled
+
+if TYPE_CHECKING:
+    from tautolog.testing.simulation.inputs import Examples
 
 FOLDER: Final = ".tautolog"
 NO_FAULTS: Final = (
@@ -80,14 +83,25 @@ def cores() -> int:
 
 
 class Explorer:
-    """Explores one test. `place` is its node id, and `root` the folder of the project."""
+    """Explores one test. `place` is its node id, and `root` the folder of the project.
+
+    `say` shows a failure before it is shrunk, which can take minutes.
+    """
 
     def __init__(
-        self, test: Test, settings: Settings, place: str, root: Path, imports: ImportLog | None = None
+        self,
+        test: Test,
+        settings: Settings,
+        place: str,
+        root: Path,
+        imports: ImportLog | None = None,
+        say: Callable[[str], None] = print,
     ) -> None:
         self._settings = settings
         self._place = place
         self._root = root
+        self._say = say
+        self._examples = _examples_of(settings)
         with without_collections():
             load_compiled()
             recording.prepare()
@@ -98,7 +112,8 @@ class Explorer:
         """Run all seeds up to the first that fails."""
         report, settings = Report(), self._settings
         seeds = settings.seeds if isinstance(settings.seeds, range) else range(settings.seeds)
-        if failed := self._first_failure(((seed, None) for seed in seeds), report):
+        cases = (Case(seed, None, self._examples.of_seed(seed) if self._examples else {}) for seed in seeds)
+        if failed := self._first_failure(cases, report):
             report.failure = self._failed(*failed)
         elif settings.faults and settings.fault_seconds and not report.faults:
             report.doubts.append(NO_FAULTS)
@@ -113,7 +128,10 @@ class Explorer:
             self._settings, processors=plan.settings.get("processors", self._settings.processors)
         )
         report = Report()
-        if failed := self._first_failure([(plan.seed, plan.faults)], report):
+        saved, wanted = sorted(_case_of(plan).inputs or ()), sorted(self._settings.inputs)
+        if saved != wanted:
+            report.failure = f"The plan has the inputs {saved}, but the test has {wanted}. Run it without --sim-plan."
+        elif failed := self._first_failure([_case_of(plan)], report):
             report.failure = _failed_again(plan, *failed)
         elif report.digests[str(plan.seed)] != plan.digest and report.skipped is None:
             self._try_again(plan, tries, report)
@@ -122,7 +140,7 @@ class Explorer:
     def _try_again(self, plan: Plan, tries: int, report: Report) -> None:
         """Almost any change of the code shifts the timing, so the faults may only have missed the bug."""
         differs = "The replay passes, but differs from the saved run"
-        varied = ((variation.seed, variation.faults) for variation in islice(variations(plan), tries))
+        varied = map(_case_of, islice(variations(plan), tries))
         if failed := self._first_failure(varied, report):
             report.failure = f"{differs}. It fails with another seed or slightly moved faults.\n{self._failed(*failed)}"
         elif plan.faults and not report.faults:
@@ -130,9 +148,7 @@ class Explorer:
         else:
             report.output += f"{differs}. The failure was not reproduced in {tries} tries.\n"
 
-    def _first_failure(
-        self, wanted: Iterable[tuple[int, Sequence[Fault] | None]], report: Report
-    ) -> tuple[Result, str] | None:
+    def _first_failure(self, wanted: Iterable[Case], report: Report) -> tuple[Result, str] | None:
         """Add runs to the report until one fails, and return its result and its output."""
         with closing(self.runs(wanted)) as runs:
             for result, output in runs:
@@ -142,37 +158,38 @@ class Explorer:
         return None
 
     def runs(
-        self, wanted: Iterable[tuple[int, Sequence[Fault] | None]], *, drawn: bool = False
+        self, wanted: Iterable[Case | tuple[int, Sequence[Fault] | None]], *, drawn: bool = False
     ) -> Generator[tuple[Result, str], None, None]:
-        """Run seeds with their faults, or with drawn ones. Yield each result and output, in the same order."""
-        started: list[tuple[int, Path]] = []
+        """Run these cases. Yield each result and output, in the same order."""
+        started: list[tuple[Case, Path]] = []
 
-        def job(seed: int, faults: Sequence[Fault] | None, place: Path) -> Any:
-            result = run(self._test, self._settings, seed, faults, place, drawn=drawn)
+        def job(case: Case, place: Path) -> Any:
+            result = run(self._test, self._settings, case, place, drawn=drawn)
             measuring.save()
             return attrs.asdict(result)
 
         def jobs() -> Iterable[Callable[[], Any]]:
-            for seed, faults in wanted:
-                started.append((seed, Path(tempfile.mkdtemp(prefix="tautolog-seed-"))))
-                yield partial(job, seed, faults, started[-1][1])
+            for case in wanted:
+                started.append((Case(*case), Path(tempfile.mkdtemp(prefix="tautolog-seed-"))))
+                yield partial(job, *started[-1])
 
         try:
             with closing(run_all(jobs(), cores())) as results:  # type: ignore[type-var]  # it is a generator
                 for answer, output in results:
-                    shutil.rmtree(started.pop(0)[1], ignore_errors=True)
-                    result = Result(**answer)
+                    case, place = started.pop(0)
+                    shutil.rmtree(place, ignore_errors=True)
+                    result = attrs.evolve(Result(**answer), inputs=case.inputs or {})
                     compile_all(result.codecs)
                     preload(result.files)
                     yield result, output
         except RunDied as death:
-            seed, place = started[0]
+            case, place = started[0]
             lines = [
                 "The process of the run ended early:",
                 str(death),
                 *(f"Note: {note}" for note in notes_of_crash(place)),
             ]
-            yield Result(seed, "", 0, [], "died", "\n".join(lines)), ""
+            yield Result(case.seed, "", 0, [], "died", "\n".join(lines), inputs=case.inputs or {}), ""
         finally:
             for _, place in started:
                 shutil.rmtree(place, ignore_errors=True)
@@ -180,39 +197,58 @@ class Explorer:
     # failures
 
     def _failed(self, first: Result, output: str) -> str:
-        """Shrink the faults, save the plan, and describe the failure."""
+        """Save the plan, shrink it, and describe the failure."""
         if first.error.startswith(MissingExtra.__name__):
             return first.text
-        last = (first, output)
         faults = tuple(Fault(**{**fault, "target": tuple(fault["target"])}) for fault in first.faults)
         settings = {"processors": processors_of(self._settings, first.seed)}
-        plan = Plan(first.seed, faults, settings, workload={"test": self._place})
+        plan = _with_inputs(Plan(first.seed, faults, settings, workload={"test": self._place}), first.inputs)
+        path = self._save(plan)
+        again = f"Run it again:  pytest --sim-plan {path}"
+        last = (first, output)
+        if first.error != "died":
+            if faults or first.inputs:
+                self._say(f"seed {first.seed} has failed, and is being shrunk.\n{first.text}\n{again}")
+            plan, last = self._shrunk(plan, last)
+            self._save(attrs.evolve(plan, digest=last[0].digest))
+        shrunk = f", shrunk from {len(faults)} faults to {len(plan.faults)}" if len(plan.faults) < len(faults) else ""
+        return (
+            f"Seed {first.seed} fails{shrunk}.\n\n{_causes(plan)}\n\n{_details(*last)}\n\n"
+            f"{self._draw(plan, path.with_suffix('.html'), first.error)}{again}"
+        )
+
+    def _shrunk(self, plan: Plan, failure: tuple[Result, str]) -> tuple[Plan, tuple[Result, str]]:
+        """Return a smaller plan with the same error, and the result and the output of its run.
+
+        Faults go first, because they would no longer fit the timing of other inputs. Simpler inputs may need fewer.
+        """
+        first = failure[0]
+        failures = {plan.text(): failure}
 
         def first_failing(plans: Sequence[Plan]) -> int | None:
-            nonlocal last
-            runs = self.runs((one.seed, one.faults) for one in plans)
-            for number, (result, text) in enumerate(runs):
-                if result.error == first.error:
-                    runs.close()
-                    last = (result, text)
-                    return number
+            with closing(self.runs(map(_case_of, plans))) as runs:
+                for number, (result, output) in enumerate(runs):
+                    if result.error == first.error:
+                        failures[plans[number].text()] = result, output
+                        return number
             return None
 
-        if first.error != "died":
-            plan = shrink(plan, first_failing)
-        fewest = plan.faults
-        path = self._save(attrs.evolve(plan, digest=last[0].digest))
-        shrunk = f", shrunk from {len(faults)} faults to {len(fewest)}" if len(fewest) < len(faults) else ""
-        return (
-            f"Seed {first.seed} fails{shrunk}.\n\n{_faults(fewest)}\n\n{_details(*last)}\n\n"
-            f"{self._draw(plan, path.with_suffix('.html'), first.error)}Run it again:  pytest --sim-plan {path}"
-        )
+        plan = shrink(plan, first_failing)
+        if self._examples is not None:
+            inputs = self._examples.shrink(
+                plan.seed, first.inputs, lambda tried: first_failing([_with_inputs(plan, tried)]) is not None
+            )
+            if _with_inputs(plan, inputs).text() != plan.text():
+                plan = shrink(_with_inputs(plan, inputs), first_failing)
+        if failures[plan.text()] is failure and self._settings.faults:
+            first_failing([plan])  # a run that draws its faults has another digest than one that repeats them
+        return plan, failures[plan.text()]
 
     def _draw(self, plan: Plan, path: Path, error: str) -> str:
         """Write the picture of a failure, and return the line that names it. A run that died or was refused has none."""
         if error.startswith(("died", CannotSimulate.__name__)):
             return ""
-        [(result, _)] = self.runs([(plan.seed, plan.faults)], drawn=True)
+        [(result, _)] = self.runs([_case_of(plan)], drawn=True)
         if result.error != error:
             return "Picture:       none, because the run ended differently when it was repeated for the picture\n"
         path.write_text(result.picture, encoding="utf-8")
@@ -227,6 +263,22 @@ class Explorer:
         path = folder / f"{name}-{plan.seed}.json"
         path.write_text(plan.text(), encoding="utf-8")
         return Path(os.path.relpath(path))
+
+
+def _examples_of(settings: Settings) -> Examples | None:
+    if not settings.inputs:
+        return None
+    from tautolog.testing.simulation.inputs import Examples  # noqa: PLC0415  # other tests need no Hypothesis
+
+    return Examples(settings.inputs)
+
+
+def _case_of(plan: Plan) -> Case:
+    return Case(plan.seed, plan.faults, plan.workload.get("inputs", {}))
+
+
+def _with_inputs(plan: Plan, inputs: dict[str, Any]) -> Plan:
+    return attrs.evolve(plan, workload={**plan.workload, "inputs": inputs}) if inputs else plan
 
 
 def _load_broker() -> None:
@@ -245,14 +297,23 @@ def _failed_again(plan: Plan, result: Result, output: str) -> str:
     if result.error.startswith(MissingExtra.__name__):
         return result.text
     same = "The replay matches the saved run"
-    if result.digest != plan.digest:
+    if not plan.digest:
+        same = "It was not shrunk"
+    elif result.digest != plan.digest:
         same = "The replay differs from the saved run, because code, settings or versions have changed"
-    return f"The plan fails again. {same}.\n\n{_faults(plan.faults)}\n\n{_details(result, output)}"
+    return f"The plan fails again. {same}.\n\n{_causes(plan)}\n\n{_details(result, output)}"
 
 
-def _faults(faults: Sequence[Fault]) -> str:
-    """The faults as a table."""
-    return "\n".join(["Faults:", *(f"  {fault}" for fault in faults)]) if faults else "It fails without any fault."
+def _causes(plan: Plan) -> str:
+    """The inputs and the faults as tables."""
+    lines = []
+    if inputs := _case_of(plan).inputs:
+        lines += ["Inputs:", *(f"  {name} = {value!r}" for name, value in inputs.items())]
+    if plan.faults:
+        lines += ["Faults:", *(f"  {fault}" for fault in plan.faults)]
+    else:
+        lines.append("It fails without any fault.")
+    return "\n".join(lines)
 
 
 def _details(result: Result, output: str) -> str:

@@ -28,9 +28,10 @@ from typing import Final
 
 import pytest
 
+from tautolog.testing import terminal
 from tautolog.testing.simulation import interpreter, measuring, wide_fixtures
 from tautolog.testing.simulation.exploring import Report
-from tautolog.testing.simulation.inner import InnerOutcome, InnerTask, Question, Ready
+from tautolog.testing.simulation.inner import InnerOutcome, InnerTask, Notice, Question, Ready
 from tautolog.testing.simulation.sim_options import PRELOAD
 from tautolog.testing.simulation.template import handle
 from tautolog.testing.simulation.wide_fixtures import Answer, Way
@@ -147,8 +148,11 @@ def _run_process(
             with contextlib.suppress(ConnectionError):  # it has ended already
                 ours.send(InnerTask(place, str(basetemp or folder / "tmp"), measuring.settings(folder)))
             is_ready = isinstance(_receive(ours), Ready)
-            while isinstance(message := _receive(ours), Question):
-                ours.send(_answer(request, message))
+            while isinstance(message := _receive(ours), Question | Notice):
+                if isinstance(message, Notice):
+                    terminal.say(config, f"{place}: {message.text}")
+                else:
+                    ours.send(_answer(request, message))
             if isinstance(message, InnerOutcome):
                 outcome = message
             process.wait()
@@ -173,9 +177,9 @@ def _start(
     return interpreter.start(arguments, folder, interpreter.environment(), descriptor=report, output=output)
 
 
-def _receive(connection: Connection) -> Ready | Question | InnerOutcome | None:
+def _receive(connection: Connection) -> Ready | Question | Notice | InnerOutcome | None:
     try:
-        message: Ready | Question | InnerOutcome = connection.recv()
+        message: Ready | Question | Notice | InnerOutcome = connection.recv()
     except (EOFError, ConnectionError):
         return None
     return message

@@ -60,6 +60,13 @@ class Question:
     """False if the last copy could not be loaded, or if the fixture needs another one that has moved to the new process."""
 
 
+@attrs.frozen
+class Notice:
+    """The new process has text that the user must see before the test ends."""
+
+    text: str
+
+
 @attrs.define
 class InnerOutcome:
     """The last message of the new process."""
@@ -171,6 +178,10 @@ class Inner:
         if needs_moved or answer.way is Way.MOVED:
             self._moved.add(fixturedef.argname)
         return None
+
+    def say(self, text: str) -> None:
+        """Let the session show a text at once."""
+        self._connection.send(Notice(text))
 
     def _ask(self, question: Question) -> Answer:
         self._connection.send(question)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
-from tautolog.client.backlog import Standing
+from tautolog.client.backlog import Place, Standing
 from tautolog.client.traffic import Conversation, Traffic
 from tautolog.history.consumption import Event, actor_prefix
 from tautolog.protocol.messages import api_keys
@@ -24,8 +24,12 @@ from tautolog.testing.application.history import Excused, Position
 from tautolog.testing.application.ids.reading import Reading, check_of
 from tautolog.testing.fixtures.record import Record, as_record
 from tautolog.testing.simulation.blocking import pause
+from tautolog.testing.simulation.groups import Groups, Lag, NotSettled
+from tautolog.testing.simulation.runtime.application import Application
 
 SETTLE_S: Final = 15.0
+LATE_JOIN_S: Final = 60.0
+"""How long a program may still need to join its group after the faults, because its first request must time out."""
 POLL_S: Final = 1.0
 JOINING: Final = frozenset({api_keys.JOIN_GROUP, api_keys.SYNC_GROUP})
 JOIN_MARGIN_S: Final = 5.0
@@ -44,6 +48,7 @@ class Observer:
         self._unread: list[tuple[float, Callable[[], object]]] = []
         self._seconds = 0.0
         self._traffic = Traffic(lambda: self._seconds)
+        self._groups = Groups(self._traffic)
         self._conversations: dict[Connection, Conversation] = {}
         self._joins: dict[Connection, tuple[float, float]] = {}
         """The rebalance timeout of each connection that has joined a group, and the end of its last wait, in seconds."""
@@ -81,10 +86,14 @@ class Observer:
             if pipe.connection not in self._conversations:
                 self._conversations[pipe.connection] = Conversation(self._traffic, self._actor(client))
             answered = self._conversations[pipe.connection].answered
-            self._keep(partial(self._asked, pipe.connection, data) if pipe.to_listener else partial(answered, data))
+            if pipe.to_listener:
+                self._keep(partial(self._asked, pipe.connection, self._actor(client), data))
+            else:
+                self._keep(partial(answered, data))
 
-    def _asked(self, connection: Connection, data: bytes) -> None:
+    def _asked(self, connection: Connection, actor: str, data: bytes) -> None:
         for exchange in self._conversations[connection].sent(data):
+            self._groups.note(actor, exchange)
             if exchange.key in JOINING:
                 timeout_s = self._joins.get(connection, (0.0, 0.0))[0]
                 if exchange.key == api_keys.JOIN_GROUP:
@@ -118,11 +127,40 @@ class Observer:
         def is_own(actor: str) -> bool:
             return not has_hosts or actor not in self._world.observers
 
-        ends = {}
-        for place in backlog.places([topic], is_own):
-            process = self._cluster.serving(*place)
-            ends[place] = sys.maxsize if process is None else process.node.replicas.get(*place).log.end_offset
+        ends = {place: self._end(place) for place in backlog.places([topic], is_own)}
         return backlog.standings(ends, self._traffic.committed, is_own)
+
+    def _end(self, place: Place) -> int:
+        """No consumer can reach the end of a partition without a leader."""
+        process = self._cluster.serving(*place)
+        return sys.maxsize if process is None else int(process.node.replicas.get(*place).log.end_offset)
+
+    async def settled(self, timeout_s: float) -> None:
+        """Look once in each simulated second, until all groups have caught up and then rested for `SETTLE_S`.
+
+        The rest is for a service that commits before it works.
+        """
+        __tracebackhide__ = True
+        known: list[Lag] = []
+        began = moved_at = self._now_s
+        while True:
+            self._events(sys.maxsize)  # only their effect on the backlog counts
+            lags = self._groups.lags(self._end, self._world.observers)
+            if lags != known or self._awaits_lost_join():
+                known = lags
+                moved_at = self._now_s
+            has_caught_up = bool(lags) and all(lag.is_done for lag in lags)
+            may_join = self._now_s - began < LATE_JOIN_S and self._has_host_without_reads()
+            if has_caught_up and self._now_s - moved_at >= SETTLE_S and not may_join:
+                return
+            if not has_caught_up and self._now_s - moved_at > timeout_s:
+                raise NotSettled(lags, timeout_s)
+            await pause(POLL_S)
+
+    def _has_host_without_reads(self) -> bool:
+        programs = [process for process in self._world.processes.values() if isinstance(process, Application)]
+        hosts = [program.name for program in programs if program.is_alive and program.name not in self._world.observers]
+        return not all(self._groups.has_read(self._actor(host)) for host in hosts)
 
     async def assert_processed(
         self, topic: str, results: Callable[[], Any], how: Id, allow: str | Iterable[str], timeout_s: float

@@ -10,11 +10,11 @@ import os
 import sys
 import traceback
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from hashlib import blake2b
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -61,8 +61,8 @@ from tautolog.testing.simulation.world import TEST, SimulatedWorld
 _pins: list[AbstractContextManager[None]] = []
 """Keeps clocks and random numbers pinned until this process ends."""
 
-Test = Callable[[SimulatedWorld], object]
-"""A plain function, or an `async def`."""
+Test = Callable[..., object]
+"""A plain function, or an `async def`. It gets the world, and the inputs by name."""
 
 LOG_LINES: Final = 40
 
@@ -85,6 +85,7 @@ class Settings:
         processors: the number of processors per host. By default, each seed draws a number.
         separate: modules and packages that the test imports although each host has its own copy.
         allow: `blind-spots` accepts [the doubts](simulated-python.md#doubts) that no other argument settles.
+        inputs: Hypothesis strategies for [further arguments of the test](simulated-python.md#inputs), by name.
 
     """
 
@@ -97,6 +98,7 @@ class Settings:
     processors: int | None = None
     separate: Sequence[str] = ()
     allow: str | Sequence[str] = ()
+    inputs: Mapping[str, Any] = attrs.field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
         for name in ("seeds", "most_faults", *(() if self.processors is None else ["processors"])):
@@ -112,6 +114,22 @@ class Settings:
         if not all(map(NAMES.key, self.faults)):
             raise ValueError(f"faults={self.faults!r}: expected a list with some of {NAMES}")
         chosen(self.allow, [BLIND_SPOTS], "allow")
+        if self.inputs != {} and not _are_strategies(self.inputs):
+            raise ValueError(f"inputs={self.inputs!r}: expected a dict with a Hypothesis strategy for each argument")
+
+
+def _are_strategies(inputs: object) -> bool:
+    from hypothesis.strategies import SearchStrategy  # noqa: PLC0415  # other tests need no Hypothesis
+
+    return isinstance(inputs, Mapping) and all(isinstance(value, SearchStrategy) for value in inputs.values())
+
+
+class Case(NamedTuple):
+    """What decides a run. Without `faults`, the seed draws them."""
+
+    seed: int
+    faults: Sequence[Fault] | None = None
+    inputs: dict[str, Any] | None = None
 
 
 @attrs.frozen
@@ -138,6 +156,8 @@ class Result:
     """What may make the test pass although it should fail."""
     files: list[str] = attrs.field(factory=list)
     """The modules that the run has read. Later runs need not read them again."""
+    inputs: dict[str, Any] = attrs.field(factory=dict)
+    """The inputs as they were before the run, which may have changed them."""
 
 
 class _Log(logging.Handler):
@@ -209,10 +229,9 @@ def _simulate_python(world: World, launcher: Launcher, folder: Folder, log: _Log
     launcher.install()
 
 
-def run(
-    test: Prepared, settings: Settings, seed: int, plan: Sequence[Fault] | None, place: Path, *, drawn: bool = False
-) -> Result:
+def run(test: Prepared, settings: Settings, case: Case, place: Path, *, drawn: bool = False) -> Result:
     """Run a test once, in the empty folder `place`. This process cannot be used for anything else afterwards."""
+    seed, plan, inputs = case
     world = World(Seeded(seed))
     world.observers.add(TEST)
     log = _Log(world, _captures(test))
@@ -226,7 +245,7 @@ def run(
     folder = Folder(place, Path.cwd())
     launcher = Launcher(test, settings.shared, settings.separate, folder, injector.at_effect)
     simulated = SimulatedWorld(world, injector, watch.make_broker if drawn else Broker, launcher)
-    main = Application(world.machine(TEST), TEST, Launch(lambda: test.function(simulated)))
+    main = Application(world.machine(TEST), TEST, Launch(lambda: test.function(simulated, **(inputs or {}))))
     world.add(main)
     error: BaseException | None = None
     _simulate_python(world, launcher, folder, log, processors_of(settings, seed))

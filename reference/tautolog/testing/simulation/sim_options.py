@@ -57,6 +57,8 @@ def test_of(path: str) -> str:
         _refuse(f"plan {path}: has a wrong number of processors: {processors!r}; expected at least 1")
     if "test" not in plan.workload:
         _refuse(f"plan {path}: does not belong to a simulated test; run it with `tautolog replay`")
+    if not isinstance(inputs := plan.workload.get("inputs", {}), dict):
+        _refuse(f"plan {path}: has wrong inputs: {inputs!r:.200}; expected an object with the value of each argument")
     return str(plan.workload["test"])
 
 

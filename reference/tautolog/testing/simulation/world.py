@@ -22,6 +22,7 @@ from tautolog.sim.machine import LOCAL, LOCAL_NAMES
 from tautolog.sim.process import State
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.world import World
+from tautolog.testing.application.check import require_seconds
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.fixtures import recording
 from tautolog.testing.fixtures.brokers import as_text
@@ -256,6 +257,19 @@ class SimulatedWorld:
         await self.until(
             lambda: all(map(_runs, self._world.processes.values())) and (self._kafka is None or self._kafka.is_ready)
         )
+
+    @blocks_plain_callers
+    async def settled(self, timeout: float = 300) -> None:  # noqa: ASYNC109  # it counts from the last progress
+        """Wait as `healed` does, and then until each consumer group has committed all records and has been idle for 15 s.
+
+        Raises `AssertionError` if a group makes no progress for `timeout` simulated seconds, or if there is no group.
+        """
+        __tracebackhide__ = True
+        require_seconds("timeout", timeout)
+        if self._kafka is None:
+            raise RuntimeError("world.settled() waits for consumer groups: call world.kafka() first, or use healed()")
+        await self.healed()
+        await self._kafka._observer.settled(timeout)  # noqa: SLF001  # users need not see it
 
 
 def _runs(process: Any) -> bool:

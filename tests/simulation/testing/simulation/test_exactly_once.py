@@ -49,8 +49,7 @@ async def each_record_is_copied_once(world):
         for value in INPUTS:
             await producer.send_and_wait("source", value)
             await asyncio.sleep(1)
-    await world.healed()
-    await asyncio.sleep(120)  # the transaction of a killed application ends after its timeout
+    await world.settled()
     consumer = AIOKafkaConsumer(
         "target", bootstrap_servers=cluster.bootstrap, auto_offset_reset="earliest", isolation_level="read_committed"
     )

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from tautolog.sim.plan import Plan
 from tautolog.testing import simulated
@@ -18,11 +20,36 @@ def _in_this_process(monkeypatch, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("name", "value"), [("seeds", 0), ("seeds", range(0)), ("seeds", print), ("faults", ["kil"]), ("faults", "kill")]
+    ("name", "value"),
+    [
+        ("seeds", 0),
+        ("seeds", range(0)),
+        ("seeds", print),
+        ("faults", ["kil"]),
+        ("faults", "kill"),
+        ("inputs", {"orders": [1]}),
+        ("inputs", st.integers()),
+    ],
 )
 def test_wrong_setting_is_refused(name, value):
     with pytest.raises(ValueError, match=name):
         simulated(**{name: value})
+
+
+def test_given_is_refused_in_either_order():
+    def test(world, amount):
+        assert amount != 0
+
+    with pytest.raises(TypeError, match=r"@given does not work.*inputs="):
+        simulated(seeds=1)(given(amount=st.integers())(test))
+    with pytest.raises(pytest.fail.Exception, match=r"@given does not work.*inputs="):
+        given(amount=st.integers())(simulated(seeds=1)(test))()
+
+
+@pytest.mark.parametrize("name", ["world", "amounts"])
+def test_input_needs_its_argument(name):
+    with pytest.raises(TypeError, match="the test has no such input"):
+        simulated(inputs={name: st.integers()})(lambda world, amount: None)
 
 
 def test_skip_is_no_failure():
@@ -50,8 +77,12 @@ def test_only_blind_spots_can_be_allowed():
 
 @pytest.mark.parametrize(
     ("text", "problem"),
-    [('{"version": 2, "workload": {"test": "a"}}', "has version 2"), (Plan(0).text(), "tautolog replay")],
-    ids=["version", "campaign"],
+    [
+        ('{"version": 2, "workload": {"test": "a"}}', "has version 2"),
+        (Plan(0).text(), "tautolog replay"),
+        (Plan(0, workload={"test": "a", "inputs": []}).text(), "has wrong inputs"),
+    ],
+    ids=["version", "campaign", "inputs"],
 )
 def test_wrong_plan_is_a_usage_error(tmp_path, text, problem):
     (tmp_path / "plan.json").write_text(text, encoding="utf-8")
