@@ -13,5 +13,6 @@ A test has three parts:
   `coverage` decides whether a gap makes the verdict unknown, or is only listed as not tried.
 
 `program` is what `kafka.run()` returns, and `checks` builds the check that its `arguments` ask for. `load` and `placeholders` make the
-records, and `shell` runs the user's lines. `setup` starts a service for the command, and has `--init`.
+records, `shell` runs the user's lines, and `invariants` judges the user's own checks. `setup` starts a service for the
+command, and has `--init`.
 """

@@ -73,6 +73,7 @@ class Arguments:
     records: int | None
     last_value: list[str] = attrs.field(converter=_listed)
     ignore: list[str] = attrs.field(converter=_listed)
+    invariants: list[str] = attrs.field(default=(), converter=_listed)
 
     def __attrs_post_init__(self) -> None:
         __tracebackhide__ = True
@@ -105,6 +106,10 @@ class Arguments:
             (
                 RECOVERY in self.require and NO_RECOVERY in self.allow,
                 f"`require` has {RECOVERY}, and `allow` has {NO_RECOVERY}: leave out one of them",
+            ),
+            (
+                not all(isinstance(line, str) and line.strip() for line in self.invariants),
+                "invariant: expected a command for the shell",
             ),
             (not self.compares and self.records, "records is for the comparison: the check by ids sends what it needs"),
         ):

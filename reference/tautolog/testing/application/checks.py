@@ -34,11 +34,13 @@ from tautolog.testing.application.ids.reading import Reading
 from tautolog.testing.application.ids.rules import IdCheck
 from tautolog.testing.application.ids.survival import Survival
 from tautolog.testing.application.ids.watcher import Watcher
+from tautolog.testing.application.invariants import Invariants
 from tautolog.testing.application.load import Load, produce
 from tautolog.testing.application.places import Places, reader
 from tautolog.testing.application.real import Check, Deadline
 from tautolog.testing.application.repeats import Repeats
 from tautolog.testing.application.shell import CommandFailed, Shell
+from tautolog.testing.application.story import when
 from tautolog.testing.fixtures.last_read import Reader
 from tautolog.testing.fixtures.record import Record, as_record
 
@@ -113,6 +115,11 @@ class Setting(NamedTuple):
     def programs(self) -> list[Restartable]:
         """The program under test, and the others that run."""
         return [program for program in self.kafka.programs if program.is_open or program is self.program]
+
+    @property
+    def invariants(self) -> Invariants:
+        """The user's own checks."""
+        return Invariants(self.arguments.invariants, self.shell, self.arguments.timeout_s)
 
     def announce(self, state: ProgramState, speed: Speed) -> None:
         """Tell the user how long the test will take."""
@@ -232,6 +239,7 @@ def by_ids(setting: Setting) -> tuple[Driver, Callable[[], Seeds]]:
         driver.record(Started(driver.now()))
         keeps_running = arguments.reset is None and setting.program.is_open
         driver.begin({topic: setting.partitions(topic)}, None if keeps_running else setting.restart)
+        setting.invariants.try_out(driver)
         feeder = Feeder(driver, watcher, load, setting.other_places)
         last_outage = partial(_last_outage, driver, arguments)
         survival = Survival(driver, watcher, feeder, setting.announce, setting.forecast.outages, last_outage)
@@ -293,9 +301,18 @@ def _experiment(setup: Setup, setting: Setting, announce: Callable[[ProgramState
         announce(
             baseline.state, Speed(baseline.start_s, baseline.work_s, baseline.has_timer, 2 * QUIET_S, len(task.items))
         )
+        setting.invariants.check(setup.driver, task.name, has_faults=False)
         return outcome
 
-    runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run())
+    def run(task: Task) -> Outcome:
+        __tracebackhide__ = True
+        outcome = Trial(setup, baseline, task).run()
+        if task.checks_invariants:  # before the rules ask for the next run, which resets the state
+            faults = f", {when(outcome.struck)}" if outcome.struck else ""
+            setting.invariants.check(setup.driver, task.name + faults)
+        return outcome
+
+    runner = Runner(baseline, probe, run)
     check = EqualityCheck(runner, setup.source, setup.view, arguments.timeout_s, arguments.allow, arguments.required)
     last_outage = partial(_last_outage, setup.driver, arguments)
     experiment = Experiment(

@@ -369,6 +369,17 @@ class Measured:
     partitions: Sequence[Place] = ()
 
 
+@attrs.frozen
+class InvariantFailed:
+    """A command of the user has failed, or has printed a counterexample, for the whole timeout after a `run`."""
+
+    seconds: float
+    name: str
+    run: str
+    exit_code: int
+    output: Sequence[str] = ()
+
+
 Entry = (
     Event
     | Started
@@ -397,6 +408,7 @@ Entry = (
     | Copies
     | Commits
     | Measured
+    | InvariantFailed
 )
 
 

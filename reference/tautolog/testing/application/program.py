@@ -237,6 +237,7 @@ class Program:
         exclude_faults: str | Iterable[str] = (),
         outage: float | None = None,
         require: str | Iterable[str] = (),
+        invariant: str | Iterable[str] = (),
     ) -> dict[tuple[str, str], int]:
         """Send records, inject faults into the program, and assert that it has processed each record once and in order.
 
@@ -282,6 +283,7 @@ class Program:
                 responses of a dependency last as long, but at most 10 s.
             require: `recovery`, which is the default: the test fails if the program hangs after an error or a refused
                 commit, or gives up healthy inputs. With `allow="no-recovery"`, that is only named, in `not_recovered`.
+            invariant: shell commands that check [your own invariants](testing.md#your-own-invariant) after each run.
 
         """
         __tracebackhide__ = True
@@ -326,8 +328,11 @@ class Program:
             records=records,
             last_value=last_value,
             ignore=ignore,
+            invariants=invariant,
         )
-        self._passwords |= Passwords(line for line in (reset, load_command) if isinstance(line, str))
+        self._passwords |= Passwords(
+            line for line in (reset, load_command, *arguments.invariants) if isinstance(line, str)
+        )
         hide, say = self._passwords.hide, self._say or _log.info
         limit = Deadline(deadline, self._progress or _logging(), lambda text: say(hide(text)))
         outage_s = arguments.outage_length_s
@@ -359,6 +364,8 @@ class Program:
                         driver.require(evidence.of_results)
                         if arguments.compares:  # the check by ids needs this entry for its own verdict
                             driver.record(SeedEnded(driver.now(), seed))
+                        else:  # each seed is one run
+                            setting.invariants.check(driver, f"seed {seed}")
                     except NotProcessed:
                         self._failed(seed, coverage.records, len(coverage.faults))
                         raise

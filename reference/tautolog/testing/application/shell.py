@@ -1,4 +1,4 @@
-"""Runs the user's lines for the shell: the reset, the load command, and the commands that print results and dead letters.
+"""Runs the user's lines for the shell: the reset, the load command, the invariants, and the commands that print results and dead letters.
 
 A test touches only what is its own. The user's shell may name a real cluster, and a reset that deletes a topic would delete it there.
 So a line has the environment of the program, with the address of the test's broker. But it gets the real address of each dependency,
@@ -85,6 +85,14 @@ class Shell:
 
     def run(self, line: str, name: str, timeout_s: float) -> list[bytes]:
         """Run a line, and return the lines of its output. `name` is its option, for `CommandFailed`."""
+        exit_code, output, errors = self.outcome(line, name, timeout_s)
+        if exit_code:
+            said = " / ".join(text.strip() for text in errors.decode(errors="replace").strip().splitlines()[-3:])
+            raise CommandFailed(f"{name} ends with exit code {exit_code}: {said or 'it prints no error'}")
+        return lines_of(BytesIO(output))
+
+    def outcome(self, line: str, name: str, timeout_s: float) -> tuple[int, bytes, bytes]:
+        """Run a line, and return its exit code, its output and its errors. Only a timeout raises `CommandFailed`."""
         with subprocess.Popen(  # noqa: S602  # the user's own line
             self._filled(line),
             shell=True,
@@ -103,7 +111,4 @@ class Shell:
                 if isinstance(error, subprocess.TimeoutExpired):
                     raise CommandFailed(f"{name} did not end in {timeout_s:g} s") from None
                 raise
-        if process.returncode:
-            said = " / ".join(text.strip() for text in errors.decode(errors="replace").strip().splitlines()[-3:])
-            raise CommandFailed(f"{name} ends with exit code {process.returncode}: {said or 'it prints no error'}")
-        return lines_of(BytesIO(output))
+        return process.returncode, output, errors

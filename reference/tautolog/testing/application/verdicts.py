@@ -5,12 +5,16 @@ from __future__ import annotations
 from tautolog.testing.application import evidence
 from tautolog.testing.application.check import NotProcessed, Unfinished
 from tautolog.testing.application.equality import replay
-from tautolog.testing.application.history import History
+from tautolog.testing.application.history import History, InvariantFailed
 from tautolog.testing.application.ids import rules
+from tautolog.testing.application.invariants import InvariantBroken
 
 
 def verdict(history: History) -> NotProcessed | None:
     """Return the failure, or None if the history holds."""
+    for entry in history.entries:
+        if isinstance(entry, InvariantFailed):  # the test has ended there
+            return InvariantBroken.of(entry)
     failure = rules.verdict(history) if history.settings.view is None else replay.verdict(history)
     if failure is None and (reason := evidence.lacking(history)):
         return Unfinished(reason)

@@ -49,6 +49,7 @@ FREE_TEXT: Final = frozenset(
         "results-command",
         "dead-letters-command",
         "load-command",
+        "invariant",
     }
 )
 REGISTRY: Final = "SCHEMA_REGISTRY_URL"
@@ -166,6 +167,13 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     metavar="LINE",
     multiple=True,
     help="Shell command that prints the values of the dead letters. Repeatable.",
+)
+@click.option(
+    "--invariant",
+    metavar="LINE",
+    multiple=True,
+    help="Shell command that checks your own invariant after each run. It is violated if the command fails or prints "
+    "anything, so a query for the wrong rows is enough. Repeatable.",
 )
 @click.option("--reset", metavar="LINE", help="Shell command that deletes the results and all other program state.")
 @click.option(
@@ -440,7 +448,7 @@ def _login(text: str, env: dict[str, str]) -> tuple[str, str]:
 
 
 def _passwords(options: dict[str, Any]) -> Passwords:
-    names = ("command", "lines", "letter_lines", "topics", "results_topics")
+    names = ("command", "lines", "letter_lines", "invariant", "topics", "results_topics")
     texts = [text for name in names for text in options[name]] + list(options["processes"].values())
     texts += (options[name] for name in ("reset", "load_command") if options[name])
     password = (options["login"] or "").partition(":")[2]
@@ -573,6 +581,7 @@ def _run(
                 exclude_faults=options["exclude_faults"],
                 outage=options["outage"],
                 require=options["require"],
+                invariant=options["invariant"],
                 **{name: options[name] for name in same + of_comparison},
             )
         verdict.moments = [moment for moment in ALL_MOMENTS if any(moment == one for _, one in struck)]

@@ -78,7 +78,7 @@ class Experiment:
         lacks_last_outage = bool(outages)
         while runs:
             number += 1
-            task = runs.pop(0)._replace(name=f"seed {seed}, run {number}")
+            task = runs.pop(0)._replace(name=f"seed {seed}, run {number}", checks_invariants=True)
             found = self.check.compare(task)
             struck, left = found.outcome.struck, found.outcome.left
             self.coverage.records += len(task.items)
@@ -140,7 +140,9 @@ class Experiment:
                 if self._deadline.is_over:
                     return found
                 with suppress(NotProcessed):  # what is already found counts
-                    task = found.task._replace(name="a smaller run", items=items, faults=faults)
+                    task = found.task._replace(
+                        name="a smaller run", items=items, faults=faults, checks_invariants=False
+                    )
                     if smaller := self.check.smaller_example(found, task):
                         found, is_smaller = smaller, len(items) == len(found.task.items)
                         break

@@ -67,6 +67,8 @@ class Task(NamedTuple):
     effects: Effects = Effects()
     usual: frozenset[int] = frozenset()
     """The inputs that are refused or given up even without faults, so that they explain no missing result."""
+    checks_invariants: bool = False
+    """False for the runs that only explain another one. A part of the input may break the user's invariants."""
 
 
 @attrs.define
