@@ -17,6 +17,24 @@ def calls(act):
     return events.cache_info().misses // 2  # a call and its return
 
 
+def python_steps(function, *arguments, **options):
+    """Count the calls and lines of Python that a function runs. Unlike `calls`, this sees a loop without calls."""
+    steps = 0
+
+    def trace(*_):
+        nonlocal steps
+        steps += 1
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        function(*arguments, **options)
+    finally:
+        sys.settrace(before)
+    return steps
+
+
 class CallCounter(Meter):
     def _measure(self, _name, act):
         return calls(act)

@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 import json
 import sqlite3
-import sys
 from contextlib import closing
 
 import pytest
 
+from support.calls import python_steps
 from support.workers import Environment, running, until
 from tautolog.worker import Retry
 from tautolog.worker.store import DeadLetter, Known, LeaseLost, Note, Partition, Progress, splitting
@@ -87,23 +87,6 @@ def changes(count):
 def assert_no_growth(cost_of):
     """A bisection has a few more steps."""
     assert 0 < cost_of(MANY) < 1.6 * cost_of(FEW)
-
-
-def python_steps(function, *arguments, **options):
-    steps = 0
-
-    def trace(*_):
-        nonlocal steps
-        steps += 1
-        return trace
-
-    before = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        function(*arguments, **options)
-    finally:
-        sys.settrace(before)
-    return steps
 
 
 def test_steps_of_a_save_in_memory_do_not_grow():

@@ -1,7 +1,6 @@
 """`assert_conforms`, complete logs, and logs with many ids."""
 
 import json
-import sys
 import uuid
 from pathlib import Path
 
@@ -9,6 +8,7 @@ import attrs
 import pytest
 
 from support import order_model
+from support.calls import python_steps
 from support.lock_model import outcome, write_lock
 from support.order_model import ORDERS, Order, Worker, cancelled, owns, shipped, step, steps
 from support.sizes import size
@@ -139,28 +139,16 @@ def backlog(orders):
 
 def work(events, monkeypatch):
     """The lines of Python that the check runs, plus the rows that compiled code copies."""
-    count = 0
-
-    def trace(*_):
-        nonlocal count
-        count += 1
-        return trace
+    copies = []
 
     class CountedTable(indexed_rows._Table):
         def __init__(self, rows):
-            nonlocal count
-            count += 100 * len(rows)
+            copies.append(len(rows))
             super().__init__(rows)
 
-    before = sys.gettrace()
     with monkeypatch.context() as patch:
         patch.setattr(indexed_rows, "_Table", CountedTable)
-        sys.settrace(trace)
-        try:
-            assert_conforms(events, ORDERS, complete=True)
-        finally:
-            sys.settrace(before)
-    return count
+        return python_steps(assert_conforms, events, ORDERS, complete=True) + 100 * sum(copies)
 
 
 @pytest.mark.parametrize("first", [[], [{"action": ["place", "cancel"], "values": {"order": "x"}}] * 2], ids=["1", "2"])
