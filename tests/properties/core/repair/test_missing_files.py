@@ -355,6 +355,24 @@ def lose_and_mix_histories(random):
     assert len(log.served()) == log.end_offset
 
 
+@pytest.mark.parametrize("cleanly", [True, False])
+def test_name_of_a_file_that_is_set_aside_is_not_taken_for_the_end_of_the_log(cleanly):
+    log = TwoHistories(Random(1), 1, lambda _offset: False)
+    files, moved = log.files, {}
+    last_old_file = files.segment(12)
+    assert log.end_offset < 12
+
+    def mix():
+        moved.update(files.take(files.ending_with(".log")))
+        files.take(files.ending_with("log-checkpoint"))
+        files.put({last_old_file: log.backup[last_old_file]})
+
+    files.restart(mix, cleanly=cleanly)
+    files.restart(lambda: files.put(moved))
+    log.check()
+    assert len(log.served()) == log.end_offset
+
+
 @pytest.mark.parametrize("new_count", [2, 20], ids=["longer", "shorter"])
 def test_old_copy_of_the_whole_folder_serves_no_record_that_was_given_up(new_count):
     log = TwoHistories(Random(1), new_count, lambda _offset: False)

@@ -27,6 +27,7 @@ from tautolog.core.log.recovery.tail import discard_segments, remove_all, trunca
 from tautolog.core.log.recovery.verdicts import HeadVerdict
 from tautolog.core.log.segments.segment import (
     INDEX,
+    LOG,
     SNAPSHOT,
     TIMEINDEX,
     Report,
@@ -89,9 +90,13 @@ def load_log(
     # 2. Find the segments. They differ from the checkpoint's list only if files were lost, or restored from a copy.
     interrupted.remove_obsolete_files(folder, facts)
     holes = Holes(folder, FileEnds(folder))
+    first_file = folder.offsets(LOG)[:1]
     yield from holes.accept_returned(facts)
     if has_checkpoint and folder.checkpoint.recovery_point < facts.recovery_point:  # for a returned file
         facts = _read_facts(folder, leader_epoch, has_checkpoint=True)
+    elif not has_checkpoint and folder.offsets(LOG)[:1] != first_file:
+        # The facts came from the name of a file that is now set aside. That name says nothing about this log.
+        facts = _read_facts(folder, leader_epoch, has_checkpoint=False)
     differences = yield from foreign.set_unlisted_aside(folder)
     yield from interrupted.complete_deletion(folder, facts)
     if moved := (yield from holes.move_below_recovery_point(facts)):
