@@ -83,5 +83,7 @@ Files without records:
 * at startup, a checkpoint of records that were given up, with its epochs and snapshots:
   `core/log/recovery/restored/history.py`
 * an unfinished copy of a segment that somebody has removed while it was open: `core/repair/removed_segments.py`
+* small files that somebody has removed, which the node writes again from memory: `core/runtime/small_files.py`,
+  `net/disk/own_files.py`
 * the marker files and the reserve of the data directory: `net/disk/directory.py`, `net/disk/reserve.py`
 """

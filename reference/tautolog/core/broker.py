@@ -65,6 +65,7 @@ class Broker(Services):
         self.quorum.start()
         self.peers.start()
         self.scrubber.start()
+        self.removed_files.start()
         if "broker" in self.config.get_list("process.roles"):
             self.lifecycle.start()
         else:
@@ -193,7 +194,7 @@ class Broker(Services):
     def stop(self, now: Instant) -> None:
         """Stop cleanly: write the checkpoints and sync all files."""
         self.now = self.clock.read(now)
-        self.removed_segments.close()
+        self.removed_files.close()
         self.replicas.close()
         self.quorum.stop()
         self.storage.sync_all()

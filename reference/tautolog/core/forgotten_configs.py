@@ -85,7 +85,7 @@ class ForgottenConfigs:
     def start(self) -> None:
         """Put the forgotten values in force, before anything can expire. Raises `StorageError` if the note cannot be read."""
         runtime = self._runtime
-        last: dict[str, str] = json.loads(notes.load(runtime.storage, FILE) or "{}")
+        last: dict[str, str] = json.loads(notes.load(runtime.small_files, FILE) or "{}")
         given, noted = dict(self._config.all_layers())[Source.STATIC_BROKER], dict[str, str]()
         was_overridden, overridden = _overridden(last), _overridden(given)
         for names, keeps in _KEEPS.items():
@@ -129,7 +129,7 @@ class ForgottenConfigs:
         if noted != self._noted:
             self._noted = noted
             try:
-                notes.save(runtime.storage, FILE, json.dumps(noted))
+                notes.save(runtime.small_files, FILE, json.dumps(noted))
             except StorageError as error:  # a broker with a full disk must start, so that its operator can make room
                 runtime.report(
                     "warning", f"the current configs could not be saved for the next startup: {error}; check the disk"

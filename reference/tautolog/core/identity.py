@@ -66,7 +66,7 @@ class NodeIdentity:
 
     def start(self) -> None:
         """Read the founding, before the first request. Raises `StorageError`."""
-        self._runtime.founding_id = notes.load(self._runtime.storage, FILE)
+        self._runtime.founding_id = notes.load(self._runtime.small_files, FILE)
         self._stored = bool(self._runtime.founding_id)
 
     def applied(self, image: Image) -> None:
@@ -76,7 +76,7 @@ class NodeIdentity:
             runtime.founding_id = founding.of(image)
         if not self._stored and runtime.founding_id not in {"", founding.OLDER}:
             with suppress(StorageError):  # the next change tries again
-                notes.save(runtime.storage, FILE, runtime.founding_id)
+                notes.save(runtime.small_files, FILE, runtime.founding_id)
                 self._stored = True
 
     def is_foreign(self, founding_id: str) -> bool:

@@ -31,7 +31,7 @@ class LastTime:
 
     def load(self) -> int:
         """Return the last known time, which is the current one for a new node. Raises `StorageError`."""
-        line = notes.load(self._runtime.storage, FILE)
+        line = notes.load(self._runtime.small_files, FILE)
         self._has_note = bool(line)
         if line:
             self._known_ms = int(line)
@@ -46,6 +46,6 @@ class LastTime:
         is_missing = not self._has_note and not clock.steady
         if is_outdated or is_missing:
             with suppress(StorageError):
-                notes.save(self._runtime.storage, FILE, str(clock.expected_ms))
+                notes.save(self._runtime.small_files, FILE, str(clock.expected_ms))
                 self._known_ms = clock.expected_ms
                 self._has_note = True

@@ -134,7 +134,7 @@ class Lifecycle:
 
     def _previous_epoch(self) -> int:
         """Return the broker epoch before the restart, or -1 if the disk may have lost data since then."""
-        storage = self._runtime.storage
+        storage = self._runtime.small_files
         size = storage.size(PATH)
         if not self._kept_data or not size:
             return -1
@@ -172,7 +172,7 @@ class Lifecycle:
             return
         self.epoch = answer.broker_epoch
         try:
-            self._runtime.storage.replace(PATH, json.dumps({"epoch": self.epoch}).encode())
+            self._runtime.small_files.replace(PATH, json.dumps({"epoch": self.epoch}).encode())
         except StorageError as error:
             self._runtime.report(
                 "warning",

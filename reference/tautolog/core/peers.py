@@ -26,7 +26,7 @@ from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import clock
 from tautolog.core.runtime.control import COMPARISONS
 from tautolog.core.runtime.node import CONTROLLERS, Address, Answer, Durable, FailureKind, Outcome
-from tautolog.core.runtime.problems import OF_CERTIFICATES, RELAYED, SEVERITIES, SPLIT, OwnProblem
+from tautolog.core.runtime.problems import FILE_MISSING, OF_CERTIFICATES, RELAYED, SEVERITIES, SPLIT, OwnProblem
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.compare_nodes import CompareNodesRequest, CompareNodesResponse, NodeProblem
@@ -53,7 +53,7 @@ _LOGGED: Final = frozenset(
         SPLIT,
     }
 )
-_RELAYED: Final = _LOGGED | OF_CERTIFICATES
+_RELAYED: Final = _LOGGED | OF_CERTIFICATES | {FILE_MISSING}
 
 
 class Peers:

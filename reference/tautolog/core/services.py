@@ -48,7 +48,7 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tiering import Tiering
 from tautolog.core.repair.confirming import Confirmations
-from tautolog.core.repair.removed_segments import RemovedSegments
+from tautolog.core.repair.removed_files import RemovedFiles
 from tautolog.core.repair.repairs import Repairs
 from tautolog.core.repair.scrubber import Scrubber
 from tautolog.core.runtime.barrier import needs_no_sync
@@ -197,8 +197,8 @@ class Services(Runtime):
         self.repairs.stored_below = self.tiering.evidence.permitted
         self.confirmations = Confirmations(self)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
-        self.removed_segments = RemovedSegments(self, self.metadata, self.replicas, self.quorum)
         self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas, self.tiering)
+        self.removed_files = RemovedFiles(self, self.replicas, self.quorum, self.disk)
         self.quotas = Quotas(self, self.metadata, config)
         self.fetches = CaughtUpFetches(self, self.metadata, config, self.replicas, self.quotas)
         self.topic_creation = TopicCreation(self, self.quorum, self.channel, self.metadata, config)

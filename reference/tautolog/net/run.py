@@ -57,6 +57,7 @@ from tautolog.net.disk.directory import (
     sync_failed,
 )
 from tautolog.net.disk.disk_probe import DiskProbe
+from tautolog.net.disk.own_files import OwnFiles
 from tautolog.net.disk.reserve import ReservingStorage
 from tautolog.net.disk.storage import FileStorage
 from tautolog.net.monitor.meter import Meter
@@ -286,6 +287,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 object_store=object_store,
             )
             server.driver.stops_on_bugs = os.environ.get(STOP_ON_BUG) == "1"
+            broker.removed_files.finders.append(OwnFiles(options.data, storage).missing_files)
             disk = DiskProbe(broker, server, storage, options.data)
             _observe(options, broker, server, web, disk, listeners.security)
             _watch_certificates(listeners.security)

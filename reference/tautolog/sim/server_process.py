@@ -28,6 +28,7 @@ from tautolog.net.disk.directory import (
     kept_data,
 )
 from tautolog.net.disk.disk_probe import DiskProbe
+from tautolog.net.disk.own_files import OwnFiles
 from tautolog.net.server.discovery import search
 from tautolog.net.server.node import Fsync, Say
 from tautolog.net.server.server import DiskTooSlow, Endpoint, Server
@@ -181,6 +182,7 @@ class ServerProcess(Process):
         self.server = server
         server.driver.stops_on_bugs = True
         if isinstance(self.node, Broker) and self.disk.storage is not None:
+            self.node.removed_files.finders.append(OwnFiles(ROOT, self.disk, self.disk.system).missing_files)
             DiskProbe(self.node, server, self.disk.storage, ROOT, self.disk.system)
         loop.add_signal_handler(signal.SIGTERM, server.stop)
         error = await server.run(self._joined)

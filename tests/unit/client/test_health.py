@@ -150,6 +150,16 @@ def test_objections_to_the_stop_of_a_replica(replicas, in_sync, running, expecte
     assert [(problem.kind, problem.severity, problem.nodes) for problem in found] == expected
 
 
+@pytest.mark.parametrize(("leaving", "expected"), [([1], [(1,)]), ([4], [(2,)]), ([2, 3], [])])
+def test_node_that_lacks_a_file_of_its_next_start_must_not_stop(leaving, expected):
+    reports = [
+        Reported(1, "error", "file-missing", "lacks 1 file", "Wait.", ()),
+        Reported(2, "error", "file-missing", "reports that node 4 lacks 1 file", "Wait.", ()),
+        Reported(3, "warning", "segment-removed", "has written 1 file again", "Wait.", ()),
+    ]
+    assert [problem.nodes for problem in stopping.of_missing_files(reports, leaving)] == expected
+
+
 def test_three_nodes_with_one_voter_are_a_warning():
     (problem,) = health.of_quorum(quorum_with(observers=[member(2), member(3), member(4)]))
     assert (problem.kind, health.is_healthy([problem])) == ("one-voter", True)

@@ -53,7 +53,7 @@ def ok_to_stop(ids: tuple[int, ...], *, cluster: Cluster, seconds: float, as_jso
 
     The exit code is 0 only if no partition would go offline, the voters would keep their majority, no writes would fail
     merely because a replica has not caught up yet, no node reports an unusable or expired certificate, and these
-    nodes can load their TLS files for their next start.
+    nodes have all files that their next start needs, and can load their TLS files.
     The exit code is 2 if the user lacks permission for some of the checks.
     """
     with printing.status() as status:

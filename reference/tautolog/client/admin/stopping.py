@@ -22,7 +22,7 @@ from tautolog.client.reading.partitions import NOBODY, PartitionState
 from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import QuorumStanding, majority
-from tautolog.core.runtime.problems import NOT_LOADED, OF_CERTIFICATES
+from tautolog.core.runtime.problems import FILE_MISSING, NOT_LOADED, OF_CERTIFICATES
 
 LASTING = frozenset({"only-replicas", "too-few-voters", "not-checked"})
 """The kinds of problems that do not end by themselves, so that waiting for their end is useless."""
@@ -32,7 +32,8 @@ def objections(link: Link, leaving: Collection[int]) -> list[HealthProblem]:
     """Return what speaks against a stop of all these nodes, the worst first. With only warnings, they can stop."""
     view = partitions.look(link)
     known = set(view.brokers).union(*(one.replicas for one in view.partitions))
-    found = list(of_certificates(own_problems.read(link, view), leaving))
+    reports = own_problems.read(link, view)
+    found = [*of_certificates(reports, leaving), *of_missing_files(reports, leaving)]
     try:
         if view.controller == NOBODY:
             raise Unanswered("no controller")  # noqa: TRY301  # the same as a controller that ends meanwhile
@@ -68,6 +69,13 @@ def of_certificates(reports: Iterable[own_problems.Reported], leaving: Collectio
         if report.kind == NOT_LOADED and any(map(report.concerns, leaving)):  # this node would not start again
             yield from health.of_reported([report._replace(severity=Severity.ERROR)])
         elif report.kind in OF_CERTIFICATES:
+            yield from health.of_reported([report])
+
+
+def of_missing_files(reports: Iterable[own_problems.Reported], leaving: Collection[int]) -> Iterator[HealthProblem]:
+    """A stop would close the last copy of a file that somebody has removed."""
+    for report in reports:
+        if report.kind == FILE_MISSING and any(map(report.concerns, leaving)):
             yield from health.of_reported([report])
 
 

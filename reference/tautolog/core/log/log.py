@@ -138,7 +138,7 @@ class Log:
         reached = bisect_right(loaded.snapshots, loaded.end_offset)
         local.snapshots = Snapshots(local.storage, local.folder, loaded.snapshots[:reached], loaded.checkpoint.snapshot)
         self.lost_snapshots = LostSnapshots(local, loaded.snapshots[reached:])
-        checkpoints.written, checkpoints.unscanned = loaded.checkpoint, loaded.scan_cost
+        checkpoints.opened(loaded.checkpoint, loaded.scan_cost, has_epochs_file=loaded.has_epochs_file)
         self.manifest_entry.noted_end = self.manifest_entry.note.synced_end
         # Only a snapshot keeps the producers of deleted batches. Provisional states wait for their repair.
         needs_snapshot = loaded.has_lost_snapshot and not loaded.producers.uncertain

@@ -53,7 +53,7 @@ class Committed:
 
     def load(self) -> None:
         """Read the position when the log is open. Raises `StorageError`."""
-        log, line = self._log, notes.load(self._runtime.storage, FILE)
+        log, line = self._log, notes.load(self._runtime.small_files, FILE)
         epoch, offset = map(int, line.split()) if line else log.surely_committed
         offset = min(offset, log.end_offset)  # a power cut can take records that a majority of others has synced
         self._saved = self.position = log.snapshot.epoch, log.snapshot.offset
@@ -76,7 +76,7 @@ class Committed:
             self._runtime.when_durable(partial(self.note_synced, self.position))
         if self.position != self._saved:
             with suppress(StorageError):  # the next commit tries again
-                notes.save(self._runtime.storage, FILE, f"{self.position[0]} {self.position[1]}")
+                notes.save(self._runtime.small_files, FILE, f"{self.position[0]} {self.position[1]}")
                 self._saved = self.position
 
     def note_synced(self, position: tuple[int, int]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
-from tautolog.common.steps import KIBIBYTE, RECORD
+from tautolog.common.steps import KIBIBYTE, RECORD, finish
 from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
@@ -264,6 +264,11 @@ class MetadataLog:
         self.unsnapshotted_bytes = 0
         work = self._write_snapshot(values, self.voters.at(offset), SnapshotId(offset, self.epoch_at(offset - 1)))
         self._writing = self._runtime.slices.start("a snapshot of the metadata", work)
+
+    def finish_snapshot(self) -> None:
+        """Write the rest of the snapshot that has begun, if any, because the node is about to stop."""
+        if self._writing is not None and self._writing.work is not None:
+            finish(self._writing.work)
 
     def _write_snapshot(self, values: Sequence[bytes], voters: Voters, snapshot: SnapshotId) -> Work:
         data = bytearray()

@@ -138,11 +138,11 @@ class Losses:
         if self._is_used and self.required.offset:
             with suppress(StorageError):  # the next commit tries again
                 if not self._runtime.storage.size(OUTER_FILE):
-                    notes.save(self._runtime.storage, OUTER_FILE, _line(_ANY_RECORD, self.voters), folder="")
+                    notes.save(self._runtime.small_files, OUTER_FILE, _line(_ANY_RECORD, self.voters), folder="")
                 self._is_used = False
         if self._config_end is not None and self.required.offset >= self._config_end:
             with suppress(StorageError):  # the older line is still true, and the next commit tries again
-                notes.save(self._runtime.storage, OUTER_FILE, _line(self.required, self.voters), folder="")
+                notes.save(self._runtime.small_files, OUTER_FILE, _line(self.required, self.voters), folder="")
                 self._config_end = None
 
     def note_missing_folder(self, voters: int) -> None:
@@ -160,13 +160,12 @@ class Losses:
         """The log has all committed records again."""
         storage = self._runtime.storage
         with suppress(StorageError):  # the next fetch tries again
-            if storage.size(OUTER_FILE):  # if all voters have begun again, no log reaches that end
-                storage.remove(OUTER_FILE)
+            if self._runtime.small_files.remove(OUTER_FILE):  # if all voters have begun again, no log reaches that end
                 storage.sync_all()
             self._write(Position(), self.voters)
 
     def _write(self, position: Position, voters: int) -> None:
-        notes.save(self._runtime.storage, FILE, _line(position, voters))
+        notes.save(self._runtime.small_files, FILE, _line(position, voters))
         self.required, self.voters = position, voters
 
     def examine(self, snapshot: SnapshotId) -> list[bytes]:
@@ -212,7 +211,7 @@ class Losses:
 
     def load(self) -> None:
         """Read the required end. Raises `StorageError`."""
-        storage = self._runtime.storage
+        storage = self._runtime.small_files
         if line := notes.load(storage, FILE):
             self.required, self.voters = _parse(line)
         elif line := notes.load(storage, COMMITTED):

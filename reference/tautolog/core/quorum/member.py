@@ -230,7 +230,7 @@ class Member(ABC):
             text = f"controller {self.node_id} takes back its vote for {known.voted_id} in epoch {known.epoch}"
             raise InvariantBroken(text, "a voter has one vote in each epoch")
         if self._must_persist(election):
-            state.save(self.runtime.storage, election)
+            state.save(self.runtime.small_files, election)
         self.election = election
 
     def _must_persist(self, election: ElectionState) -> bool:

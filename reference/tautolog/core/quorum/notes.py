@@ -11,11 +11,12 @@ from zlib import crc32
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import READ_ATTEMPTS, Storage
 from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.small_files import SmallFiles
 
 RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 
-def load(storage: Storage, name: str, folder: str = METADATA_FOLDER) -> str:
+def load(storage: Storage | SmallFiles, name: str, folder: str = METADATA_FOLDER) -> str:
     """Return the line, or an empty text. Raises `StorageError`."""
     path = posixpath.join(folder, name)
     size = storage.size(path)
@@ -27,7 +28,7 @@ def load(storage: Storage, name: str, folder: str = METADATA_FOLDER) -> str:
     return ""
 
 
-def save(storage: Storage, name: str, line: str, folder: str = METADATA_FOLDER) -> None:
+def save(storage: Storage | SmallFiles, name: str, line: str, folder: str = METADATA_FOLDER) -> None:
     """Write the line. It is durable after the next sync of its folder. Raises `StorageError`."""
     storage.replace(posixpath.join(folder, name), _with_checksum(line.encode()))
 

@@ -162,7 +162,7 @@ class Quorum(Member):
                 raise StorageError(f"it {self._loss}, and there is no other voter. {advice}")
             self.runtime.report("error", f"this node {self._loss}. {_WITHOUT_LEADER}: {self._accepting}")
         self.committed.load()
-        saved = state.load(self.runtime.storage)
+        saved = state.load(self.runtime.small_files)
         epoch = max(saved.epoch, self.log.last_epoch)
         self.election = saved if epoch == saved.epoch else ElectionState(epoch)
         finish(self._restoring(content))

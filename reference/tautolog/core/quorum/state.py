@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import NewerDataError, Storage, StorageError
 from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.small_files import SmallFiles
 from tautolog.protocol.messages._base import ZERO_UUID, Buffer
 
 RELOAD_AFTER_EXCEPTION = Part.METADATA_LOG  # no other log could restore it, so the node stops instead
@@ -30,7 +31,7 @@ class ElectionState(NamedTuple):
     voted_directory_id: bytes = ZERO_UUID
 
 
-def load(storage: Storage) -> ElectionState:
+def load(storage: Storage | SmallFiles) -> ElectionState:
     """Return the last saved state, or the initial state if there is none. Raises `StorageError`."""
     size = storage.size(PATH)
     return decode(storage.read(PATH, 0, size)) if size else ElectionState()
@@ -54,7 +55,7 @@ def decode(content: Buffer) -> ElectionState:
         ) from error
 
 
-def save(storage: Storage, state: ElectionState) -> None:
+def save(storage: Storage | SmallFiles, state: ElectionState) -> None:
     """Write the state. It is durable after the next sync of the metadata folder. Raises `StorageError`."""
     content = {
         "leaderId": state.leader_id,

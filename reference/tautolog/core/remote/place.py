@@ -58,13 +58,13 @@ class Origin:
         """Remember this place: it is the first one, or the cluster holds the claim here. After an error, the next call tries again."""
         if self._place is not None and self._place != self._known:
             try:
-                self._runtime.storage.replace(PATH, json.dumps(self._place._asdict()).encode())
+                self._runtime.small_files.replace(PATH, json.dumps(self._place._asdict()).encode())
             except StorageError:
                 return
             self._known = self._place
 
     def _read(self) -> DirectoryPlace | None:
-        storage = self._runtime.storage
+        storage = self._runtime.small_files
         try:
             size = storage.size(PATH)
             return DirectoryPlace(**json.loads(bytes(storage.read(PATH, 0, size)))) if size else None

@@ -100,7 +100,11 @@ class Storage(Protocol):
         """Return the length in bytes, or 0 if the file does not exist."""
 
     def named_size(self, path: str) -> int:
-        """`size` of the file that has this name now. If somebody removes an open file, all other calls still use it."""
+        """`size` of the file that has this name now.
+
+        If somebody removes an open file, all other calls still use it. Once this call has noticed that, the file stays
+        open, as far as the descriptors allow.
+        """
 
     def truncate(self, path: str, length: int) -> None:
         """Cut the file to `length` bytes."""

@@ -21,6 +21,9 @@ from tautolog.protocol.topic_partition import TopicPartition
 CONFIG: Final = "tautolog.problems"
 SPLIT: Final = "other-quorum"
 """The kind for a cluster with several quorums. While it lasts, the advice for other problems can destroy records."""
+FILE_MISSING: Final = "file-missing"
+"""The kind for files that somebody has removed, and that a restart of the node would lose."""
+STOP_THE_JOB: Final = "Stop the job that removes files from the data directory, and reduce the retention instead."
 SEVERITIES: Final = {
     "disk-full": "error",
     "disk-stalled": "error",
@@ -28,6 +31,7 @@ SEVERITIES: Final = {
     "disk-failing": "error",
     "log-not-open": "error",
     "damaged-segment": "error",
+    FILE_MISSING: "error",
     "segment-removed": "warning",
     "records-set-aside": "error",
     "unacknowledged-set-aside": "warning",

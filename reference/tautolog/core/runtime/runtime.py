@@ -40,6 +40,7 @@ from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.queues import AnswerQueue, RecordQueue
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.slices import Slices
+from tautolog.core.runtime.small_files import SmallFiles
 from tautolog.core.runtime.store_calls import StoreOutcome, StoreRequest
 from tautolog.core.runtime.timers import Action, Timer, TimerName, Timers
 from tautolog.core.runtime.traffic import Traffic
@@ -93,6 +94,7 @@ class Runtime:
         """`--fsync interval`. Only then must the core order the syncs of different logs (`tautolog.core.partition.produce.flushes`)."""
         self.reached: set[Situation] = set() if reached is None else reached
         self.storage = storage
+        self.small_files = SmallFiles(storage)
         self.chance = chance
         self.now = Instant(0, 0)
         self.clock = Clock(lambda: self.now)

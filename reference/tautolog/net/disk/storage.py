@@ -77,6 +77,7 @@ class FileStorage:
         self._too_long: dict[
             str, OpenFile
         ] = {}  # after a failed `_undo`: their tracked size must outlive their descriptor
+        self._nameless: set[OpenFile] = set()  # open files that somebody has removed; they are not closed for others
         self._pins = self._gone = 0
         self._replacements: dict[str, str] = {}  # path -> the suffix of its newest content, until that is durable
         self._syncing: dict[str, str] = {}  # path -> the suffix of the content that a running sync covers
@@ -266,6 +267,9 @@ class FileStorage:
         try:
             return self._system.size(self._place(path))
         except FileNotFoundError:
+            # The descriptor has the last copy. But with those of syncs and reads, some must be left that can be closed.
+            if path in self._files and len(self._nameless) < self._limit // 4:
+                self._nameless.add(self._files[path])
             return 0
         except OSError as error:
             raise _refusal(path, error) from error
@@ -519,7 +523,7 @@ class FileStorage:
         """Close a file that was not used recently. The next sync opens it again if it has unsynced writes."""
         for _ in range(2 * len(self._files)):
             path, file = next(iter(self._files.items()))
-            if not file.used and not file.pins:
+            if not file.used and not file.pins and file not in self._nameless:
                 self._close(path)
                 return
             file.used = False
@@ -533,6 +537,7 @@ class FileStorage:
         file = self._files.pop(path, None)
         if file is None:
             return
+        self._nameless.discard(file)
         if file.pins:
             file.gone = True
             self._gone += 1

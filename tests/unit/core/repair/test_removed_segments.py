@@ -1,10 +1,16 @@
-"""Somebody removes a segment while the broker has it open, or is about to append to it."""
+"""Somebody removes files while the broker runs."""
+
+import os
 
 import pytest
 
 from support.clusters.missing_files import Files, errors, values_from
 from support.clusters.modelled_cluster import ModelledCluster
 from tautolog.core.log.segments.segment import RESCUED
+from tautolog.core.quorum import state
+from tautolog.core.repair import removed_files
+from tautolog.core.repair.removed_files import PASS_MS, TURN_MS
+from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
@@ -40,7 +46,7 @@ def test_removed_segment_is_written_again(removed, end):
         world.write((b"k", b"new"))
         world.run(500)
     assert world.kinds(1) == {"segment-removed"}
-    assert world.said("was removed while it was open")
+    assert world.said("is written again")
     getattr(world.processes[1], end)()
     world.start().run(1000)
     assert (offsets(world), errors(world)) == (list(range(26)), [])
@@ -51,7 +57,7 @@ def test_clean_stop_before_the_check_loses_nothing():
     unlink(files, [files.segment(8)])
     world.write((b"k", b"new"))
     world.processes[1].stop()
-    assert files.ending_with(".log", RESCUED) == [files.segment(0), files.segment(8)]  # as older releases need it
+    assert files.ending_with("08.log", RESCUED) == [files.segment(8)]  # as older releases need it
     world.start().run(1000)
     assert (offsets(world), errors(world)) == (list(range(17)), [])
 
@@ -79,7 +85,7 @@ def test_health_names_a_removed_segment_until_the_disk_has_room_for_its_copy():
     world.write((b"k", b"new"))
     files.disk.capacity = files.disk.system.used + 1000
     world.run(5000)
-    assert "its copy has failed" in " ".join(errors(world))
+    assert "a copy has failed" in " ".join(errors(world))
     files.disk.capacity = None
     assert world.run(10_000, lambda: not errors(world))
     files.restart(cleanly=False)
@@ -121,30 +127,169 @@ def test_removed_segment_of_the_metadata_log_is_written_again():
     assert world.leader("other", 0) == 1
 
 
-def test_only_logs_with_new_appends_are_checked_and_not_at_each_append(monkeypatch):
+def counting_checks(files, monkeypatch):
+    """Return a list that gets each path in the log's folder whose name the broker looks for."""
+    checked, named_size = [], files.disk.named_size
+
+    def counting(path):
+        if path.startswith(files.folder):
+            checked.append(path)
+        return named_size(path)
+
+    monkeypatch.setattr(files.disk, "named_size", counting)
+    return checked
+
+
+def test_appends_add_one_check_for_each_turn(monkeypatch):
     world, files = written()
-    checked = []
-    named_size = files.disk.named_size
-    monkeypatch.setattr(files.disk, "named_size", lambda path: checked.append(path) or named_size(path))
-    world.run(10_000)
-    assert not [path for path in checked if path.startswith(files.folder)]
+    checked = counting_checks(files, monkeypatch)
+    world.run(3 * PASS_MS)
+    when_idle = len(checked)
+    checked.clear()
+    end_ms = world.now_ms + 3 * PASS_MS
     for _ in range(100):
         world.write((b"k", b"new"))
-    world.run(10_000)
-    assert 1 <= len([path for path in checked if path.startswith(files.folder)]) <= 2
+    world.run(end_ms - world.now_ms)
+    assert 0 < when_idle < len(checked) <= when_idle + 2
 
 
-def test_one_removed_segment_makes_the_node_check_its_idle_logs():
+def test_pass_over_many_files_takes_several_turns_until_a_file_is_missing(monkeypatch):
+    monkeypatch.setattr(removed_files, "FILES_PER_TURN", 1)
     world, files = written()
-    world.create("other")
-    world.ask(1, requests.produce("other", bytearray(build([(b"k", b"v")], timestamp=0))), 9)
-    world.run(5000)
-    idle = [world.log(1, "other").local.active, world.processes[1].broker.quorum.log.files.local.active]
-    unlink(files, [files.segment(8), *(segment.log_path for segment in idle)])
+    world.create("other", 10)
+    for index in range(10):
+        world.produce(1, "other", index, b"v")
+    checked = counting_checks(files, monkeypatch)
+    world.run(10 * TURN_MS)
+    assert checked.count(files.segment(0)) == 1
+
+    idle = [partition.log.local.active.log_path for partition in world.processes[1].broker.replicas.of_topic("other")]
+    unlink(files, [files.segment(8), *idle])
     world.write((b"k", b"new"))
-    world.run(6000)
+    world.run(2 * TURN_MS)
+    assert all(map(files.disk.named_size, idle))
+
+
+@pytest.mark.parametrize("is_busy", [True, False], ids=["busy", "idle"])
+@pytest.mark.parametrize("end", ["stop at once", "power cut later"])
+def test_older_segments_are_written_again(is_busy, end):
+    world, files = written()
+    unlink(files, [files.segment(0)])
+    if is_busy:
+        world.write((b"k", b"new"))
+    if end == "stop at once":
+        world.processes[1].stop()
+    else:
+        world.run(PASS_MS + TURN_MS)
+        world.processes[1].power_off()
+    world.start().run(1000)
+    assert (offsets(world), errors(world)) == (list(range(16 + is_busy)), [])
+
+
+def with_room(world, files, free_bytes):
+    """Give the disk this much room, and tell the broker, as its server would."""
+    files.disk.capacity = files.disk.system.used + free_bytes
+    world.processes[1].broker.disk.space = files.disk.capacity, free_bytes
+
+
+def large_segments():
+    world = ModelledCluster(1, 1)
+    world.fill(20, size=10_000)
+    world.run(5000)
+    return world, Files(world), max(segment.size for segment in world.log(1).segments)
+
+
+def test_segments_are_copied_one_at_a_time():
+    world, files, largest = large_segments()
+    with_room(world, files, 2 * largest)
+    assert world.log(1).size_bytes > 2 * largest
+    unlink(files, files.ending_with(".log"))
+    copies = []
+    world.on_step = lambda _: copies.append(len(files.ending_with(RESCUED)))
+    world.run(PASS_MS + 2 * TURN_MS)
+    assert (max(copies), world.kinds(1)) == (1, {"segment-removed"})
     files.restart(cleanly=False)
-    assert (world.log(1, "other").end_offset, errors(world)) == (1, [])
+    assert (offsets(world), errors(world)) == (list(range(40)), [])
+
+
+@pytest.mark.parametrize("end", ["room", "stop"])
+def test_copy_that_would_leave_little_room_waits_while_the_log_accepts_records(end):
+    world, files, largest = large_segments()
+    with_room(world, files, 2 * largest - 1)
+    unlink(files, [files.segment(32)])
+    for _ in range(20):
+        world.write((b"k", b"new"))
+        assert not world.run(500, lambda: files.ending_with(RESCUED))
+    (problem,) = world.processes[1].broker.problems.now()
+    assert problem.kind == "file-missing"
+    assert f"{files.segment(32)}; its copy needs" in problem.text
+    if end == "room":
+        with_room(world, files, 3 * largest)
+        assert world.run(TURN_MS + 100, lambda: not errors(world))
+    files.restart(cleanly=end == "stop")
+    assert (offsets(world), errors(world)) == (list(range(60)), [])
+
+
+def test_copy_that_fails_is_tried_ever_more_seldom():
+    world, files, largest = large_segments()
+    unlink(files, [files.segment(0)])
+    files.disk.capacity = files.disk.system.used + largest // 2  # a quota, of which the broker knows nothing
+    attempts, append = [], files.disk.append
+    files.disk.append = lambda path, data: (attempts.append(path.endswith(RESCUED)), append(path, data))[1]
+    world.run(60_000)
+    assert (2 <= sum(attempts) <= 6, files.ending_with(RESCUED)) == (True, [])
+
+
+def test_removed_segment_that_waits_for_room_stays_open_while_other_files_are_closed():
+    world, files, largest = large_segments()
+    with_room(world, files, largest)
+    unlink(files, [files.segment(0)])
+    assert world.run(PASS_MS + TURN_MS, lambda: errors(world))
+    for number in range(600):
+        files.disk.append(f"other/{number}", b"")
+    with_room(world, files, 3 * largest)
+    assert world.run(TURN_MS + 100, lambda: not errors(world))
+    files.restart(cleanly=False)
+    assert offsets(world) == list(range(40))
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+@pytest.mark.parametrize("how", ["closed and removed", "cut"])
+def test_idle_segment_whose_records_are_gone_is_repaired_or_reported(how, brokers):
+    world, files = written(brokers)
+    if how == "cut":
+        descriptor = files.disk.system.open(f"{ROOT}/{files.segment(0)}", os.O_RDWR)
+        files.disk.system.ftruncate(descriptor, 100)
+        files.disk.system.close(descriptor)
+    else:
+        files.disk.storage.close()
+        unlink(files, [files.segment(0)])
+    world.run(PASS_MS + 2 * TURN_MS)
+    if brokers == 1:
+        assert world.kinds(1) == {"damaged-segment"}
+    else:
+        assert (world.stored(world.first), errors(world)) == (world.stored(world.second), [])
+
+
+def test_health_names_a_small_file_until_it_is_written_again(monkeypatch):
+    world, files = written()
+    vote = files.copy([state.PATH])
+    unlink(files, vote)
+    replace = files.disk.replace
+
+    def refusing(path, data):
+        if path == state.PATH:
+            raise StorageError("Input/output error")
+        replace(path, data)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(files.disk, "replace", refusing)
+        world.run(3 * PASS_MS)
+        assert world.kinds(1) == {"file-missing"}
+        assert f"{state.PATH}: Input/output error" in world.problems(1)[0]
+    world.run(PASS_MS)
+    assert world.kinds(1) == {"segment-removed"}
+    assert files.copy([state.PATH]) == vote
 
 
 def test_copy_does_not_replace_a_segment_that_has_grown_since(monkeypatch):

@@ -16,7 +16,7 @@ from __future__ import annotations
 import json
 import re
 import zlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import compress
@@ -26,6 +26,7 @@ from tautolog.core.log.checkpoints import version4
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.runtime.ports import READ_ATTEMPTS, Storage, StorageError, WhenDurable
+from tautolog.core.runtime.small_files import MissingFile
 from tautolog.protocol.messages._base import Buffer
 
 PREFIX: Final = "manifest-"
@@ -131,6 +132,7 @@ class Manifest:
         self._is_refused = False  # whether the last write has failed
         self._unread: tuple[dict[str, None], bool] | None = None  # the arguments of a `load` that has failed
         self._number = 0
+        self._last_file: tuple[str, int] | None = None  # its name, and the bytes that it has at least
         self._room = 0  # the bytes that may be appended to the last file
 
     def load(self, folders: Collection[str], *, kept_data: bool) -> None:
@@ -146,6 +148,8 @@ class Manifest:
             return
         folders, kept_data = self._unread
         found, is_whole = _read_again_if_corrupt(storage)
+        last_files = _files(storage.list(""))[-1:] if found else []
+        self._last_file = (last_files[0], 1) if last_files else None
         self._unread = None
         self._notes = {folder: found[folder] for folder in folders if folder in found}
         self._is_outdated = not is_whole or len(self._notes) < len(found)
@@ -277,8 +281,22 @@ class Manifest:
     def _append(self, storage: Storage, notes: dict[str, Note]) -> int:
         losses = {folder: note for folder, note in notes.items() if note.former_end}
         lines = b"".join(map(_line, [notes, losses] if losses else [notes]))
-        storage.append(f"{PREFIX}{self._number}", lines)
+        name = f"{PREFIX}{self._number}"
+        storage.append(name, lines)
+        earlier_bytes = self._last_file[1] if self._last_file and self._last_file[0] == name else 0
+        self._last_file = name, earlier_bytes + len(lines)
         return len(lines)
+
+    def missing_files(self) -> Iterator[MissingFile]:
+        """Yield the last file if somebody has removed it. An append may have created another one, with few notes."""
+        if self._storage is not None and self._last_file is not None and not self._is_refused:
+            name, size = self._last_file
+            if self._storage.named_size(name) < size:
+                yield MissingFile(name, self._write_all)
+
+    def _write_all(self) -> None:
+        self._room, self._is_outdated = 0, True
+        self.write()
 
 
 def _line(notes: dict[str, Note]) -> bytes:

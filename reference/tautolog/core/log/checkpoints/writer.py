@@ -13,7 +13,7 @@ The file also has the start offset, the high watermark and the list of segments.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
@@ -26,8 +26,10 @@ from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery.producers import replay_producers
 from tautolog.core.log.segments.local import LocalLog
+from tautolog.core.log.segments.segment import SNAPSHOT, file_name
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.small_files import MissingFile
 
 
 class CheckpointState(Enum):
@@ -63,8 +65,15 @@ class Checkpoints:
         """The cost of a recovery: the bytes after the recovery point, and `BATCH_COST` for each batch."""
         self.swap = NO_SWAP
         self._local = local
+        self._has_epochs_file = False
         self._state = CheckpointState.IDLE
         self._next, self._covered = self.written, 0  # the checkpoint in flight, and its share of `unscanned`
+
+    def opened(self, written: Checkpoint, scan_cost: int, *, has_epochs_file: bool) -> None:
+        """Take over what the recovery of the log has found."""
+        self.written = written
+        self.unscanned = scan_cost
+        self._has_epochs_file = has_epochs_file
 
     @property
     def recovery_point(self) -> int:
@@ -243,9 +252,35 @@ class Checkpoints:
         if local.epochs.guesses:
             local.storage.remove(path)
             local.epochs.changed = True
+            self._has_epochs_file = False
         elif local.epochs.changed:
             local.storage.replace(path, local.epochs.encode(local.start_offset))
             local.epochs.changed = False
+            self._has_epochs_file = True
+
+    def missing_files(self) -> Iterator[MissingFile]:
+        """Yield the checkpoint, the leader epochs and the snapshots, if somebody has removed them."""
+        local = self._local
+        path = f"{local.folder}/{FILE}"
+        if self.written != Checkpoint() and not local.storage.named_size(path):
+            yield MissingFile(path, lambda: local.storage.replace(path, self.written.encode()))
+        epochs_path = f"{local.folder}/{epochs.FILE}"
+        if self._has_epochs_file and not local.storage.named_size(epochs_path):
+            yield MissingFile(epochs_path, self._write_epochs_again)
+        if offsets := local.snapshots.missing():
+            yield MissingFile(file_name(local.folder, offsets[-1], SNAPSHOT), partial(self._replace_snapshots, offsets))
+
+    def _write_epochs_again(self) -> None:
+        self._local.epochs.changed = True
+        self.write_epochs()
+
+    def _replace_snapshots(self, missing: list[int]) -> None:
+        """Only the states at the end of the log are in memory, so the recovery point moves there."""
+        local = self._local
+        local.snapshots.write(local.end_offset, local.producers)
+        local.snapshots.remove(offset for offset in missing if offset != local.end_offset)
+        self.cancel()  # the checkpoint in flight may name a missing snapshot
+        self.begin()
 
     # moving the recovery point out of segments that are removed
 

@@ -1,7 +1,15 @@
 """The snapshots of a log: files with the states of its producers at an offset. Recovery reads the batches after the newest one only.
 
 So after a crash, a broker recognises the retries of an idempotent producer, even if retention has deleted the original batch. Only a
-power cut during this deletion can make it forget the producer.
+power cut during this deletion can make it forget the producer, or the loss of files while the broker is down:
+
+* Without the snapshots, it forgets the producers whose batches are all missing, deleted, or only in the object store.
+  A replica with followers that loses its last segments removes their snapshots, with the same result. Until the next
+  snapshot, a truncation and a crash also make it forget the producers whose batches were deleted meanwhile.
+* If the start offset lies inside a segment that went missing, and no snapshot from before that loss is newer than the
+  start offset, it forgets the producers of deleted batches even if the segment returns.
+* A sole replica of a tiered log forgets those in the object store if it loses its first and its last segments with the
+  snapshots before the last ones, and its end is given up without another restart.
 """
 
 from __future__ import annotations
@@ -54,6 +62,10 @@ class Snapshots:
             self._storage.remove(self._path(offset))
             if offset in self.offsets:
                 self.offsets.remove(offset)
+
+    def missing(self) -> list[int]:
+        """Return the offsets whose files somebody has removed."""
+        return [offset for offset in self.offsets if not self._storage.named_size(self._path(offset))]
 
     def forget_aborted(self, markers: set[int]) -> None:
         """Remove aborted transactions with these markers from all snapshots."""

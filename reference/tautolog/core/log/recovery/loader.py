@@ -11,6 +11,7 @@ from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.integrity import FILE as DAMAGED_FILE
+from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery import interrupted, verdicts
@@ -45,6 +46,7 @@ class LoadedLog(NamedTuple):
     segments: tuple[Segment, ...]
     checkpoint: Checkpoint
     epochs: EpochCache
+    has_epochs_file: bool
     producers: ProducerStates
     snapshots: tuple[int, ...]
     """The offsets of the producer snapshots in the folder. Those beyond `end_offset` belong to a lost end."""
@@ -142,6 +144,7 @@ def load_log(
         segments=tuple(segments),
         checkpoint=folder.checkpoint,
         epochs=epochs,
+        has_epochs_file=EPOCHS_FILE in folder.names,
         producers=producers,
         snapshots=tuple(folder.offsets(SNAPSHOT)),
         has_lost_snapshot=has_lost_snapshot,
