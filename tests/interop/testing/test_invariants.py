@@ -13,8 +13,7 @@ import pytest
 from support.application_histories import same_verdict_from_the_file  # noqa: F401  # a fixture for all tests
 from support.command import command
 from tautolog.local.python import TAUTOLOG
-from tautolog.testing.application.check import Unfinished
-from tautolog.testing.application.invariants import InvariantBroken
+from tautolog.testing.application.check import InvariantBroken, Unfinished
 
 pytestmark = pytest.mark.kafka(partitions=1)
 

@@ -73,7 +73,7 @@ class Arguments:
     records: int | None
     last_value: list[str] = attrs.field(converter=_listed)
     ignore: list[str] = attrs.field(converter=_listed)
-    invariants: list[str] = attrs.field(default=(), converter=_listed)
+    invariants: list[Any] = attrs.field(default=(), converter=_listed)
 
     def __attrs_post_init__(self) -> None:
         __tracebackhide__ = True

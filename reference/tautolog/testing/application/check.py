@@ -71,6 +71,10 @@ class Different(NotProcessed):
     """The results with faults are not those without faults."""
 
 
+class InvariantBroken(NotProcessed):
+    """The user's own invariant does not hold after a run."""
+
+
 class Unfinished(NotProcessed):
     """The application has stopped working before a verdict was possible."""
 

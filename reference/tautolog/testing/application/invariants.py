@@ -10,26 +10,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from tautolog.testing.application.check import Interrupted, NotProcessed
+from tautolog.testing.application.check import Interrupted
 from tautolog.testing.application.history import InvariantFailed
 from tautolog.testing.application.real import Monitor
 from tautolog.testing.application.shell import CommandFailed, Shell
+from tautolog.testing.application.verdicts import broken_invariant
 
 RETRY_S: Final = 0.5
 OUTPUT_LINES: Final = 20
 NOT_STARTED: Final = (126, 127)
 """The exit codes with which the shell says that it could not run a command."""
-
-
-class InvariantBroken(NotProcessed):
-    """The user's own invariant does not hold after a run."""
-
-    @classmethod
-    def of(cls, entry: InvariantFailed) -> InvariantBroken:
-        """Word an entry of the history."""
-        how = f"ends with exit code {entry.exit_code}" if entry.exit_code else "prints a counterexample"
-        headline = f"{entry.name} is broken at the end of {entry.run}: its command {how}"
-        return cls("\n  ".join([headline, *entry.output]))
 
 
 class Invariants:
@@ -56,7 +46,7 @@ class Invariants:
             _require_silence(failure)
         if failure:
             monitor.record(failure)
-            raise InvariantBroken.of(failure)
+            raise broken_invariant(failure)
 
     def _first_failure(self, monitor: Monitor, run: str) -> InvariantFailed | None:
         __tracebackhide__ = True

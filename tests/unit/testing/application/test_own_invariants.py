@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from tautolog.testing.application.check import Interrupted
-from tautolog.testing.application.invariants import InvariantBroken, Invariants
+from tautolog.testing.application.check import Interrupted, InvariantBroken
+from tautolog.testing.application.invariants import Invariants
 from tautolog.testing.application.real import Deadline
 from tautolog.testing.application.shell import CommandFailed, Shell
 
