@@ -240,6 +240,8 @@ def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_p
     use, create, care, transactions = re.findall(r"^tautolog (acl add .*)$", GUIDE.read_text("utf-8"), re.MULTILINE)
     seen = []
 
+    describe = care.replace("--operation delete ", "")
+
     def admin(line, stdin=""):
         config = broker.client_config("SASL_SSL")
         options = ["--bootstrap", config.pop("bootstrap.servers")]
@@ -264,13 +266,13 @@ def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_p
         for line, sentence in (
             (use, "permission denied for the topic reminders.wait.shop: delayed=True needs Read, Write"),
             (create, "wait topic reminders.wait.shop cannot be created: permission denied"),
+            (describe, "cannot check that topic reminders.wait.shop keeps delayed messages"),
             (transactions, "permission denied for the transactional id shop-reminders.wait.shop-0"),
         ):
             with pytest.raises(WorkerError, match=sentence):
                 asyncio.run(work(lambda: False))
             admin(line)
         asyncio.run(work(lambda: seen and "reminders.due.shop grows without a limit" in caplog.text))
-        assert "cannot be checked without DescribeConfigs" in caplog.text
         admin(care)
         caplog.clear()
         admin("produce reminders --header tautolog.deliver_at=2020-01-01T00:00Z", "second\n")

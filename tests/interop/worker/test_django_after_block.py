@@ -665,10 +665,12 @@ def test_block_has_the_settings_of_djangos_connection(handle):
     assert (outcome.seen, outcome.dead) == (["acme", "77s", "ada", "north", "tenant_clerk"], "")
 
 
-def test_only_a_schema_or_a_role_that_cannot_be_kept_fails_the_attempt(handle):
+def test_only_a_lost_setting_that_decides_on_rows_fails_the_attempt(handle):
     outcome = handle(of_tenant, "before", user="limited_worker")
     assert ("cannot keep the schema" in outcome.dead, outcome.jobs) == (True, {"job": "new"})
     assert "cannot keep the role" in handle(changes_settings, "SET ROLE tenant_clerk", user="limited_worker").log
+    without_triggers = handle(changes_settings, "SET session_replication_role = replica", user="limited_worker")
+    assert "cannot keep the session_replication_role" in without_triggers.dead
     outcome = handle(changes_settings, "SET log_statement = 'ddl'", user="limited_worker")
     assert (outcome.seen, outcome.dead) == (["acme", "77s", "ada", "north", "none"], "")
     assert "cannot keep the log_statement" in outcome.log

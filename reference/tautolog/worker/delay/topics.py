@@ -119,9 +119,7 @@ async def prepare(names: Names, cluster: KnownCluster, admin: Admin) -> int:
             f"the wait topic {names.wait} needs {LEVELS.stop} partitions, and has {count}: "
             "delete it if it is empty, and the worker creates it"
         )
-    return min(
-        _check_configs(cluster, names.wait, wait.configs or {}), _check_configs(cluster, names.due, due.configs or {})
-    )
+    return min(_check_configs(names.wait, wait.configs), _check_configs(names.due, due.configs))
 
 
 def _check_permissions(names: Names, cluster: KnownCluster) -> None:
@@ -151,10 +149,12 @@ async def missing(names: Names, cluster: KnownCluster) -> list[Wanted]:
     ]
 
 
-def _check_configs(cluster: KnownCluster, name: str, configs: Mapping[str, str]) -> int:
+def _check_configs(name: str, configs: Mapping[str, str] | None) -> int:
     needed = ", ".join(f"{config}={value}" for config, value in NEEDED.items())
     if not configs:
-        cluster.warn(f"the configs of topic {name} cannot be checked without DescribeConfigs: it needs {needed}")
+        raise UsageError(
+            f"the worker cannot check that topic {name} keeps delayed messages ({needed}): grant it DescribeConfigs"
+        )
     for config, value in NEEDED.items():
         if configs.get(config, value) != value:
             raise UsageError(

@@ -37,6 +37,8 @@ ISOLATION = "default_transaction_isolation"
 MARK = "tautolog.inherited"
 """The alias whose inherited settings the transaction has. A rollback of the handler removes it with them."""
 NOT_KEPT = "atomic(message) cannot keep the {} of Django's connection: {}"
+_INDISPENSABLE = {"role", "search_path", "session_replication_role"}
+"""The settings that decide which rows a statement writes. The last one switches triggers off."""
 _OF_USER = """
 SELECT lower(split_part(entry, '=', 1)), substr(entry, strpos(entry, '=') + 1)
 FROM pg_db_role_setting JOIN pg_roles ON pg_roles.oid = setrole, unnest(setconfig) AS entry
@@ -170,7 +172,7 @@ class Session:
         return {}  # a kept connection may have broken while no handler needed it
 
     def _check(self) -> None:
-        """Try the settings, and leave out those that the store's user may not change. Only schema and role are indispensable."""
+        """Try the settings, and leave out the dispensable ones that the store's user may not change."""
         connection, wanted = self._connection, _role_last(self._configured | self._inherited)
         with suppress(psycopg.ProgrammingError, psycopg.DataError), connection.transaction(force_rollback=True):
             _set(connection, wanted)
@@ -183,7 +185,7 @@ class Session:
                     with connection.transaction():
                         _set(connection, {name: value})
                 except (psycopg.ProgrammingError, psycopg.DataError) as error:
-                    if name in {"role", "search_path"}:
+                    if name in _INDISPENSABLE:
                         raise UsageError(NOT_KEPT.format(name, described(error))) from error
                     log.warning("%s", NOT_KEPT.format(name, described(error)))
                     (self._inherited if name in self._inherited else self._configured).pop(name)
