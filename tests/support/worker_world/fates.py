@@ -99,7 +99,7 @@ class Planner:
             ([(_EXPIRES_AT, self._draws.pick([b"tomorrow", b"2100-01-01T00:00", b"60", None]))], now_ms, True),
             ([(_EXPIRES_AT, past), ("__dlq.errors.topic", b"payments")], now_ms, False),  # a dead letter for us
             ([(_EXPIRES_AT, past), ("__dlq.errors.topic", SOURCE.encode())], now_ms, True),
-            ([("tautolog.deliver_at", future)], now_ms, False),
+            ([("tautolog.deliver_at", future)], now_ms, True),
             ([], old_ms, too_old),
             ([], now_ms - EXPIRES_AFTER_MS // 2, False),
             ([first_sent], now_ms, False),

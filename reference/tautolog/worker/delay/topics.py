@@ -114,6 +114,8 @@ async def prepare(names: Names, cluster: KnownCluster, admin: Admin) -> int:
         await asyncio.sleep(backoff_seconds(cluster.settings, failures))
         cluster.ask_another_broker_next()
         await cluster.refresh()
+    assert wait is not None
+    assert due is not None
     if (count := len(cluster.topics[names.wait].leaders)) < LEVELS.stop:
         raise UsageError(
             f"the wait topic {names.wait} needs {LEVELS.stop} partitions, and has {count}: "
