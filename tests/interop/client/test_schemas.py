@@ -292,6 +292,15 @@ def test_protobuf_with_references_built_in_files_and_nested_types(registry, deco
             decoder.value("orders", prefix + content)
 
 
+def test_proto2_string_that_is_not_utf8_is_refused(registry, decoder):
+    fields = "optional string text = 1; repeated Note notes = 2; map<int32, string> texts = 3; optional bytes raw = 4;"
+    prefix = registry.add(f'syntax = "proto2"; message Note {{ {fields} }}', "PROTOBUF") + b"\0"
+    for start in (b"\x0a\x01", b"\x12\x03\x0a\x01", b"\x1a\x03\x12\x01"):
+        assert '"a"' in decoder.value("orders", prefix + start + b"a" + b"\x22\x01\xff").json
+        with pytest.raises(Undecodable, match="is not UTF-8"):
+            decoder.value("orders", prefix + start + b"\xff")
+
+
 def test_protobuf_as_a_descriptor(registry, decoder):
     registry.add(MONEY, "PROTOBUF", subject="money")
     field = {"name": "price", "number": 1, "type": "TYPE_MESSAGE", "type_name": ".common.Money", "label": 1}

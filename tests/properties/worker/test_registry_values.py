@@ -123,7 +123,7 @@ def amount(cents):
 
 MOMENTS = st.datetimes(timezones=st.just(dt.UTC))
 AVRO_SCALARS = [
-    scalar("null", None, st.none()),
+    scalar("null", type(None), st.none()),
     scalar("boolean", bool, st.booleans()),
     scalar("int", int, INT32),
     scalar("long", int, INT64),

@@ -13,6 +13,7 @@ from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar, Union
 
 import attrs
 import pydantic
+import pydantic_core
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -21,6 +22,7 @@ from pydantic.alias_generators import to_camel
 
 from support.classes import FAMILIES, as_attrs
 from support.sizes import size
+from tautolog.client.schemas.values import Content
 from tautolog.worker import Reject
 from tautolog.worker.handling import pool
 from tautolog.worker.values.encoding import encode
@@ -124,6 +126,23 @@ def test_sent_value_is_read_equal(drawn, data):
     kind, values = drawn
     validator, value = Validator(kind, {}), data.draw(values)
     assert validator.from_json(encode(value)) == value
+    assert_rules_for_a_registry_agree(validator, value)
+
+
+def assert_rules_for_a_registry_agree(validator, value):
+    """They are a rewritten copy of the type's rules, and may differ only for the names and the bytes of a schema."""
+
+    def result(validate, given):
+        try:
+            return validate(given)
+        except Reject:
+            return Reject
+
+    for given_value in (
+        value,
+        pydantic_core.to_jsonable_python(value, fallback=lambda part: attrs.asdict(part, recurse=False)),
+    ):
+        assert result(validator.from_registry, Content(given_value)) == result(validator.from_python, given_value)
 
 
 class Created(pydantic.BaseModel):
@@ -189,6 +208,7 @@ DAY = dt.date(2026, 1, 1)
 def test_value_is_read_equal_also_in_another_process(kind, value):
     read = Validator(kind, {}).from_json(encode(value))
     assert read == value
+    assert_rules_for_a_registry_agree(Validator(kind, {}), value)
     assert pickle.loads(pool._pickled(read)) == value
 
 

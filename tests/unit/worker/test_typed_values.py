@@ -347,15 +347,18 @@ class Reset(Login):
 @pytest.mark.parametrize(
     "value",
     [
+        AttrsOrder([Login(token="9f2c")]),
         Login(token="9f2c"),
         pydantic.SecretStr("9f2c"),
         {"keys": (1, {pydantic.SecretBytes(b"9f2c")})},
         AttrsOrder(pydantic.Secret[int](7)),
     ],
-    ids=range(4),
+    ids=range(5),
 )
 def test_secret_is_not_sent_as_stars(value):
-    with pytest.raises(TypeError, match=r"would be sent as stars.*field_serializer"):
+    with pytest.raises(
+        TypeError, match=r"would be sent as stars.*field_serializer|Secret\w* cannot be written"
+    ):  # pydantic 2.10
         encode(value)
 
 

@@ -38,7 +38,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSe
 from google.protobuf.message import DecodeError
 from google.type import date_pb2
 
-from tautolog.client.schemas.protobuf_json import has_bytes, to_dict, with_marked_bytes
+from tautolog.client.schemas.protobuf_json import has_bytes, require_utf8, to_dict, with_marked_bytes
 from tautolog.client.schemas.registry import Schema
 from tautolog.client.schemas.values import Content, Read, RecordType, short_name
 
@@ -62,10 +62,13 @@ _MARK: Final = "no_standard_descriptor_accessor"
 def reader(schema: Schema) -> Read:
     """Return the function that reads a message of this schema, in the JSON mapping of Protobuf with the names of the schema."""
     pool = descriptor_pool.DescriptorPool()
-    for file in _compile(schema, COMPILE_SECONDS):
+    files = _compile(schema, COMPILE_SECONDS)
+    for file in files:
         _restore_maps(file.message_type)
         pool.Add(file)
-    root = file
+    root = files[-1]
+    built_in = ("google/", "confluent/")
+    checks_strings = all(file.syntax == "proto3" or file.name.startswith(built_in) for file in files)
     for module in _WELL_KNOWN:
         with contextlib.suppress(TypeError):  # the schema has its own version
             pool.AddSerializedFile(module.DESCRIPTOR.serialized_pb)
@@ -89,6 +92,8 @@ def reader(schema: Schema) -> Read:
         message = message_class.FromString(content.read())
         if not message.IsInitialized():
             raise ValueError(f"it lacks {', '.join(message.FindInitializationErrors())}")
+        if not checks_strings:
+            require_utf8(message)
         value = to_dict(message, pool)
         if may_have_bytes:
             value = with_marked_bytes(value, message.DESCRIPTOR, pool)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+from collections.abc import MutableSequence
 from typing import Any
 
 from google.protobuf import json_format, message_factory
@@ -39,6 +40,24 @@ def to_dict(message: Any, pool: Any) -> Any:
     if name in {"google.protobuf.Timestamp", "google.protobuf.Duration"}:
         return {"seconds": str(message.seconds), "nanos": message.nanos}
     return _field_by_field(message, pool)
+
+
+def require_utf8(message: Any) -> None:
+    """Raise `ValueError` for a string that is not UTF-8. proto2 allows it, and the mapping would print its `repr`."""
+    for field, content in message.ListFields():
+        kind = field.message_type
+        if kind is not None and kind.GetOptions().map_entry:
+            parts = [(kind.fields_by_name["key"], content), (kind.fields_by_name["value"], content.values())]
+        elif isinstance(content, MutableSequence):
+            parts = [(field, content)]
+        else:
+            parts = [(field, [content])]
+        for part, values in parts:
+            if part.type == part.TYPE_STRING and any(isinstance(value, bytes) for value in values):
+                raise ValueError(f"its string {field.full_name} is not UTF-8")
+            if part.message_type is not None:
+                for value in values:
+                    require_utf8(value)
 
 
 def has_bytes(kind: Any) -> bool:

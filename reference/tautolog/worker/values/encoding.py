@@ -45,7 +45,11 @@ def _refuse_masked_secrets(value: object) -> None:
     from pydantic import Secret, SecretBytes, SecretStr  # noqa: PLC0415  # bytes need no pydantic
     from pydantic_core import SchemaSerializer, core_schema  # noqa: PLC0415  # same
 
+    dump = partial(SchemaSerializer(core_schema.any_schema()).to_python, by_alias=True)
+
     def check(given: Any, written: Any) -> None:
+        if attrs.has(type(given)):
+            given = dump(_fields(given))
         if isinstance(given, Secret | SecretBytes | SecretStr) and written == _MASK:
             raise TypeError(
                 f"a {type(given).__name__} would be sent as stars: to send the secret, give its field a "
@@ -57,8 +61,7 @@ def _refuse_masked_secrets(value: object) -> None:
             for pair in zip(given, written, strict=False):
                 check(*pair)
 
-    dump = partial(SchemaSerializer(core_schema.any_schema()).to_python, value, by_alias=True, fallback=_fields)
-    check(dump(mode="python"), dump(mode="json"))
+    check(dump(value), dump(value, mode="json", fallback=_fields))
 
 
 def _fields(value: object) -> dict[str, object]:
