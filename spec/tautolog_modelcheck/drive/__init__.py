@@ -1,10 +1,10 @@
-"""Tests code against a model: each call is made in each state that the code reaches, and the model judges the result.
+"""Tests code against a model: each call is made in each state that the code reaches, and is compared with the model.
 
 Suppose that the model's `finish(job, worker)` requires `holds(job, worker)`, and the code's UPDATE forgets to compare
 the owner. A test that only takes the model's steps never sees that. Here `finish(job0, worker1)` is also called while
 worker0 holds the job. The model allows no step, so the state must not change, but the job is done.
 
-Read in this order: `interface` (what a system offers), `ids`, `judge` (one call), `search` (which calls are made).
+Read in this order: `interface` (what a system offers), `ids`, `checker` (one call), `search` (which calls are made).
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ import warnings
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 
 from tautolog_modelcheck.conform.transitions import Transitions
+from tautolog_modelcheck.drive.checker import Checker
 from tautolog_modelcheck.drive.ids import bounds_of, namings_of
 from tautolog_modelcheck.drive.interface import interface_of, takes
-from tautolog_modelcheck.drive.judge import Judge
 from tautolog_modelcheck.drive.search import Coverage, Search
 from tautolog_modelcheck.drive.systems import Systems
 from tautolog_spec.language import LanguageError, Model
@@ -58,12 +58,12 @@ def drive(
     with Systems(factory) as systems:
         with systems.fresh() as system:
             interface = interface_of(transitions.model, system.target, system.state)
-        judge = Judge(transitions, interface, namings_of(transitions, interface, sizes, own_ids))
-        search = Search(judge, systems, max_calls)
-        failure = search.first_failure(judge.calls_named(replay), walks)
+        checker = Checker(transitions, interface, namings_of(transitions, interface, sizes, own_ids))
+        search = Search(checker, systems, max_calls)
+        failure = search.first_failure(checker.calls_named(replay), walks)
     if failure is not None:
         raise AssertionError(failure.text) from failure.cause
-    if gaps := judge.gaps():
+    if gaps := checker.gaps():
         raise AssertionError("\n".join([*gaps, *search.omissions()]))
     for omission in search.omissions():
         warnings.warn(omission, stacklevel=2)

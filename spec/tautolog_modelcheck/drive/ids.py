@@ -8,6 +8,7 @@ matter, because the model cannot tell the elements of such a sort apart.
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from typing import Any
 
 import attrs
 
@@ -89,6 +90,8 @@ def namings_of(
             given = tuple(element(sort, number) for number in range(size))
         if is_own and given and not (sort.ordered and isinstance(given[-1], int)):
             raise LanguageError(f"{sort} has the ids {list(given)}, so it cannot be in own_ids")
+        if is_own and sort not in _sorts_in(interface.shown):
+            raise LanguageError(f"{sort} is in own_ids, so state() must show a relation with these ids")
         # An id that calls can pass is kept, because the code must refuse it when it is stale.
         is_recycled = not given and sort not in passed and sort not in hidden
         namings[sort.name] = Naming(size, given, is_unbounded=is_own, is_recycled=is_recycled)
@@ -110,6 +113,8 @@ class Ids:
         self._namings = namings
         self._ids = {sort: dict(enumerate(naming.given)) for sort, naming in namings.items()}
         self._numbers = {sort: {id_: number for number, id_ in ids.items()} for sort, ids in self._ids.items()}
+        self._read: dict[tuple[str, tuple[object, ...]], Rows] = {}
+        """The rows that were translated before. Most calls change no relation."""
 
     def counts(self) -> tuple[int, ...]:
         """The number of ids of each sort. They decide which calls can be made, and when a run is cut."""
@@ -122,6 +127,10 @@ class Ids:
     def of(self, sort: Sort, number: int) -> Hashable:
         """The id of an element, or else its name in the model."""
         return self._ids[sort.name].get(number, element(sort, number))
+
+    def by_sort(self) -> dict[str, list[Any]]:
+        """For each sort, the id of each element, or None."""
+        return {sort: list(map(ids.get, range(self._namings[sort].size))) for sort, ids in self._ids.items()}
 
     def text(self, relation: Relation, row: tuple[int, ...]) -> str:
         """A row with the code's ids."""
@@ -138,9 +147,19 @@ class Ids:
             return frozenset([()] if shown else [])
         if not isinstance(shown, Iterable) or isinstance(shown, str | bytes):
             raise DifferenceError(f"state() shows {shown!r} for {relation}: expected a list or a set of rows.")
+        listed = tuple(shown)
+        try:
+            rows = self._read.get((relation.name, listed))
+        except TypeError:  # a row is a list
+            rows = None
+            listed = tuple(tuple(_row_of(relation, row)) for row in listed)
+        if rows is None:
+            rows = self._read[relation.name, listed] = self._numbered(relation, listed)
+        return rows
+
+    def _numbered(self, relation: Relation, shown: Iterable[object]) -> Rows:
         rows = [_row_of(relation, row) for row in shown]
-        if any(not self._namings[sort.name].given for sort in relation.sorts):
-            rows.sort(key=lambda row: self._known_part(relation, row))  # so the same calls give the same numbers
+        rows.sort(key=lambda row: self._known_part(relation, row))  # so the same calls give the same numbers
         numbered: set[tuple[int, ...]] = set()
         for row in rows:
             numbers = tuple(self._number(relation, sort, id_) for sort, id_ in zip(relation.sorts, row, strict=True))
@@ -163,6 +182,7 @@ class Ids:
             for row in rows
             for sort, number in zip(relation.sorts, row, strict=True)
         }
+        self._read.clear()
         for sort in recycled:
             self._ids[sort] = {number: id_ for number, id_ in self._ids[sort].items() if (sort, number) in used}
             self._numbers[sort] = {id_: number for number, id_ in self._ids[sort].items()}

@@ -1,7 +1,7 @@
 """Chooses the calls: first each call in each state, then random walks. A failing run is shrunk.
 
 A real system cannot be copied, so the only way back to a state is a new system and the calls that led there. A new
-system may cost a database, so a run goes on until its state has no untried call.
+system may cost a database, so a run goes on until neither its state nor one nearby has an untried call.
 
 The code may remember more than the model. If `expire` forgets to clear a column, the job looks like a new one, but the
 next `claim` fails. One way into each state does not find that, so the walks try others.
@@ -19,8 +19,8 @@ from typing import Final
 
 import attrs
 
+from tautolog_modelcheck.drive.checker import Call, Checker, Run
 from tautolog_modelcheck.drive.ids import DifferenceError, OutOfElementsError
-from tautolog_modelcheck.drive.judge import Call, Judge, Run
 from tautolog_modelcheck.drive.systems import Systems
 
 MAX_MISSES: Final = 200
@@ -29,6 +29,9 @@ MAX_MISSES: Final = 200
 WALK_MOVES: Final = 20
 WALK_PROBES: Final = 4
 """After each move, a walk makes so many calls that must change nothing."""
+
+NEARBY: Final = 100
+"""The number of states in which a run looks for untried calls before it ends."""
 
 MAX_SHRINK_RUNS: Final = 1_000
 
@@ -65,7 +68,7 @@ class Failure:
 
 
 class _FailedError(Exception):
-    """Ends the search. The argument is the `Failure`."""
+    """Ends the search. The arguments are the `Failure`, and the node in which its last call was made."""
 
 
 @attrs.define(eq=False)
@@ -89,8 +92,8 @@ class _Node:
 class Search:
     """All runs of one test."""
 
-    def __init__(self, judge: Judge, systems: Systems, max_calls: int) -> None:
-        self._judge = judge
+    def __init__(self, checker: Checker, systems: Systems, max_calls: int) -> None:
+        self._checker = checker
         self._systems = systems
         self._max_calls = max_calls
         self._nodes: dict[Hashable, _Node] = {}
@@ -114,7 +117,7 @@ class Search:
                 self._explore(partial(self._walk, paths, random.Random(seed)))  # noqa: S311  # no secret
             self._tour()  # code that chooses at random may have reached new states
         except _FailedError as failed:
-            return self._shrink(failed.args[0])
+            return self._shrink(*failed.args)
         return None
 
     def coverage(self) -> Coverage:
@@ -125,7 +128,7 @@ class Search:
         """What the search could not try."""
         omissions = [
             f"{count} of {self._runs} runs were cut, because the code made more than "
-            f"{self._judge.namings[sort].size} ids of {sort}. A larger size lets them go further."
+            f"{self._checker.namings[sort].size} ids of {sort}. A larger size lets them go further."
             for sort, count in self._cuts.items()
         ]
         if missed := sum(1 for node in self._missed if node.untried):
@@ -141,17 +144,7 @@ class Search:
                 self._finish(node, path)
 
     def _shortest_paths(self) -> Iterator[tuple[_Node, Path]]:
-        """Breadth-first. It reads the successors of a node after the caller has dealt with it."""
-        first = next(iter(self._nodes.values()))
-        queue: deque[tuple[_Node, Path]] = deque([(first, ())])
-        queued = {first}
-        while queue:
-            node, path = queue.popleft()
-            yield node, path
-            for successor, call in node.successors.items():
-                if successor not in queued:
-                    queued.add(successor)
-                    queue.append((successor, (*path, call)))
+        return _paths_from(next(iter(self._nodes.values())))
 
     def _finish(self, node: _Node, path: Path) -> None:
         misses = 0
@@ -164,15 +157,20 @@ class Search:
 
     def _untried_after(self, path: Path, run: Run) -> Iterator[Call]:
         yield from _follow(path, run)
-        while untried := self._node(run).untried:
-            yield next(iter(untried))
+        while True:
+            nearby = itertools.islice(_paths_from(self._node(run)), NEARBY)
+            target, detour = next(((node, calls) for node, calls in nearby if node.untried), (None, ()))
+            yield from _follow(detour, run)
+            if self._node(run) is not target:
+                return
+            yield next(iter(target.untried))
 
     def _walk(self, paths: Sequence[Path], chance: random.Random, run: Run) -> Iterator[Call]:
         """Half of the walks begin in a random state, because few would get deep into the model by themselves."""
         if chance.choice((True, False)):
             yield from _follow(chance.choice(paths), run)
         # With equal weights, most walks would soon take a final step, and none would repeat a cycle such as a retry.
-        weights = {method: chance.choice((1, 20)) for method in self._judge.interface.methods}
+        weights = {method: chance.choice((1, 20)) for method in self._checker.interface.methods}
         for _ in range(WALK_MOVES):
             moves = self._node(run).moves
             if not moves:
@@ -186,7 +184,7 @@ class Search:
         if position not in self._nodes:
             moves: list[Call] = []
             probes: list[Call] = []
-            for call in filter(run.can_make, self._judge.calls):
+            for call in filter(run.can_make, self._checker.calls):
                 (moves if run.may_change(call) else probes).append(call)
             self._nodes[position] = _Node(moves, probes, dict.fromkeys([*probes, *moves]))
         return self._nodes[position]
@@ -194,8 +192,10 @@ class Search:
     def _explore(self, plan: Plan) -> None:
         """Make a run, and note where its calls lead."""
         __tracebackhide__ = True
+        node: _Node | None = None
 
         def noting(run: Run) -> Iterator[Call]:
+            nonlocal node
             node = self._node(run)
             for call in plan(run):
                 node.untried.pop(call, None)
@@ -207,7 +207,7 @@ class Search:
 
         self._runs += 1
         if failure := self._run(noting):
-            raise _FailedError(failure)
+            raise _FailedError(failure, node)
         if self._calls > self._max_calls:
             raise AssertionError(
                 f"{self._calls:,} calls have reached {len(self._nodes):,} states, and the test is not over. "
@@ -216,7 +216,7 @@ class Search:
 
     def _run(self, plan: Plan) -> Failure | None:
         with self._systems.fresh() as system:
-            run = Run(self._judge, system)
+            run = Run(self._checker, system)
             try:
                 run.begin()
                 for call in plan(run):
@@ -230,15 +230,18 @@ class Search:
         return None
 
     def _failure(self, run: Run, difference: DifferenceError) -> Failure:
-        lines = [f"the code fails the test against the model {self._judge.transitions.model.name}", *run.lines()]
+        lines = [f"the code fails the test against the model {self._checker.transitions.model.name}", *run.lines()]
         lines += difference.args
         if run.calls:
             names = json.dumps([call.name for call in run.calls], ensure_ascii=False)
             lines.append(f"To begin with these calls, add replay={names}")
         return Failure(tuple(run.calls), "\n".join(lines), difference.__cause__)
 
-    def _shrink(self, failure: Failure) -> Failure:
-        """Remove calls while the run still fails. Each result is a failure that has really happened."""
+    def _shrink(self, failure: Failure, last: _Node | None) -> Failure:
+        """Take the shortest way, and then remove calls, if the run still fails. The result has really happened."""
+        if last is not None:
+            path = next(path for node, path in self._shortest_paths() if node is last)
+            failure = self._run(partial(_follow, (*path, failure.calls[-1]))) or failure
         runs = 0
         while True:
             for calls in itertools.islice(_shorter(failure.calls), MAX_SHRINK_RUNS - runs):
@@ -248,6 +251,19 @@ class Search:
                     break
             else:
                 return failure
+
+
+def _paths_from(first: _Node) -> Iterator[tuple[_Node, Path]]:
+    """Breadth-first. It reads the successors of a node after the caller has dealt with it."""
+    queue: deque[tuple[_Node, Path]] = deque([(first, ())])
+    queued = {first}
+    while queue:
+        node, path = queue.popleft()
+        yield node, path
+        for successor, call in node.successors.items():
+            if successor not in queued:
+                queued.add(successor)
+                queue.append((successor, (*path, call)))
 
 
 def _follow(calls: Iterable[Call], run: Run) -> Iterator[Call]:

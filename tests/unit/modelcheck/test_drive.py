@@ -231,6 +231,7 @@ def without(*names):
         (Jobs, {"sizes": {"Job": 2}}, "also needs a bound for Worker"),
         (Jobs, {"sizes": {"Job": [1, 1], "Worker": 2}}, "a list of different ids"),
         (Jobs, {"own_ids": "Job"}, "own_ids is 'Job': expected a list"),
+        (without("holds"), {"own_ids": ["Worker"]}, "state() must show a relation with these ids"),
         (Jobs, {"replay": ["submit(job7)"]}, "replay has 'submit(job7)'"),
     ],
 )
@@ -250,6 +251,11 @@ def test_a_system_that_does_not_fit_is_refused_before_the_first_call(monkeypatch
 )
 def test_malformed_rows_are_named(change, message):
     assert message in failure(showing(change))
+
+
+def test_rows_may_be_lists():
+    as_lists = showing(lambda state: {**state, "holds": map(list, state["holds"])})
+    assert drive(JOBS, {"Job": 1, "Worker": 2}, as_lists, walks=0).states == 8
 
 
 def test_hidden_relations_are_checked_through_their_effects():

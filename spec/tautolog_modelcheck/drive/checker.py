@@ -1,4 +1,4 @@
-"""Judges each call of a run: the new state must result from an allowed action, or be unchanged if none is allowed.
+"""Checks each call of a run: the new state must result from an allowed action, or be unchanged if none is allowed.
 
 `state()` may hide some relations, and the code chooses some arguments. So a run keeps each state of the model that
 agrees with everything that it has seen, and fails when none is left.
@@ -45,7 +45,7 @@ class Outcome(NamedTuple):
     effective: frozenset[str] = frozenset()
 
 
-class Judge:
+class Checker:
     """The rules for the calls of a system, and the evidence of all its runs."""
 
     def __init__(self, transitions: Transitions, interface: Interface, namings: Mapping[str, Naming]) -> None:
@@ -123,13 +123,13 @@ class Run:
 
     """
 
-    def __init__(self, judge: Judge, system: System) -> None:
-        self._judge = judge
+    def __init__(self, checker: Checker, system: System) -> None:
+        self._checker = checker
         self._system = system
-        self._transitions = judge.transitions
-        self._shown = judge.interface.shown
-        self._ids = Ids(judge.namings)
-        self.possible: tuple[Stored, ...] = (judge.transitions.initial,)
+        self._transitions = checker.transitions
+        self._shown = checker.interface.shown
+        self._ids = Ids(checker.namings)
+        self.possible: tuple[Stored, ...] = (checker.transitions.initial,)
         self.calls: list[Call] = []
         self._history: list[tuple[dict[str, Hashable], object]] = []
 
@@ -144,7 +144,7 @@ class Run:
 
     def may_change(self, call: Call) -> bool:
         """Whether the model lets this call change the state."""
-        return any(outcome.state != state for state in self.possible for outcome in self._judge.outcomes(state, call))
+        return any(outcome.state != state for state in self.possible for outcome in self._checker.outcomes(state, call))
 
     def begin(self) -> None:
         """Check the initial state."""
@@ -172,18 +172,18 @@ class Run:
             raise DifferenceError(f"The call raises {error!r}.", advice) from error
         self._history[-1] = (arguments, result)
         seen = self._observe()
-        outcomes = [outcome for state in self.possible for outcome in self._judge.outcomes(state, call)]
+        outcomes = [outcome for state in self.possible for outcome in self._checker.outcomes(state, call)]
         agreeing = [outcome for outcome in outcomes if _fits(result, outcome) and self._view(outcome.state) == seen]
         if not agreeing:
             raise DifferenceError(*self._explain(call, result, seen, outcomes))
         self.possible = tuple(dict.fromkeys(outcome.state for outcome in agreeing))
-        if all(map(self._judge.broken_guarantee, self.possible)):
-            guarantee = self._transitions.model.guarantee(self._judge.broken_guarantee(self.possible[0]))
+        if all(map(self._checker.broken_guarantee, self.possible)):
+            guarantee = self._transitions.model.guarantee(self._checker.broken_guarantee(self.possible[0]))
             raise DifferenceError(
                 f"This breaks the guarantee {guarantee.name}: {guarantee.meaning}",
                 "The model allows these calls, so the design has a bug.",
             )
-        self._judge.note(call, result, agreeing)
+        self._checker.note(call, result, agreeing)
         self._ids.recycle(zip(self._shown, seen, strict=True))
 
     def lines(self) -> Iterator[str]:
@@ -204,7 +204,7 @@ class Run:
         return [self._ids.rows(relation, state[relation.name]) for relation in self._shown]
 
     def _view(self, state: Stored) -> list[Rows]:
-        return [self._transitions.rows(state, relation.name) for relation in self._shown]
+        return [frozenset(self._transitions.rows(state, relation.name)) for relation in self._shown]
 
     def _explain(self, call: Call, result: object, seen: list[Rows], outcomes: list[Outcome]) -> Iterator[str]:
         """Compare the code with the outcome that is most like it."""
@@ -228,17 +228,13 @@ class Run:
         """The first of these actions that is not enabled, if there is one."""
         states = list(self.possible)
         for count, name in enumerate(steps, 1):
-            outcomes = [outcome for state in self.possible for outcome in self._judge.after(state, call, steps[:count])]
+            outcomes = [
+                outcome for state in self.possible for outcome in self._checker.after(state, call, steps[:count])
+            ]
             if not outcomes:
-                parameters = self._transitions.model.action(name).parameters
-                values = {p.name: call.values[p.name] for p in parameters if p.name in call.values}
-                ids = {
-                    p.sort.name: [
-                        self._ids.of(p.sort, number) for number in range(self._transitions.sizes[p.sort.name])
-                    ]
-                    for p in parameters
-                }
-                yield f"{self._transitions.why_not(states, name, values, {}, ids).reason}."  # type: ignore[arg-type]  # it only prints the ids
+                parameters = [parameter.name for parameter in self._transitions.model.action(name).parameters]
+                values = {parameter: call.values[parameter] for parameter in parameters if parameter in call.values}
+                yield f"{self._transitions.why_not(states, name, values, {}, self._ids.by_sort()).reason}."
                 return
             states = [outcome.state for outcome in outcomes]
 
