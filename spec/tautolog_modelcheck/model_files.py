@@ -42,7 +42,12 @@ def names_a_file(name: str) -> bool:
 
 
 def load_file(name: str, warn: Callable[[str], None]) -> Model:
-    """Run the file, and return the model in the variable NAME, or else in `MODEL`, or else the only one.
+    """The model of `run_file`."""
+    return run_file(name, warn)[0]
+
+
+def run_file(name: str, warn: Callable[[str], None]) -> tuple[Model, Mapping[str, object]]:
+    """Return the model in the variable NAME, or else in `MODEL`, or else the only one, and all variables of the file.
 
     `warn` gets a line for each likely slip, such as an action that none of the file's models lists (see `slips`).
 
@@ -71,7 +76,7 @@ def load_file(name: str, warn: Callable[[str], None]) -> Model:
         warn(warning)
     rigid = {relation.name: relation for relation in model.relations if relation.kind is Kind.RIGID}
     if model.frame is None and not rigid:
-        return model
+        return model, variables
 
     def checked_frame(sizes: Sizes) -> tuple[Sizes, Facts]:
         """The frame is the only code of the file that runs later."""
@@ -83,7 +88,7 @@ def load_file(name: str, warn: Callable[[str], None]) -> Model:
             _check_facts(frozen, rigid)
             return dict(further_sizes), frozen
 
-    return attrs.evolve(model, frame=checked_frame)
+    return attrs.evolve(model, frame=checked_frame), variables
 
 
 def _check_facts(facts: Mapping[str, frozenset[object]], rigid: Mapping[str, Relation]) -> None:

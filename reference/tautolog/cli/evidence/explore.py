@@ -121,8 +121,8 @@ def explore(
         for shown in _catalogue_bounds(text.name, without, wanted, chosen=bool(given)):
             wanted, found = shown, searched(shown)
     if found.verdict != "violated":
-        _warn_of_false_auxiliary(model, text, found, warnings)
-        _warn_of_unreached(text, wanted, found, warnings)
+        warn_of_false_auxiliary(model, text, found, warnings)
+        warn_of_unreached(text, wanted, found, warnings)
     found = attrs.evolve(found, verdict=warnings.verdict(found.verdict))
     if page is not None:
         write(page, _html(text, wanted, found))
@@ -137,7 +137,8 @@ def explore(
     return exit_code(found.verdict)
 
 
-def _warn_of_unreached(model: Model, bounds: dict[str, int], found: Exploration, warnings: Warnings) -> None:
+def warn_of_unreached(model: Model, bounds: dict[str, int], found: Exploration, warnings: Warnings) -> None:
+    """Warn of each action, effect, premise and `Reachable` that the search has not reached."""
     from tautolog_modelcheck.explore.search import stated_unreached, with_all_parts_reachable
 
     if stated := stated_unreached(model, bounds):
@@ -147,8 +148,8 @@ def _warn_of_unreached(model: Model, bounds: dict[str, int], found: Exploration,
             warnings.warn(f"warning: not reached: {goal.name}: {goal.meaning} Larger bounds may reach it.")
 
 
-def _warn_of_false_auxiliary(name: str, model: Model, found: Exploration, warnings: Warnings) -> None:
-    """In `prove`, such an invariant looks like a true one that only needs another invariant."""
+def warn_of_false_auxiliary(name: str, model: Model, found: Exploration, warnings: Warnings) -> None:
+    """Warn of each false auxiliary invariant. To an induction, it looks like a true one that needs another."""
     from tautolog_modelcheck.traces import trace_lines
 
     for invariant, trace in found.false_auxiliary:

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
+from tautolog.cli.evidence.advice import Advice, advice_for
 from tautolog.cli.evidence.models import Warnings, events, exit_code, load_model, refuse_empty, sentences, strict_option
 from tautolog.cli.printing import count, show, show_json
 from tautolog.common.extras import how_to_install
@@ -21,6 +22,14 @@ from tautolog.common.extras import how_to_install
 if TYPE_CHECKING:
     from tautolog_modelcheck.prove.obligations import Proof, Result
     from tautolog_spec.language import Model
+
+
+class _Loaded(NamedTuple):
+    """A model under the name that the user has given. `variables` are those of its file, if it comes from one."""
+
+    name: str
+    model: Model
+    variables: Mapping[str, object] | None
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -59,7 +68,8 @@ def prove(
 ) -> int:
     """Prove the models. Without MODEL, prove all models that have a proof.
 
-    MODEL is the name of one of Tautolog's models, or your own as FILE.py or FILE.py:NAME.
+    MODEL is the name of one of Tautolog's models, or your own as FILE.py or FILE.py:NAME. If the induction of your own
+    fails, the command looks for a trace that breaks a guarantee, and then for the auxiliary invariants that it lacks.
 
     Exit codes: 0 proved, 1 there is a counterexample, 2 the solver could not decide, or there is a warning.
     """
@@ -74,7 +84,8 @@ def prove(
     load = partial(_provable, without=without, timeout_ms=timeout_ms, warnings=warnings)
     if bounded is not None:
         return _bounded(names, load, bounded, timeout_ms, warnings, as_json=as_json)
-    models = _chosen(names, without, load)
+    chosen = _chosen(names, without, load)
+    models = [loaded.model for loaded in chosen]
     if smtlib is not None:
         if len({model.name for model in models}) < len(models):
             raise Usage("two of these models have the same name, so --smtlib would overwrite the files of one")
@@ -91,14 +102,24 @@ def prove(
             _explain_undecided(model)
     if smtlib is not None:
         _write(models, proofs, smtlib)
+    advice = [_advice(loaded, proof) for loaded, proof in zip(chosen, proofs, strict=True)]
     if not as_json:
-        _print(proofs)
+        _print(proofs, advice)
+    for given in filter(None, advice):
+        given.warn(warnings)
     verdict = warnings.verdict(_verdict(proofs))
     if as_json:
-        show_json({"verdict": verdict, "models": [_document(proof) for proof in proofs]})
+        show_json({"verdict": verdict, "models": list(map(_document, proofs, advice))})
     elif verdict == "holds" and not sys.stdout.isatty():  # a pipe gets the rows without their header
         printing.line(_summary(proofs, warnings), err=True)
     return exit_code(verdict)
+
+
+def _advice(loaded: _Loaded, proof: Proof) -> Advice | None:
+    """Only a counterexample starts a search. More invariants would not help a solver that cannot decide."""
+    if loaded.variables is None or all(result.counterexample is None for result in proof.failed):
+        return None
+    return advice_for(loaded.name, loaded.model, loaded.variables)
 
 
 def _verdict(proofs: list[Proof]) -> str:
@@ -153,7 +174,7 @@ def _write(models: list[Model], proofs: list[Proof], folder: Path) -> None:
 
 def _bounded(
     names: tuple[str, ...],
-    load: Callable[[str], Model],
+    load: Callable[[str], _Loaded],
     steps: int,
     timeout_ms: int | None,
     warnings: Warnings,
@@ -171,7 +192,7 @@ def _bounded(
     documents: list[dict[str, Any]] = []
     lines: list[str] = []
     for name in names:
-        model = load(name)
+        model = load(name).model
         if names_a_file(name) and has_contradictory_axioms(model, timeout_ms):
             raise Usage(f"the axioms of {name} contradict each other, so any guarantee would hold")
         for one in model.invariants:
@@ -194,7 +215,7 @@ def _bounded(
     return exit_code(worst)
 
 
-def _chosen(names: tuple[str, ...], without: tuple[str, ...], load_provable: Callable[[str], Model]) -> list[Model]:
+def _chosen(names: tuple[str, ...], without: tuple[str, ...], load_provable: Callable[[str], _Loaded]) -> list[_Loaded]:
     """The models to prove: the named ones, or all proved models that have the removed fixes."""
     from tautolog_modelcheck.model_files import names_a_file
     from tautolog_spec.models import MODULES, load
@@ -206,30 +227,30 @@ def _chosen(names: tuple[str, ...], without: tuple[str, ...], load_provable: Cal
             known = sorted({fix for model in proved.values() for fix in model.fixes})
             raise Usage(f"no proved model has the fix {', '.join(without)}; the fixes are {', '.join(known)}")
         names = tuple(meant)
-    models = {name: load_provable(name) for name in dict.fromkeys(names)}
-    for given, model in models.items():
+    chosen = [load_provable(name) for name in dict.fromkeys(names)]
+    for given, model, _ in chosen:
         if not model.proved and not names_a_file(given):  # its author wants to see what the proof still lacks
             proved_names = ", ".join(name for name in MODULES if load(name).proved)
             raise Usage(f"model {model.name} has no proof; the proved models are {proved_names}")
-    return list(models.values())
+    return chosen
 
 
-def _provable(name: str, *, without: tuple[str, ...], timeout_ms: int | None, warnings: Warnings) -> Model:
+def _provable(name: str, *, without: tuple[str, ...], timeout_ms: int | None, warnings: Warnings) -> _Loaded:
     """Load a model. For a user's model, say what a proof would not cover."""
-    from tautolog_modelcheck.model_files import names_a_file
+    from tautolog_modelcheck.model_files import names_a_file, run_file
     from tautolog_modelcheck.prove.obligations import needless_guards
 
-    whole = load_model(name, warnings)
     with sentences():
+        if not names_a_file(name):
+            return _Loaded(name, load_model(name, warnings).without(*without), None)
+        whole, variables = run_file(name, warnings.warn)
         model = whole.without(*without)
-    if not names_a_file(name):
-        return model
     refuse_empty(name, model, "prove", has_guarantee=any(invariant.is_safety for invariant in model.invariants))
     for problem in needless_guards(whole, without, timeout_ms).values():
         warnings.warn(f"{name}: warning: {problem}")
     for guarantee in model.liveness:  # a correct model has these, too, so this is no warning
         printing.line(f"{name}: only `tautolog explore` checks the liveness guarantee {guarantee.name}", err=True)
-    return model
+    return _Loaded(name, model, variables)
 
 
 @contextmanager
@@ -250,7 +271,7 @@ def _progress(name: str, total: int) -> Iterator[Any]:
         yield step
 
 
-def _document(proof: Proof) -> dict[str, Any]:
+def _document(proof: Proof, advice: Advice | None) -> dict[str, Any]:
     document: dict[str, Any] = {
         "name": proof.model,
         "obligations": len(proof.results),
@@ -260,19 +281,25 @@ def _document(proof: Proof) -> dict[str, Any]:
     }
     if proof.failed:
         document["failures"] = [{"obligation": str(one.obligation), "answer": one.answer} for one in proof.failed]
+    if advice is not None:
+        document |= advice.document()
     return document
 
 
-def _print(proofs: list[Proof]) -> None:
+def _print(proofs: list[Proof], advice: list[Advice | None]) -> None:
     rows = [
         (p.model, len(p.results), len(p.results) - len(p.failed), f"{p.seconds:.1f} s", f"{p.worst:.2f} s")
         for p in proofs
     ]
     show(("model", "obligations", "proved", "time", "slowest"), rows)
-    for proof in proofs:
-        for one in proof.failed:
-            words = {"sat": "failed", "unsat": "failed: the action is never enabled"}.get(one.answer, "unknown")
+    for proof, given in zip(proofs, advice, strict=True):
+        is_explained = given is not None and given.explains_the_failure
+        for result in proof.failed:
+            words = {"sat": "failed", "unsat": "failed: the action is never enabled"}.get(result.answer, "unknown")
             printing.line()
-            printing.line(f"{proof.model}: {one.obligation}: {words}")
-            for line in one.lines:
-                printing.line(f"  {line}")
+            printing.line(f"{proof.model}: {result.obligation}: {words}")
+            if not is_explained:
+                for line in result.lines:
+                    printing.line(f"  {line}")
+        if given is not None:
+            given.show()
