@@ -20,7 +20,7 @@ PUBLIC = {
     "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](checkers.md) does.",
     "tautolog.campaign": "Runs the simulator, as [`tautolog simulate`](../how-to/simulate.md) does.",
     "tautolog_spec": "The [formal models](models.md), [their language](model-language.md) and the bug catalogue.",
-    "tautolog_modelcheck": "Proves and explores a [model](models.md), as `tautolog prove` and `tautolog explore` do.",
+    "tautolog_modelcheck": "Proves and explores a [model](models.md), and tests code against it.",
 }
 """Package -> what it is for. It offers the names in its `__all__`, and those in `MORE`."""
 
@@ -34,7 +34,7 @@ MORE = {
     "tautolog_checkers": ["linearizability.operations.ILLEGAL", "linearizability.operations.UNKNOWN"],
     "tautolog.campaign": ["profiles.PROFILES", "run.run_seed"],
     "tautolog_spec": ["models.MODULES", "models.load", "bugs.BUGS", "bugs.find_bug"],
-    "tautolog_modelcheck": ["prove.obligations.prove", "explore.search.explore"],
+    "tautolog_modelcheck": ["prove.obligations.prove", "explore.search.explore", "drive.drive", "drive.takes"],
 }
 
 HANDED_OUT = {
