@@ -21,6 +21,8 @@ ORIGINAL: Final = "tautolog.original"
 _FIELDS: Final = ("topic", "partition", "offset", "group", "delivery.count", "message")
 HEADERS: Final = frozenset({*(ABOUT + field for field in _FIELDS), ID, OMITTED, ORIGINAL})
 """All headers that `DeadLetterRecord.of` reads."""
+UNKNOWN: Final = "unknown"
+"""The state of a letter whose marks have not been read."""
 NUMBER: Final = re.compile(r"\d{1,19}")
 
 
@@ -38,9 +40,11 @@ class DeadLetterRecord:
     id: str | None
     omitted: str | None
     """The parts of the message that a stub lacks, or None if this is no stub."""
+    state: str
+    """It is no header: `letters/states.py` knows it."""
 
     @classmethod
-    def of(cls, record: Any) -> DeadLetterRecord | None:
+    def of(cls, record: Any, state: str = UNKNOWN) -> DeadLetterRecord | None:
         """Read the headers. Return None if they do not name the source of the record."""
         found = {name: (value or b"").decode(errors="replace") for name, value in record.headers}
         partition, offset = found.get(f"{ABOUT}partition", ""), found.get(f"{ABOUT}offset", "")
@@ -57,6 +61,7 @@ class DeadLetterRecord:
             reason=found.get(f"{ABOUT}message", ""),
             id=found.get(ID),
             omitted=found.get(OMITTED, "value" if ORIGINAL in found else None),
+            state=state,
         )
 
     @property
@@ -79,7 +84,8 @@ class DeadLetterRecord:
         """The row of the list."""
         key = None if self.record.key is None else self.record.key.decode(errors="replace")
         reason = self.reason if self.omitted is None else f"{self.reason} [stub without {self.omitted}]"
-        return (self.record.partition, self.record.offset, self.origin, self.group, self.attempts, key, reason)
+        place = self.record.partition, self.record.offset
+        return (*place, self.origin, self.group, self.attempts, key, reason, self.state)
 
     def field(self, name: str) -> str:
         """Return the value of a field for `--filter`."""
@@ -93,6 +99,7 @@ class DeadLetterRecord:
         """The record as in `consume --json`, with the data from its headers."""
         source = {"topic": self.source, "partition": self.partition, "offset": self.offset}
         about = {"source": source, "group": self.group, "attempts": self.attempts, "reason": self.reason, "id": self.id}
+        about["state"] = self.state
         if self.omitted is not None:
             about["omitted"] = self.omitted
         return {**json.loads(records.to_json(self.record)), **about}

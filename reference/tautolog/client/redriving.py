@@ -1,4 +1,4 @@
-"""Decides whether a dead letter may go back to the topic that it names, and sends it. The command and the console use it.
+"""Decides whether a dead letter may go back to the topic that it names, and what is sent. The command and the console use it.
 
 A redrive writes with the permissions of the operator, and a header of the dead letter names the topic. A user who may write only to
 `orders.dead` could so have any record written to `payments`. Therefore something other than the header must confirm the source:
@@ -16,24 +16,19 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
-from collections.abc import Callable, Collection, Iterable
-from contextlib import suppress
+from collections.abc import Collection
 from functools import cache
 from typing import Final, NamedTuple
 
-from tautolog.client import sending
-from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import ABOUT, ID, OMITTED, ORIGINAL, DeadLetterRecord
 from tautolog.client.errors import ClientError, Failed
 from tautolog.client.link import Link
-from tautolog.client.outcomes import Outcomes
 from tautolog.client.protocol import LATEST, Api
 from tautolog.client.reading import groups, partitions
 from tautolog.client.reading.fetching import PARTITION_BYTES, Fetched, TopicReader
 from tautolog.client.records import NewRecord
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.protocol.records.codecs import Codec
 from tautolog.protocol.topic_partition import TopicPartition
 
 ID_TOPIC: Final = "tautolog.id.topic"
@@ -96,6 +91,8 @@ class Sources:
 
     def check(self, letter: DeadLetterRecord) -> Redrive:
         """Return what must be sent for a dead letter. Raises `NotRedrivable`."""
+        if letter.problem:
+            raise NotRedrivable(letter.problem)
         topic = self._topic(letter.source)
         if topic.error:
             raise NotRedrivable(f"{letter.place} was not sent, because {topic.error}")
@@ -219,29 +216,3 @@ def _digest(record: Fetched) -> bytes:
     """Null counts as empty, because aiokafka cannot write a dead letter without a key and a value."""
     key = record.key or b""
     return hashlib.sha256(len(key).to_bytes(4) + key + (record.value or b"")).hexdigest().encode()
-
-
-def send_back(
-    cluster: Cluster, redrives: Iterable[Redrive], each: Callable[[DeadLetterRecord], None] | None = None
-) -> tuple[dict[str, int], Outcomes[str]]:
-    """Send the messages, and call `each` for them. A failure ends only the messages for its source topic.
-
-    Return the number of acknowledged messages and the outcome for each source topic.
-    """
-    sources: dict[str, None] = {}
-    # A large message may fit into its topic only when it is compressed.
-    with sending.sender(cluster, codec=Codec.gzip) as sender:
-        for letter, message in redrives:
-            sources[letter.source] = None
-            with suppress(Failed):  # it stays in `sender.failures`
-                sender.send(letter.source, message)
-                if each is not None:
-                    each(letter)
-        sender.flush()
-    outcomes = Outcomes(cluster, sources, lambda name: f"the remaining messages for {name}")
-    for name in sources:
-        if name in sender.failures:
-            outcomes.fail([name], sender.failures[name])
-        else:
-            outcomes.succeed(name)
-    return {name: sender.acknowledged[name] for name in sources}, outcomes

@@ -46,8 +46,15 @@ class Access:
         """Raise `Refused` unless the request may read data."""
         if environ["REQUEST_METHOD"] != "POST" or environ.get("CONTENT_TYPE") != "application/json":
             raise Refused(HTTPStatus.FORBIDDEN, "send a POST request with application/json")
+        self._check_visitor(environ, environ.get("HTTP_X_CONSOLE_TOKEN", ""))
+
+    def check_scrape(self, environ: WSGIEnvironment) -> None:
+        """Raise `Refused` unless the request may read the metrics. Prometheus sends GET, and a bearer token."""
+        self._check_visitor(environ, environ.get("HTTP_AUTHORIZATION", "").removeprefix("Bearer "))
+
+    def _check_visitor(self, environ: WSGIEnvironment, token: str) -> None:
         if self._token is not None:
-            if not secrets.compare_digest(environ.get("HTTP_X_CONSOLE_TOKEN", "").encode(), self._token.encode()):
+            if not secrets.compare_digest(token.encode(), self._token.encode()):
                 raise Refused(HTTPStatus.UNAUTHORIZED, "this console needs its token")
             return
         host = environ.get("HTTP_HOST", "")

@@ -1,4 +1,4 @@
-"""The WSGI application of the console: the files of the page, and its data under `/api/`.
+"""The WSGI application of the console: the files of the page, its data under `/api/`, and `/metrics`.
 
 Names and records come from any client, so they are not trusted. They leave only as JSON, and the page inserts them only as text.
 The content security policy forbids inline scripts, other hosts, and all functions that turn text into HTML.
@@ -16,6 +16,8 @@ from importlib.resources import files
 from typing import Final
 from wsgiref.types import StartResponse, WSGIEnvironment
 
+from prometheus_client import generate_latest
+
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.reading.overview import Overview
@@ -24,6 +26,7 @@ from tautolog.client.schemas.decoder import Decoder
 from tautolog.console import fields, records, settings, workers
 from tautolog.console.access import Access, Refused
 from tautolog.console.changes import CHANGES, MOST_BYTES
+from tautolog.console.open_letters import OpenLetters
 from tautolog.console.watch import Watch
 
 _log = logging.getLogger("tautolog.console")
@@ -65,11 +68,13 @@ class Application:
         self._write = write
         self._decoder = decoder
         self._jobs = threading.Semaphore(MOST_JOBS)
+        self._open_letters = OpenLetters(cluster)
         self._files = {f"/{file.name}": file for file in (files("tautolog.console") / "page").iterdir()}
         self._files["/"] = self._files["/index.html"]
         self._methods: dict[str, Callable[[Row], Row]] = {
             "/api/state": self._state,
             "/api/workers": self._workers,
+            "/api/dead-letters": partial(self._job, self._dead_letters),
             "/api/records": partial(self._job, partial(records.search, cluster, decoder)),
             "/api/tail": partial(self._job, partial(records.tail, cluster, decoder)),
             "/api/value": partial(self._job, partial(records.value, cluster, decoder)),
@@ -82,11 +87,35 @@ class Application:
         """Answer one request."""
         if file := self._files.get(environ["PATH_INFO"]):
             status, kind, body = HTTPStatus.OK, TYPES[file.name.rpartition(".")[2]], file.read_bytes()
+        elif environ["PATH_INFO"] == "/metrics":
+            status, body = self._metrics(environ)
+            kind = "text/plain; version=0.0.4"
         else:
             status, document = self._answer(environ)
             kind, body = "application/json", json.dumps(document, separators=(",", ":")).encode()
         start_response(f"{status.value} {status.phrase}", [("Content-Type", f"{kind}; charset=utf-8"), *HEADERS])
         return [body]
+
+    def _metrics(self, environ: WSGIEnvironment) -> tuple[HTTPStatus, bytes]:
+        try:
+            self._access.check_scrape(environ)
+            return HTTPStatus.OK, generate_latest(self._open_letters)
+        except Refused as error:
+            return error.status, str(error).encode()
+        except Failed as error:
+            return HTTPStatus.BAD_GATEWAY, error.message.encode()
+
+    def _dead_letters(self, _asked: Row) -> Row:
+        """The dead-letter topics, with their figures from the last reading, and their `open` letters."""
+        latest = self._watch.latest
+        read = {row["topic"]: row for row in latest.summary["topics"]} if latest else {}
+        counts = self._open_letters.counts()
+        return {
+            "topics": [self._with_trend("topic", read.get(name, {"topic": name})) | counts[name] for name in counts]
+        }
+
+    def _with_trend(self, kind: str, row: Row) -> Row:
+        return row | {"trend": [value for _, value in self._watch.history(kind, row[kind])[-TREND:]]}
 
     def _answer(self, environ: WSGIEnvironment) -> tuple[HTTPStatus, Row]:
         method = self._methods.get(environ["PATH_INFO"])
@@ -118,13 +147,9 @@ class Application:
 
     def _reading(self, latest: Overview, topic: str, group: str) -> Row:
         history, summary = self._watch.history, latest.summary
-
-        def with_trend(kind: str, row: Row) -> Row:
-            return row | {"trend": [value for _, value in history(kind, row[kind])[-TREND:]]}
-
         return summary | {
-            "topics": [with_trend("topic", row) for row in summary["topics"]],
-            "groups": [with_trend("group", row) for row in summary["groups"]],
+            "topics": [self._with_trend("topic", row) for row in summary["topics"]],
+            "groups": [self._with_trend("group", row) for row in summary["groups"]],
             "rates": history("topic", topic) if topic else history("cluster", "rate"),
             "lags": history("group", group) if group else history("cluster", "lag"),
             "gaps": latest.gaps,

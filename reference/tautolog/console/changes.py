@@ -10,46 +10,21 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from tautolog.client import positions, records, redriving, sending
+from tautolog.client import positions, records, sending
 from tautolog.client.admin import groups, topics
 from tautolog.client.admin.configs import change_topic
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetterRecord
-from tautolog.client.errors import Failed, InvalidInput
+from tautolog.client.errors import InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.partitions import of_topic
-from tautolog.client.reading.search import whole
 from tautolog.client.reading.totals import Row
 from tautolog.common import values
-from tautolog.console import fields
+from tautolog.console import fields, letters
 
 _log = logging.getLogger("tautolog.console")
 
 MOST_BYTES: Final = 4 << 20
 """The size of a request of the page."""
-
-
-def redrive(cluster: Cluster, asked: Row) -> Row:
-    """Send the dead letters at these `places` back. The letters are read again, so the page cannot choose their content."""
-    topic, places = fields.text(asked, "topic"), {(one[0], one[1]) for one in fields.rows(asked, "places", 2)}
-    _log.info("console: %s redrives %d dead letters of %r", asked["visitor"], len(places), topic)
-    with connect(cluster) as link:
-        letters = [letter for found in whole(link, topic, places) if (letter := DeadLetterRecord.of(found))]
-        if len(letters) < len(places):
-            raise Failed(
-                f"{topic} has only {len(letters)} of these {len(places)} dead letters: nothing was sent; reload the page, and select them again"
-            )
-        for letter in letters:
-            if letter.problem:
-                raise Failed(f"nothing was sent: {letter.problem}")
-        sources = redriving.Sources(link)
-        try:
-            checked = [sources.check(letter) for letter in letters]
-        except redriving.NotRedrivable as error:
-            raise Failed(f"nothing was sent: {error.message}") from None
-        sent, outcomes = redriving.send_back(cluster, checked)
-    outcomes.check(lambda done: f"the messages for {', '.join(done)} were sent")
-    return {"sent": sent}
 
 
 def send(cluster: Cluster, asked: Row) -> Row:
@@ -112,9 +87,7 @@ def reset_group(cluster: Cluster, asked: Row) -> Row:
         positions.parse(fields.text(asked, "to"), "the position"),
         fields.optional_number(asked, "partition"),
     )
-    dry_run = asked.get("dry_run", False)
-    if not isinstance(dry_run, bool):
-        raise InvalidInput("dry_run must be true or false")
+    dry_run = fields.flag(asked, "dry_run")
     if not dry_run:
         _log.info("console: %s resets the group %r in %r to %r", asked["visitor"], group, topic, asked["to"])
     with connect(cluster, CHANGE_MS) as link:
@@ -126,7 +99,8 @@ def reset_group(cluster: Cluster, asked: Row) -> Row:
 
 
 CHANGES: Final[dict[str, Callable[[Cluster, Row], Row]]] = {
-    "redrive": redrive,
+    "redrive": letters.redrive,
+    "discard": letters.discard,
     "send": send,
     "create-topic": create_topic,
     "alter-topic": alter_topic,

@@ -37,6 +37,14 @@ def optional_number(asked: Row, name: str, least: int = 0) -> int | None:
     return None if asked.get(name) is None else number(asked[name], f"the {name.replace('_', ' ')}", least)
 
 
+def flag(asked: Row, name: str) -> bool:
+    """True or false. It is false if the field is missing."""
+    value = asked.get(name, False)
+    if not isinstance(value, bool):
+        raise InvalidInput(f"{name} must be true or false")
+    return value
+
+
 def rows(asked: Row, name: str, length: int) -> list[list[int]]:
     """A list whose entries have `length` numbers."""
     found = asked.get(name)

@@ -6,12 +6,15 @@ They keep no state in the console. The page sends the offsets of the last answer
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
+from functools import cached_property
 
 from tautolog.client import positions, records
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetterRecord
+from tautolog.client.dead_letter import UNKNOWN, DeadLetterRecord
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.client.link import connect
+from tautolog.client.letters.states import STATES, StateReader, States
+from tautolog.client.link import Link, connect
 from tautolog.client.reading.search import Found, Query, Search, whole
 from tautolog.client.reading.totals import Row
 from tautolog.client.schemas.decoder import Decoder
@@ -23,11 +26,12 @@ def search(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
     start = positions.parse(fields.text(asked, "start") or "latest", "the start")
     fields.number(abs(start.value), "the start")
     left = None if asked.get("left") is None else {one[0]: (one[1], one[2]) for one in fields.rows(asked, "left", 3)}
-    query = _query(asked)._replace(start=start, left=left)
     with connect(cluster) as link:
-        page = Search(link, query, decoder).page()
+        states = _LetterStates(link, fields.text(asked, "topic"))
+        page = Search(link, _query(asked, states)._replace(start=start, left=left), decoder).page()
+        shown = [_record(found, states) for found in page.records]
     rest = [[index, *offsets] for index, offsets in page.left.items()]
-    return page._asdict() | {"records": list(map(_record, page.records)), "left": rest}
+    return page._asdict() | {"records": shown, "left": rest}
 
 
 def tail(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
@@ -36,12 +40,14 @@ def tail(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
     A tail must not fall behind a busy topic. So it leaves out what does not fit into one page, and counts it in `skipped`.
     """
     after = None if asked.get("after") is None else {one[0]: one[1] for one in fields.rows(asked, "after", 2)}
-    query = _query(asked)._replace(after=after, topic_id=fields.text(asked, "topic_id"))
     with connect(cluster) as link:
+        states = _LetterStates(link, fields.text(asked, "topic"))
+        query = _query(asked, states)._replace(after=after, topic_id=fields.text(asked, "topic_id"))
         found = Search(link, query, decoder)
         page = found.page()
+        shown = [_record(record, states) for record in page.records]
     return {
-        "records": list(map(_record, page.records)),
+        "records": shown,
         "after": sorted(((found.after or {}) | found.ends).items()),  # a partition without a leader keeps its offset
         "topic_id": found.topic_id,
         "skipped": 0 if after is None else sum(high - low for low, high in page.left.values()),
@@ -63,7 +69,38 @@ def value(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
     return {"value": json.loads(records.to_json(record))["value"]}
 
 
-def _query(asked: Row) -> Query:
+class _LetterStates:
+    """The states of the dead letters in a topic. They are read only if it has any."""
+
+    def __init__(self, link: Link, topic: str) -> None:
+        self._link = link
+        self._topic = topic
+
+    @cached_property
+    def _known(self) -> States | Failed:
+        try:
+            return StateReader(self._topic).catch_up(self._link)
+        except Failed as error:
+            return error
+
+    def of(self, record: Found) -> Row:
+        """The `state` of a letter, and the reason if it is unknown."""
+        if isinstance(self._known, Failed):
+            return {"state": UNKNOWN, "state_error": self._known.message}
+        return {"state": self._known.of(record.partition, record.offset, record.timestamp)}
+
+    def filter(self, wanted: str) -> Callable[[int, int, int], bool] | None:
+        if not wanted:
+            return None
+        if wanted not in STATES:
+            raise InvalidInput(f"the state must be one of {', '.join(STATES)}")
+        known = self._known
+        if isinstance(known, Failed):
+            raise known
+        return lambda partition, offset, timestamp: known.of(partition, offset, timestamp) == wanted
+
+
+def _query(asked: Row, states: _LetterStates) -> Query:
     return Query(
         fields.text(asked, "topic"),
         partition=fields.optional_number(asked, "partition"),
@@ -72,6 +109,7 @@ def _query(asked: Row) -> Query:
         text=fields.text(asked, "text").encode(),
         header=_header(fields.text(asked, "header")),
         reason=fields.text(asked, "reason"),
+        has_state=states.filter(fields.text(asked, "state")),
     )
 
 
@@ -85,8 +123,8 @@ def _header(text: str) -> tuple[str, bytes | None] | None:
     return name, wanted.encode() if equals else None
 
 
-def _record(found: Found) -> Row:
+def _record(found: Found, states: _LetterStates) -> Row:
     letter = DeadLetterRecord.of(found)
-    document: Row = json.loads(records.to_json(found)) if letter is None else letter.document()
+    document: Row = json.loads(records.to_json(found)) if letter is None else letter.document() | states.of(found)
     decoded = {part: one._asdict() for part, one in found.decoded}
     return document | {"size": found.size, "cut": found.cut, "decoded": decoded}

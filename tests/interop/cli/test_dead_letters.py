@@ -70,7 +70,7 @@ def test_list_names_source_and_reason(shell, topics):
     source, dead = topics
     lines = sorted(shell("dead-letters", "list", dead).splitlines())
     assert len(lines) == 5
-    assert lines[0].split("\t") == ["0", "0", f"{source}:0:100", "billing", "6", "k0", "no such customer"]
+    assert lines[0].split("\t") == ["0", "0", f"{source}:0:100", "billing", "6", "k0", "no such customer", "open"]
 
 
 def test_json_has_one_object_for_each_dead_letter(shell, topics):

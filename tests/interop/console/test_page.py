@@ -64,10 +64,11 @@ def test_keyboard_alone_searches_and_redrives(tab, url):
     tab.press("/", "k", "Enter")
     tab.shows("1 record found")
     assert "key=k" in tab.run("location.hash")
-    tab.press(*["Tab"] * 8, "Enter")
+    tab.press(*["Tab"] * 9, "Enter")
     tab.shows("This writes to returned")
     tab.press("Tab", "Enter")
     tab.shows("Redrove 1 message to returned")
+    tab.shows("redriven")
 
 
 def click(tab, text):

@@ -1,8 +1,8 @@
-"""`tautolog dead-letters`: list, show and redrive the messages of a dead-letter topic.
+"""`tautolog dead-letters`: list, show, redrive and discard the messages of a dead-letter topic.
 
 The headers of a dead letter (KIP-1191) name its source. To redrive a dead letter means to send it back to its source partition,
 with its key, value, headers and id. A worker recognises the id and processes the message once, even if it is redriven several
-times. The dead letter stays in its topic.
+times. The dead letter stays in its topic, and only its state changes.
 """
 
 from __future__ import annotations
@@ -20,26 +20,31 @@ from tautolog.cli.remote import cluster_options
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed
+from tautolog.client.letters.marking import marker
+from tautolog.client.letters.sending_back import Choice, Sent, Verdict, rounds, send_back
+from tautolog.client.letters.states import DISCARDED, OPEN, STATES
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.dead_letters import LetterSelection
 from tautolog.client.reading.fetching import Gaps
-from tautolog.client.redriving import NotRedrivable, Redrive, Sources, send_back
+from tautolog.client.redriving import NotRedrivable, Redrive, Sources
 
-COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason")
+COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason", "state")
 
 
 def selection(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that select dead letters. The command gets them as one `selected` argument."""
 
-    def wrapped(*args: Any, offset: int | None, partition: int | None, filters: tuple[str, ...], **kwargs: Any) -> None:
+    def wrapped(
+        offset: int | None, partition: int | None, filters: tuple[str, ...], states: tuple[str, ...], **kwargs: Any
+    ) -> None:
         wanted = {}
         for text in filters:
             name, equals, pattern = text.partition("=")
             if not equals:
                 raise Usage(f"--filter {text!r} is not FIELD=PATTERN")
             wanted[name] = pattern
-        selected = LetterSelection(offset, partition, wanted, Gaps(printing.problem))
-        command(*args, selected=selected, **kwargs)
+        selected = LetterSelection(offset, partition, wanted, Gaps(printing.problem), states)
+        command(selected=selected, **kwargs)
         selected.gaps.fail_if_any()
 
     wrapped.__doc__ = command.__doc__
@@ -54,6 +59,13 @@ def selection(command: Callable[..., Any]) -> Callable[..., Any]:
             multiple=True,
             help="Only dead letters whose source topic, group, key, reason or header matches, as in reason='*timeout*'. Repeatable.",
         ),
+        click.option(
+            "--state",
+            "states",
+            type=click.Choice(STATES),
+            multiple=True,
+            help="Only dead letters in this state. Repeatable.",
+        ),
         click.option("--partition", type=click.IntRange(0), help="Only this partition of TOPIC."),
         click.option("--offset", type=click.IntRange(0), help="Only the dead letter at this offset of TOPIC."),
     ):
@@ -63,7 +75,7 @@ def selection(command: Callable[..., Any]) -> Callable[..., Any]:
 
 @click.group("dead-letters")
 def dead_letters() -> None:
-    """List, show and redrive messages that no handler could process."""
+    """List, show, redrive and discard messages that no handler could process."""
 
 
 @dead_letters.command("list")
@@ -73,7 +85,8 @@ def dead_letters() -> None:
 def list_(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bool) -> None:
     """List the dead letters in TOPIC.
 
-    The columns are partition, offset, source, group, attempts, key and reason.
+    The columns are partition, offset, source, group, attempts, key, reason and state. A letter is open until it is
+    redriven or discarded.
     """
     found = selected.read(cluster, topic)
     if not as_json:
@@ -100,7 +113,7 @@ def show(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bo
 @dead_letters.command()
 @click.argument("topic")
 @selection
-@click.option("--all", "everything", is_flag=True, help="Redrive every dead letter in TOPIC.")
+@click.option("--all", "everything", is_flag=True, help="Redrive every open dead letter in TOPIC.")
 @click.option(
     "--rate", type=click.FloatRange(0, min_open=True), metavar="N", help="Send at most N messages per second."
 )
@@ -116,6 +129,12 @@ def show(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bo
     is_flag=True,
     help="Deliver the messages to workers in all groups, not only the group in which they failed.",
 )
+@click.option(
+    "--superseded",
+    type=click.Choice(["skip", "send"]),
+    help="Skip the letters that have a later record with their key, or send all without reading their source. "
+    "By default they are named, and skipped only if the source is compacted.",
+)
 @click.option("--dry-run", is_flag=True, help="Print what would be sent, and send nothing.")
 @cluster_options
 def redrive(
@@ -128,63 +147,140 @@ def redrive(
     rate: float | None,
     allowed: tuple[str, ...],
     to_all_groups: bool,
+    superseded: Choice,
     dry_run: bool,
 ) -> None:
     """Send dead letters in TOPIC back to their source topics.
+
+    --all and --filter take only open letters, unless --state is given. The states are kept in the topic TOPIC.state.
 
     Each message keeps its id, so a worker processes it once, however often it is redriven. Workers in other groups skip it.
 
     The source topic comes from a header, which anyone who can write to TOPIC could forge. A dead letter is therefore sent only if TOPIC
     is named SOURCE.dead, if the cluster confirms the source, or with --allow-topic.
     """
-    if everything == (selected.offset is not None or bool(selected.filters)):
-        raise Usage("say which dead letters to redrive: give --offset or --filter, or else --all")
-    refused: list[str] = []
-    failures: list[str] = []
+    _choose_states(selected, "redrive", everything=everything)
+    report = _Report(as_json=as_json, dry_run=dry_run, choice=superseded)
     letters = selected.read(cluster, topic)
     with connect(cluster, CHANGE_MS) as link:
-        found = _checked(letters, Sources(link, allowed, all_groups=to_all_groups), refused)
+        checked = report.checked(letters, Sources(link, allowed, all_groups=to_all_groups))
+        letter_rounds = rounds(link, checked, superseded, report.progress)
         if dry_run:
-            for one in found:
-                if as_json:
-                    printing.json_line(one.letter.document())
-                else:
-                    printing.line(f"{one.letter.place} would go to {one.letter.source}:{one.letter.partition}")
-        elif as_json:
-            _, outcomes = send_back(
-                cluster, _at_rate(found, rate), lambda letter: printing.json_line(letter.document())
-            )
-            failures = outcomes.failures
+            for letter_round in letter_rounds:
+                for verdict in letter_round.verdicts():
+                    report.add(verdict)
+            sent = Sent({}, [])
         else:
-            sent, outcomes = send_back(cluster, _at_rate(found, rate))
-            failures = outcomes.failures
-            for name, number in sent.items():
-                printing.line(f"redrove {printing.count(number, 'message')} to {name}")
-            if not sent and not refused:
-                printing.line(f"{topic} has no such dead letter")
-    if refused:
-        failures.append(f"{printing.count(len(refused), 'dead letter')} of {topic} cannot be redriven")
-    if failures:
+            sent = send_back(link, topic, letter_rounds, report.add, rate)
+    if not as_json:
+        for name, number in sent.counts.items():
+            printing.line(f"redrove {printing.count(number, 'message')} to {name}")
+    if not report.letters:
+        _say_none(selected, topic, err=as_json or dry_run)
+    if failures := sent.failures + report.failures(topic):
         raise Failed("; ".join(failures))
 
 
-def _checked(letters: Iterator[DeadLetterRecord], sources: Sources, refused: list[str]) -> Iterator[Redrive]:
-    """Leave out the dead letters that cannot be sent, and say why. One of them must not hold back the others."""
-    for letter in letters:
-        if letter.problem:
-            printing.line(letter.problem, err=True)
-            continue
-        try:
-            yield sources.check(letter)
-        except NotRedrivable as error:
-            printing.problem(error.message)
-            refused.append(letter.place)
+@dead_letters.command()
+@click.argument("topic")
+@selection
+@click.option("--all", "everything", is_flag=True, help="Discard every open dead letter in TOPIC.")
+@click.option("--dry-run", is_flag=True, help="Print what would be discarded, and change nothing.")
+@cluster_options
+def discard(
+    topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bool, everything: bool, dry_run: bool
+) -> None:
+    """Mark dead letters in TOPIC as discarded, so that `redrive --all` leaves them out.
+
+    Nothing is deleted: `redrive --state discarded` can still send them. --all and --filter take only open letters,
+    unless --state is given.
+    """
+    _choose_states(selected, "discard", everything=everything)
+    number = 0
+    letters = selected.read(cluster, topic)
+    with connect(cluster, CHANGE_MS) as link, marker(link, topic, DISCARDED) as marks:
+        for letter in letters:
+            number += 1
+            if not dry_run:
+                marks.prepare()
+                marks.add(letter)
+            if as_json:
+                printing.json_line(letter.document())
+            elif dry_run:
+                printing.line(f"{letter.place} would be discarded")
+    if not number:
+        _say_none(selected, topic, err=as_json or dry_run)
+    elif not as_json and not dry_run:
+        printing.line(f"discarded {printing.count(number, 'dead letter')} of {topic}")
 
 
-def _at_rate(letters: Iterator[Redrive], rate: float | None) -> Iterator[Redrive]:
-    """Yield at most `rate` dead letters per second."""
-    begin = time.monotonic()
-    for number, letter in enumerate(letters):
-        if rate:
-            time.sleep(max(0.0, begin + number / rate - time.monotonic()))
-        yield letter
+def _choose_states(selected: LetterSelection, verb: str, *, everything: bool) -> None:
+    """Require a selection. It has only open letters, unless it names a state or one letter."""
+    is_narrowed = selected.offset is not None or bool(selected.filters)
+    is_missing = not (everything or is_narrowed or selected.states)
+    if is_missing or (everything and is_narrowed):
+        raise Usage(f"say which dead letters to {verb}: give --offset or --filter, or else --all")
+    if not selected.states:
+        selected.states = (OPEN,) if selected.offset is None else STATES
+
+
+def _say_none(selected: LetterSelection, topic: str, *, err: bool) -> None:
+    others = ", and ".join(f"--state {state} selects {number}" for state, number in selected.passed_over.items())
+    printing.line(f"{topic} has no such dead letter" + (f"; {others}" if others else ""), err=err)
+
+
+class _Report:
+    """Says what happens to each letter of a redrive, and counts those that are not sent."""
+
+    def __init__(self, *, as_json: bool, dry_run: bool, choice: Choice) -> None:
+        self.letters = 0
+        self._as_json = as_json
+        self._dry_run = dry_run
+        self._choice = choice
+        self._refused = 0
+        self._skipped = 0
+        self._unchecked: set[str] = set()
+        self._progress_due = time.monotonic() + printing.STATUS_SECONDS
+
+    def checked(self, letters: Iterator[DeadLetterRecord], sources: Sources) -> Iterator[Redrive]:
+        """Leave out the dead letters that cannot be sent, and say why. One of them must not hold back the others."""
+        for letter in letters:
+            self.letters += 1
+            try:
+                yield sources.check(letter)
+            except NotRedrivable as error:
+                printing.problem(error.message)
+                self._refused += 1
+
+    def progress(self, source: str, left: int) -> None:
+        if time.monotonic() >= self._progress_due:
+            self._progress_due = time.monotonic() + printing.STATUS_SECONDS
+            reading = f"reading {source} for later records, with {printing.count(left, 'offset')} left"
+            printing.problem(f"{reading}; --superseded send does without")
+
+    def add(self, verdict: Verdict) -> None:
+        letter = verdict.redrive.letter
+        if verdict.superseded:
+            outcome = "is skipped" if verdict.is_skipped else "is superseded"
+            printing.problem(f"{letter.place} {outcome}: {verdict.superseded}")
+        if verdict.unchecked and letter.source not in self._unchecked:
+            self._unchecked.add(letter.source)
+            printing.problem(f"it is unknown which letters have later records in {letter.source}: {verdict.unchecked}")
+        if verdict.is_skipped:
+            was_wanted = self._choice == "skip" and not verdict.unchecked
+            if not was_wanted:
+                self._skipped += 1
+        elif self._as_json:
+            printing.json_line(letter.document() | {"superseded": verdict.superseded})
+        elif self._dry_run:
+            printing.line(f"{letter.place} would go to {letter.source}:{letter.partition}")
+
+    def failures(self, topic: str) -> list[str]:
+        failures = []
+        if self._refused:
+            failures.append(f"{printing.count(self._refused, 'dead letter')} of {topic} cannot be redriven")
+        if self._skipped:
+            skipped = f"skipped {printing.count(self._skipped, 'dead letter')} of {topic}"
+            advice = "use dead-letters discard, or add --superseded send"
+            failures.append(f"{skipped}, because an old value could replace a newer one: {advice}")
+        return failures

@@ -53,7 +53,8 @@ class Query(NamedTuple):
     """A search. A record must pass each filter that is not empty. `left` comes from the last page.
 
     Its key must contain `key`, and be `exact_key`. Its value must contain `text`. It must have the `header`, with any
-    value if that is None. It must be a dead letter whose reason contains `reason`.
+    value if that is None. It must be a dead letter whose reason contains `reason`. `has_state` gets the partition, the
+    offset and the timestamp of a dead letter, and must accept them.
 
     With `after`, each partition begins at its offset there, unless the topic no longer has the id `topic_id`.
     """
@@ -69,6 +70,7 @@ class Query(NamedTuple):
     exact_key: bytes = b""
     header: tuple[str, bytes | None] | None = None
     reason: str = ""
+    has_state: Callable[[int, int, int], bool] | None = None
 
 
 class DecodedField(NamedTuple):
@@ -261,6 +263,8 @@ class Search:
 
     def _match(self, index: int, record: Record) -> Found | None:
         query = self._query
+        if query.has_state is not None and not query.has_state(index, record.offset, record.timestamp):
+            return None
         if not _headers_match(query, record):
             return None
         decoded = []
@@ -341,7 +345,7 @@ def _headers_match(query: Query, record: Record) -> bool:
         values = [value or b"" for name, value in record.headers if name == wanted_name]
         if not values or (wanted_value is not None and wanted_value not in values):
             return False
-    if query.reason:
+    if query.reason or query.has_state is not None:
         letter = dead_letter.DeadLetterRecord.of(record)
         return letter is not None and query.reason in letter.reason
     return True

@@ -1,11 +1,13 @@
-// The browser for the records of a topic. A record with the headers of a dead letter can be redriven.
+// The browser for the records of a topic. A record with the headers of a dead letter can be redriven or discarded.
 
 import { ask, sentence } from "./api.js";
 import { address, badge, bytes, count, h, link, number } from "./parts.js";
 
 const TOKENS = /"(?:[^"\\]|\\.)*"(?:\s*:)?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],]+/g;
 const FORMATS = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
+const STATE_TONES = { open: "warn", redriven: "good", discarded: "dim" };
 const DEEPEST = 24;
+const MAX_NOTES = 5;
 const PAGES_AT_ONCE = 10; // a search without a result asks the user before it reads more
 
 /** Indent and colour JSON. This works on the text, because JSON.parse rounds large numbers and drops repeated names. */
@@ -76,7 +78,7 @@ async function copyValue(record) {
   return h("span.good", read.value.base64 ? "Copied as Base64." : "Copied.");
 }
 
-function details(record, redriveButton) {
+function details(record, letterButtons) {
   const [{ source }, value] = [record, content(record, "value")];
   const cut = record.cut || Object.values(record.decoded).some((one) => one.cut);
   const headers = (Array.isArray(record.headers) ? record.headers : Object.entries(record.headers)).filter(([name]) => !(source && name.startsWith("__dlq.errors.")));
@@ -86,34 +88,42 @@ function details(record, redriveButton) {
     ["Size", [bytes(record.size), " ", cut && badge("only a part is shown", "warn")]],
     ...Object.entries(record.decoded).map(schemaRow),
     ...(source ? [["Source", linkTo(source)], ["Group", link("group", { name: record.group })], ["Attempts", number(record.attempts)], ["Reason", record.reason]] : []),
+    ...(record.state_error ? [["State", h("span.warn", sentence(record.state_error))]] : []),
     ...(record.omitted ? [["Stub", `without ${record.omitted}: a redrive reads the message from its source`]] : []),
     ...headers.map(([name, data]) => [h("code", name), h("code", inline(data))]),
   ];
   const copied = h("span", { role: "status" });
   const copy = async () => { copied.replaceChildren("Copying…"); copied.replaceChildren(await copyValue(record)); };
-  const actions = [source && redriveButton?.("Redrive", () => [record]), !!value && navigator.clipboard && h("button", { onclick: copy }, value.base64 ? "Copy as Base64" : "Copy value")];
+  const actions = [source && letterButtons?.(record), !!value && navigator.clipboard && h("button", { onclick: copy }, value.base64 ? "Copy as Base64" : "Copy value")];
   return h("div.record",
     h("pre", !value ? inline(value) : isText(value) ? pretty(value) : dump(raw(value))),
     h("div", h("dl", rows.map(([name, shown]) => [h("dt", name), h("dd", shown)])), h("div.actions", actions, copied)));
 }
 
-export function row(record, redriveButton) {
+function showState(record, state) {
+  record.state = state;
+  record.stateBadge.replaceChildren(badge(state, STATE_TONES[state]), " ");
+}
+
+export function row(record, letterButtons) {
+  if (record.source) {
+    record.stateBadge = h("span");
+    showState(record, record.state);
+  }
   const { error, registry_failed } = record.decoded.value ?? {};
   const mark = error && [registry_failed ? badge("registry failed", "warn") : badge("cannot be decoded", "bad"), " "];
-  record.preview = h("span.mono", record.source && h("span.bad", `${record.reason.slice(0, 80) || "dead letter"} `), mark, inline(content(record, "value"), 200));
+  const preview = h("span.mono", record.stateBadge, record.source && h("span.bad", `${record.reason.slice(0, 80) || "dead letter"} `), mark, inline(content(record, "value"), 200));
   const cells = [h("span.mono.dim", moment(record.timestamp)), h("span.number", record.partition), h("span.number", record.offset), h("span.mono", inline(content(record, "key"), 100))];
-  const node = h("details", h("summary.columns", cells, record.preview));
-  node.addEventListener("toggle", () => node.append(details(record, redriveButton)), { once: true });
+  const node = h("details", h("summary.columns", cells, preview));
+  node.addEventListener("toggle", () => node.append(details(record, letterButtons)), { once: true });
   return node;
 }
 
-/** Ask before a redrive. The question names the target topics, because any producer can write the headers that choose them. */
-function confirmed(letters) {
-  const targets = [...new Set(letters.map((letter) => letter.source.topic))].join(", ");
-  const dialog = h("dialog", { "aria-label": "Redrive" },
-    h("h2", `Redrive ${count(letters.length, "dead letter")}?`),
-    h("p", "This writes to ", h("b", targets), ". Each group that reads there gets the messages. The dead letters stay in this topic."),
-    h("div.actions", h("button", { onclick: () => dialog.close() }, "Cancel"), h("button.primary", { onclick: () => dialog.close("yes") }, "Redrive")));
+/** Ask before a change of dead letters. */
+function confirmed(verb, letters, ...explanation) {
+  const dialog = h("dialog", { "aria-label": verb },
+    h("h2", `${verb} ${count(letters.length, "dead letter")}?`), explanation,
+    h("div.actions", h("button", { onclick: () => dialog.close() }, "Cancel"), h("button.primary", { onclick: () => dialog.close("yes") }, verb)));
   document.body.append(dialog);
   dialog.showModal();
   return new Promise((resolve) => { dialog.onclose = () => { dialog.remove(); resolve(dialog.returnValue === "yes"); }; });
@@ -126,12 +136,13 @@ export const filters = (query) => [
   field(query, "Value contains", "text", { type: "search" }),
   field(query, "Header", "header", { type: "search", placeholder: "NAME[=VALUE]" }),
   field(query, "Reason contains", "reason", { type: "search", placeholder: "of a dead letter" }),
+  h("label", "State", h("select", { name: "state" }, ["", ...Object.keys(STATE_TONES)].map((value) => h("option", { value, selected: value === query.state }, value || "any")))),
   field(query, "Partition", "partition", { type: "number", min: 0, placeholder: "all" }),
 ];
 
 /** The request for the values of the `filters`. */
-export const filtered = (topic, { key, exact_key, text, header, reason, partition }) => (
-  { topic, key, exact_key, text, header, reason, partition: partition && Number(partition) });
+export const filtered = (topic, { key, exact_key, text, header, reason, state, partition }) => (
+  { topic, key, exact_key, text, header, reason, state, partition: partition && Number(partition) });
 
 export const titles = () => h("div.columns.titles", h("span", "Local time"), h("span.number", "Partition"), h("span.number", "Offset"), h("span", "Key"), h("span", "Value"));
 
@@ -149,9 +160,13 @@ export function browser(view, query, write) {
   let search; // the answers for an earlier search are dropped
   const [list, progress, notice] = [h("div"), h("span", { role: "status" }), h("p.notice", { role: "status" })];
   const say = (tone, text) => Object.assign(notice, { className: `notice ${tone}`, textContent: text });
-  const waiting = () => search.records.filter((record) => record.source && !record.redriven);
-  const redriveButton = (title, chosen) => (write ? h("button.primary", { onclick: () => redrive(chosen()) }, title) : h("span.dim", "Redrive needs ", h("code", "--console-write")));
-  const [all, more, form] = [redriveButton("Redrive all shown", waiting), h("button", { onclick: () => load(search) }, "Load more"), searchForm(query, start)];
+  const waiting = () => search.records.filter((record) => record.state === "open");
+  const buttons = (suffix, run) => (write
+    ? h("span.actions", h("button.primary", { onclick: () => run(redrive) }, `Redrive${suffix}`), h("button", { onclick: () => run(discard) }, `Discard${suffix}`))
+    : h("span.dim", "Redrive needs ", h("code", "--console-write")));
+  const letterButtons = (record) => buttons("", (action) => change(action, [record], record.state !== "open"));
+  const all = buttons(" the open ones shown", (action) => change(action, waiting(), false));
+  const [more, form] = [h("button", { onclick: () => load(search) }, "Load more"), searchForm(query, start)];
 
   function start() {
     const given = Object.fromEntries([...new FormData(form)].filter(([, value]) => value));
@@ -175,7 +190,7 @@ export function browser(view, query, write) {
       if (page.error) break;
       mine.records.push(...page.records);
       [mine.body.left, mine.searched] = [page.left, mine.searched + page.searched];
-      list.append(...page.records.map((record) => row(record, redriveButton)));
+      list.append(...page.records.map((record) => row(record, letterButtons)));
       if (page.records.length || !page.left.length) break;
     }
     const left = mine.body.left?.reduce((total, [, low, high]) => total + high - low, 0);
@@ -187,20 +202,38 @@ export function browser(view, query, write) {
     [mine.busy, more.ariaDisabled, more.hidden, all.hidden] = [false, false, !left, !waiting().length];
   }
 
-  async function redrive(letters) {
-    if (!(await confirmed(letters))) return;
-    say("dim", "Sending…");
+  /** `again` allows a letter that is not open. Without it, a page that is out of date changes nothing. */
+  async function change(action, letters, again) {
+    const body = { topic: query.name, places: letters.map((letter) => [letter.partition, letter.offset]), again };
     try {
-      const { sent } = await ask("redrive", { topic: query.name, places: letters.map((letter) => [letter.partition, letter.offset]) });
-      for (const letter of letters.filter((one) => !one.redriven)) {
-        letter.redriven = true;
-        letter.preview.prepend(badge("redriven", "good"), " ");
-      }
-      say("good", Object.entries(sent).map(([topic, total]) => `Redrove ${count(total, "message")} to ${topic}.`).join(" "));
-      all.hidden = !waiting().length;
+      await action(letters, body);
     } catch (error) {
       say("bad", error.message).scrollIntoView({ block: "nearest" });
     }
+    all.hidden = !waiting().length;
+  }
+
+  async function redrive(letters, body) {
+    say("dim", "Looking for later records with their keys…");
+    const { notes } = await ask("redrive", { ...body, dry_run: true });
+    say("dim", "");
+    // The question names the target topics, because any producer can write the headers that choose them.
+    const targets = [...new Set(letters.map((letter) => letter.source.topic))].join(", ");
+    const effect = h("p", "This writes to ", h("b", targets), ". The dead letters stay in this topic.");
+    const more = notes.length > MAX_NOTES ? [`${number(notes.length - MAX_NOTES)} more are superseded`] : [];
+    const warnings = [...notes.slice(0, MAX_NOTES), ...more].map((note) => h("p.notice.warn", `${note}.`));
+    if (!(await confirmed("Redrive", letters, effect, warnings))) return;
+    say("dim", "Sending…");
+    const { sent } = await ask("redrive", body);
+    for (const letter of letters) showState(letter, "redriven");
+    say("good", Object.entries(sent).map(([topic, total]) => `Redrove ${count(total, "message")} to ${topic}.`).join(" "));
+  }
+
+  async function discard(letters, body) {
+    if (!(await confirmed("Discard", letters, h("p", "Nothing is deleted, but a redrive of all letters then leaves them out.")))) return;
+    await ask("discard", body);
+    for (const letter of letters) showState(letter, "discarded");
+    say("good", `Discarded ${count(letters.length, "dead letter")}.`);
   }
 
   start();

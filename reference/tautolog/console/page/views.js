@@ -10,7 +10,6 @@ import { browser } from "./records.js";
 import { acls, configs } from "./settings.js";
 import { tail } from "./tail.js";
 
-const DEAD_LETTERS = /(^|[._-])(dead|dlq|dlt|deadletters?)($|[._-])/i;
 const TONES = {
   controller: "accent", up: "good", down: "bad", stable: "good", empty: "dim", dead: "dim", unknown: "dim",
   "in sync": "good", offline: "bad", leader: "accent", following: "good", silent: "bad", "new disk": "bad",
@@ -213,10 +212,11 @@ function group({ name }, { write }) {
 
 function deadLetters(query, { write }) {
   if (query.name) return [title("dead-letters", "Dead letters", query.name), browser("dead-letters", query, write)];
-  const columns = [text("Topic", "topic", (name) => link("dead-letters", { name })), RECORDS, SIZE, RATE, RATES];
+  const open = amount("Open", "open", (value, row) => (value == null ? h("span.dim", { title: row.why }, "?") : link("dead-letters", { name: row.topic, state: "open" }, number(value))));
+  const columns = [text("Topic", "topic", (name) => link("dead-letters", { name })), open, RECORDS, SIZE, RATE, RATES];
   return [
     h("h1", "Dead letters"),
-    table("Dead-letter topics", columns, (r) => r.topics.filter((row) => DEAD_LETTERS.test(row.topic))),
+    requested("dead-letters", {}, ({ topics: rows }) => rows, "Dead-letter topics", columns),
     h("span.dim", "These topics have “dead”, “dlq” or “dlt” in their names. For any other topic, open its records."),
   ];
 }

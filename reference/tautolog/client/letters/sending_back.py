@@ -1,0 +1,180 @@
+"""Sends checked dead letters back to their sources, and marks each one as redriven once Kafka has acknowledged it.
+
+A letter may be superseded by a later record with its key (`superseding.py`). In a compacted topic, its old value would
+replace the new one, so it is skipped by default. In any other topic, a key often has later records that do not concern
+the letter, so it is sent, and the operator is told.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, Literal, NamedTuple
+
+from tautolog.client import sending
+from tautolog.client.errors import Failed
+from tautolog.client.letters.marking import marker
+from tautolog.client.letters.states import REDRIVEN
+from tautolog.client.letters.superseding import LaterRecords, Original, may_be_compacted
+from tautolog.client.link import Link
+from tautolog.client.outcomes import Outcomes
+from tautolog.client.redriving import Redrive
+from tautolog.protocol.records.codecs import Codec
+
+ROUND_BYTES: Final = 128 << 20
+"""The memory for the letters that share one read of their sources."""
+LETTER_BYTES: Final = 1000
+"""The approximate memory of a letter, besides its content."""
+FRESH_SECONDS: Final = 0.2
+"""Before a letter that could be skipped is sent, its source is read again if the last read is older than this."""
+
+Choice = Literal["skip", "send"] | None
+"""What happens to a superseded letter. With None, it depends on whether its source is compacted."""
+Progress = Callable[[str, int], None]
+"""Gets the source that is being read, and the number of offsets that are left. It may raise `Failed`."""
+
+
+class Verdict(NamedTuple):
+    """`superseded` says what supersedes the letter, and `unchecked` why that is unknown."""
+
+    redrive: Redrive
+    is_skipped: bool = False
+    superseded: str | None = None
+    unchecked: str | None = None
+
+
+class _Source:
+    """Judges the letters of one round that go to one topic."""
+
+    def __init__(self, link: Link, topic: str, originals: list[Original], choice: Choice, progress: Progress) -> None:
+        self._skips = choice == "skip" or may_be_compacted(link, topic) is not False
+        self._later = LaterRecords(link, topic, originals)
+        self._progress = lambda left: progress(topic, left)
+        self._failure: str | None = None
+        self._passed: dict[str, Original] = {}
+        self._read_at = self._catch_up()
+
+    def _catch_up(self) -> float:
+        try:
+            self._later.catch_up(self._progress)
+        except Failed as error:
+            self._failure = error.message
+        return time.monotonic()
+
+    def judge(self, redrive: Redrive, original: Original) -> Verdict:
+        if self._skips and self._failure is None and time.monotonic() > self._read_at + FRESH_SECONDS:
+            self._read_at = self._catch_up()
+        if self._failure is not None:
+            return Verdict(redrive, self._skips, unchecked=self._failure)
+        if superseded := self._later.superseding(original):
+            return Verdict(redrive, self._skips, superseded)
+        if self._skips:
+            self._passed[redrive.letter.place] = original
+        return Verdict(redrive)
+
+    def overtakings(self) -> Iterator[str]:
+        """Name the records that arrived between the last read and a letter. No request of Kafka can exclude them."""
+        if not self._passed:
+            return
+        self._catch_up()
+        if self._failure is not None:
+            yield f"it is unknown whether a message has overtaken a newer record: {self._failure}"
+        for place, original in self._passed.items():
+            if newer := self._later.overtaken(original):
+                yield f"{place} has overtaken {newer}, a newer record with its key: send that record again"
+
+
+class Round:
+    """Some letters, and what their sources have under their keys. With the choice "send", no source is read."""
+
+    def __init__(self, link: Link, redrives: Sequence[Redrive], choice: Choice, progress: Progress) -> None:
+        self._letters = [(redrive, None if choice == "send" else _original(redrive)) for redrive in redrives]
+        by_source: dict[str, list[Original]] = {}
+        for redrive, original in self._letters:
+            if original is not None:
+                by_source.setdefault(redrive.letter.source, []).append(original)
+        self._sources = {name: _Source(link, name, its, choice, progress) for name, its in by_source.items()}
+
+    def verdicts(self, rate: float | None = None) -> Iterator[Verdict]:
+        """Judge each letter at the last moment, and at most `rate` of them in a second."""
+        begin = time.monotonic()
+        for number, (redrive, original) in enumerate(self._letters):
+            if rate:
+                time.sleep(max(0.0, begin + number / rate - time.monotonic()))
+            if original is None:
+                yield Verdict(redrive)
+            else:
+                yield self._sources[redrive.letter.source].judge(redrive, original)
+
+    def overtakings(self) -> list[str]:
+        """Call this when Kafka has acknowledged the messages."""
+        return [text for source in self._sources.values() for text in source.overtakings()]
+
+
+def _original(redrive: Redrive) -> Original | None:
+    """Nothing supersedes a message without a key, or one whose partition is gone."""
+    message = redrive.message
+    if message.key is None or message.partition is None:
+        return None
+    return Original(message.partition, redrive.letter.offset, message.key, message.value)
+
+
+def rounds(link: Link, redrives: Iterable[Redrive], choice: Choice, progress: Progress) -> Iterator[Round]:
+    """Divide the letters into rounds that fit into the memory."""
+    waiting: list[Redrive] = []
+    size = 0
+    for redrive in redrives:
+        waiting.append(redrive)
+        size += LETTER_BYTES + redrive.message.size
+        if size >= ROUND_BYTES:
+            yield Round(link, waiting, choice, progress)
+            waiting = []
+            size = 0
+    if waiting:
+        yield Round(link, waiting, choice, progress)
+
+
+class Sent(NamedTuple):
+    """The number of acknowledged messages for each source, and what has gone wrong."""
+
+    counts: dict[str, int]
+    failures: list[str]
+
+
+def send_back(
+    link: Link, topic: str, letter_rounds: Iterable[Round], each: Callable[[Verdict], None], rate: float | None = None
+) -> Sent:
+    """Redrive the letters of a topic, at most `rate` in a second. `each` gets every verdict before its letter is sent.
+
+    A failure ends only the messages for its source. Raises `Failed` if the states cannot be stored.
+    """
+    sources: dict[str, None] = {}
+    overtakings: list[str] = []
+    with (
+        marker(link, topic, REDRIVEN) as marks,
+        # A large message may fit into its topic only when it is compressed.
+        sending.sender(link.cluster, codec=Codec.gzip, on_acknowledged=lambda letter, *_: marks.add(letter)) as sender,
+    ):
+        for letters in letter_rounds:
+            for verdict in letters.verdicts(rate):
+                letter, message = verdict.redrive
+                if not verdict.is_skipped:
+                    marks.prepare()
+                each(verdict)
+                if verdict.is_skipped or letter.source in sender.failures:
+                    continue
+                sources[letter.source] = None
+                try:
+                    sender.send(letter.source, message, token=letter)
+                except Failed:
+                    if letter.source not in sender.failures:  # the marks have failed
+                        raise
+            sender.flush()
+            overtakings += letters.overtakings()
+    outcomes = Outcomes(link.cluster, sources, lambda name: f"the remaining messages for {name}")
+    for name in sources:
+        if name in sender.failures:
+            outcomes.fail([name], sender.failures[name])
+        else:
+            outcomes.succeed(name)
+    return Sent({name: sender.acknowledged[name] for name in sources}, outcomes.failures + overtakings)

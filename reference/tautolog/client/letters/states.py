@@ -1,0 +1,192 @@
+"""Knows whether a dead letter is open, redriven or discarded. The states of the letters in `DEAD` are in `DEAD.state`.
+
+That topic has one partition, and keeps its records for ever. Each record is a *mark*, which gives some letters a state:
+
+    {"topic_id": "5f…", "partition": 0, "state": "redriven", "offsets": [[3, 5], [9, 10]], "max_timestamp": 17…}
+
+A range has its first offset and the one after its last. The last mark that names a letter wins, and a letter without a
+mark is open. Marks are only appended, and only after Kafka has acknowledged the redrive. So two operators never undo
+each other, and a crash leaves a letter open.
+
+Another letter can get the offset of a marked one, and must be open. `topic_id` tells them apart if the topic was
+created again. `max_timestamp` does so if the log has lost its end, or if the cluster has no ids.
+
+Workers never use the topic, so they need no permission for it. The metadata of a group's offsets would overflow with a
+few hundred marks, and marks in `DEAD` itself would reach its handlers.
+"""
+
+from __future__ import annotations
+
+import json
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
+
+from tautolog.client import positions
+from tautolog.client.errors import ClientError, Failed
+from tautolog.client.link import Link
+from tautolog.client.reading.fetching import TopicReader
+from tautolog.client.reading.partitions import of_topic
+from tautolog.protocol.errors import ErrorCode
+
+OPEN: Final = "open"
+REDRIVEN: Final = "redriven"
+DISCARDED: Final = "discarded"
+STATES: Final = (OPEN, REDRIVEN, DISCARDED)
+SUFFIX: Final = ".state"
+MAX_RANGES: Final = 1000
+"""A mark with this many ranges has at most 42 KB."""
+
+_START: Final = attrgetter("start")
+_STOP: Final = attrgetter("stop")
+
+
+class Place(NamedTuple):
+    """What a mark must know of a dead letter."""
+
+    partition: int
+    offset: int
+    timestamp: int
+
+
+class _Marked(NamedTuple):
+    start: int
+    stop: int
+    state: str
+    max_timestamp: int
+
+
+def marks(topic_id: str, state: str, places: Iterable[Place]) -> Iterator[bytes]:
+    """Yield the values of the marks that give these letters a state.
+
+    >>> print(*marks("5f", REDRIVEN, [Place(0, 9, 70), Place(0, 3, 50), Place(0, 4, 60)]))
+    b'{"topic_id":"5f","partition":0,"state":"redriven","offsets":[[3,5],[9,10]],"max_timestamp":70}'
+    """
+    ranges: dict[int, list[list[int]]] = {}
+    max_timestamps: dict[int, int] = {}
+    for partition, offset, timestamp in sorted(set(places)):
+        offsets = ranges.setdefault(partition, [])
+        if offsets and offsets[-1][1] == offset:
+            offsets[-1][1] += 1
+        else:
+            offsets.append([offset, offset + 1])
+        max_timestamps[partition] = max(timestamp, max_timestamps.get(partition, timestamp))
+    for partition, offsets in ranges.items():
+        for first in range(0, len(offsets), MAX_RANGES):
+            yield _mark(topic_id, partition, state, offsets[first : first + MAX_RANGES], max_timestamps[partition])
+
+
+def empty_mark(topic_id: str) -> bytes:
+    """Return a mark that names no letter."""
+    return _mark(topic_id, 0, OPEN, [], 0)
+
+
+def _mark(topic_id: str, partition: int, state: str, offsets: list[list[int]], max_timestamp: int) -> bytes:
+    mark = {"topic_id": topic_id, "partition": partition, "state": state, "offsets": offsets}
+    return json.dumps(mark | {"max_timestamp": max_timestamp}, separators=(",", ":")).encode()
+
+
+class States:
+    """The states of the letters in one topic, as far as its marks have been added."""
+
+    def __init__(self, topic_id: str) -> None:
+        self.topic_id = topic_id
+        self._marked: dict[int, list[_Marked]] = {}
+        """The ranges of each partition. They are sorted, and do not overlap."""
+
+    def of(self, partition: int, offset: int, timestamp: int) -> str:
+        """Return the state of a letter."""
+        ranges = self._marked.get(partition, ())
+        index = bisect_right(ranges, offset, key=_STOP)
+        if index == len(ranges):
+            return OPEN
+        marked = ranges[index]
+        if offset < marked.start or timestamp > marked.max_timestamp:
+            return OPEN
+        return marked.state
+
+    def add(self, value: bytes) -> None:
+        """Apply the next mark. Raises `ValueError` if this is no mark."""
+        match json.loads(value):
+            case {
+                "topic_id": str(topic_id),
+                "partition": int(partition),
+                "state": state,
+                "offsets": list(offsets),
+                "max_timestamp": int(max_timestamp),
+            } if state in STATES and all(map(_is_range, offsets)):
+                if topic_id == self.topic_id:
+                    for start, stop in offsets:
+                        self._overwrite(partition, _Marked(start, stop, state, max_timestamp))
+            case _:
+                raise ValueError("it is no mark")
+
+    def _overwrite(self, partition: int, new: _Marked) -> None:
+        ranges = self._marked.setdefault(partition, [])
+        first = bisect_right(ranges, new.start, key=_STOP)
+        end = bisect_left(ranges, new.stop, key=_START)
+        parts = [new]
+        if first < end:
+            parts = [ranges[first]._replace(stop=new.start), new, ranges[end - 1]._replace(start=new.stop)]
+        ranges[first:end] = [part for part in parts if part.start < part.stop]
+
+
+def _is_range(offsets: Any) -> bool:
+    match offsets:
+        case [int(start), int(stop)]:
+            return start < stop
+    return False
+
+
+def acl_advice(topic: str) -> str:
+    """Name the ACL for the states of a dead-letter topic."""
+    operations = "--operation read --operation write --operation create"
+    return f"the user needs an ACL: tautolog acl add USER --topic {topic}{SUFFIX} {operations} (only read to list)"
+
+
+class StateReader:
+    """Reads the marks of a dead-letter topic. Each `catch_up` reads only the new ones."""
+
+    def __init__(self, topic: str) -> None:
+        self.states = States("")
+        """A new object replaces it if one of the two topics is created again."""
+        self.position = 0
+        self._topic = topic
+        self._state_topic_id = b""
+
+    def catch_up(self, link: Link) -> States:
+        """Read to the last mark. Raises `Failed` if the states cannot be known."""
+        state_topic = self._topic + SUFFIX
+        topic_id = of_topic(link, self._topic).topic_id.hex()
+        (metadata,) = link.retrying(lambda: link.metadata([state_topic])).topics
+        if (topic_id, metadata.topic_id) != (self.states.topic_id, self._state_topic_id):
+            self.states = States(topic_id)
+            self.position = 0
+            self._state_topic_id = bytes(metadata.topic_id)
+        if metadata.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            return self.states
+        try:
+            if metadata.error_code:
+                raise Failed(link.cluster.refusal(f"topic {state_topic}", metadata.error_code, None))
+            self._read(link, state_topic)
+        except ClientError as error:
+            advice = ""
+            if ErrorCode.TOPIC_AUTHORIZATION_FAILED.name in error.message:
+                advice = f"; {acl_advice(self._topic)}"
+            raise Failed(f"the states of the letters in {self._topic} are unknown: {error.message}{advice}") from None
+        return self.states
+
+    def _read(self, link: Link, state_topic: str) -> None:
+        def fail(error: ClientError) -> None:
+            raise error
+
+        starts, ends = positions.bounds(link, [(state_topic, 0)])
+        reader = TopicReader(link, state_topic, positions.by_index(ends), committed=False, unreadable=fail)
+        for record in reader.read({0: max(self.position, starts[state_topic, 0])}):
+            try:
+                self.states.add(record.value or b"")
+            except (ValueError, RecursionError):
+                place = f"{state_topic}:0:{record.offset}"
+                link.cluster.warn(f"skipped {place}, which is not the state of a dead letter")
+            self.position = record.offset + 1

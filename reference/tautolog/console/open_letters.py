@@ -1,0 +1,120 @@
+"""Counts the open letters of each dead-letter topic, for the page and for the gauge `tautolog_dead_letters_open`.
+
+Offsets alone cannot tell: a topic also has the markers of transactions, aborted letters and other records. So each
+letter is read once, and only when somebody asks. A large topic takes several requests, and is unknown until then.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import threading
+import time
+from collections import deque
+from collections.abc import Iterator
+from typing import Final
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from tautolog.client import positions
+from tautolog.client.cluster import Cluster
+from tautolog.client.dead_letter import DeadLetterRecord
+from tautolog.client.errors import ClientError, Failed
+from tautolog.client.letters.states import OPEN, SUFFIX, StateReader, States
+from tautolog.client.link import Link, connect
+from tautolog.client.protocol import EARLIEST, LATEST
+from tautolog.client.reading import partitions
+from tautolog.client.reading.fetching import TopicReader
+from tautolog.client.reading.totals import Row
+from tautolog.protocol.topic_partition import TopicPartition
+
+NAMES: Final = re.compile(r"(^|[._-])(dead|dlq|dlt|dead_?letters?)($|[._-])", re.IGNORECASE)
+SECONDS: Final = 3.0
+"""After this time, a request reads only once more from each topic. Prometheus waits for ten seconds by default."""
+
+
+class _Topic:
+    """The offsets and timestamps of the open letters in each partition, as far as it has been read."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._marks = StateReader(name)
+        self._states: States | None = None
+        self._applied_marks = 0
+        self._open: dict[int, deque[tuple[int, int]]] = {}
+        self._positions: dict[int, int] = {}
+
+    def count(self, link: Link, leaders: dict[TopicPartition, int], deadline: float) -> int:
+        """Raises `ClientError` if the number is unknown."""
+        starts = positions.by_index(partitions.offsets(link, leaders, EARLIEST))
+        ends = positions.by_index(partitions.offsets(link, leaders, LATEST, committed=True))
+        if not len(starts) == len(ends) == len(leaders):
+            raise Failed("the leader of a partition is not responding")
+        states = self._marks.catch_up(link)
+        was_truncated = any(ends.get(index, 0) < position for index, position in self._positions.items())
+        if states is not self._states or was_truncated:
+            self._states = states
+            self._open.clear()
+            self._positions.clear()
+        self._forget(states, starts)
+        self._read(link, states, starts, ends, deadline)
+        return sum(map(len, self._open.values()))
+
+    def _forget(self, states: States, starts: dict[int, int]) -> None:
+        """Drop the letters that have got a mark, or that retention has deleted."""
+        if self._applied_marks != self._marks.position:
+            self._applied_marks = self._marks.position
+            for index, letters in self._open.items():
+                self._open[index] = deque(letter for letter in letters if states.of(index, *letter) == OPEN)
+        for index, letters in self._open.items():
+            while letters and letters[0][0] < starts[index]:
+                letters.popleft()
+
+    def _read(self, link: Link, states: States, starts: dict[int, int], ends: dict[int, int], deadline: float) -> None:
+        def fail(error: ClientError) -> None:
+            raise error
+
+        reader = TopicReader(link, self._name, ends, committed=True, unreadable=fail)
+        self._positions = {index: max(start, self._positions.get(index, 0)) for index, start in starts.items()}
+        reader.positions = self._positions  # the reader advances them, also if it fails later
+        while reader.unfinished():
+            for record in reader.poll():
+                if states.of(record.partition, record.offset, record.timestamp) == OPEN and DeadLetterRecord.of(record):
+                    self._open.setdefault(record.partition, deque()).append((record.offset, record.timestamp))
+            if time.monotonic() > deadline and reader.unfinished():
+                raise Failed("the console is still counting")
+
+
+class OpenLetters(Collector):
+    """Its methods raise `Failed` if the cluster does not respond."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._lock = threading.Lock()
+        self._topics: dict[str, _Topic] = {}
+
+    def counts(self) -> dict[str, Row]:
+        """For each topic, the number of `open` letters. If it is None, `why` has the reason."""
+        with self._lock, connect(self._cluster) as link:
+            deadline = time.monotonic() + SECONDS
+            leaders: dict[str, dict[TopicPartition, int]] = {}
+            for partition, leader in partitions.leaders(link.metadata()).items():
+                if NAMES.search(partition[0]) and not partition[0].endswith(SUFFIX):
+                    leaders.setdefault(partition[0], {})[partition] = leader
+            self._topics = {name: self._topics.get(name) or _Topic(name) for name in sorted(leaders)}
+            counts: dict[str, Row] = {}
+            for name, topic in self._topics.items():
+                try:
+                    counts[name] = {"open": topic.count(link, leaders[name], deadline)}
+                except ClientError as error:
+                    counts[name] = {"open": None, "why": error.message}
+            return counts
+
+    def collect(self) -> Iterator[Metric]:
+        """An unknown number is NaN, for which an alert on `!= 0` fires, too."""
+        text = "Dead letters that are neither redriven nor discarded."
+        gauge = GaugeMetricFamily("tautolog_dead_letters_open", text, labels=["topic"])
+        for name, row in self.counts().items():
+            gauge.add_metric([name], math.nan if row["open"] is None else row["open"])
+        yield gauge

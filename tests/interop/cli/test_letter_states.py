@@ -1,0 +1,227 @@
+"""An operator can tell which dead letters are open, and a redrive replaces no newer value."""
+
+import json
+import math
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner
+
+from support.observed import ask, console_url, get, scrape, write
+from support.served import wait_for
+from support.wire.raw_client import RawClient
+from tautolog.cli.main import tautolog
+from tautolog.client.cluster import Cluster
+from tautolog.client.letters import sending_back, superseding
+from tautolog.protocol.records.record import Record
+
+
+@pytest.fixture(scope="module")
+def served(serve_session):
+    return serve_session({"log.retention.ms": "-1"}, arguments=("--console=127.0.0.1:0", "--console-write"))
+
+
+@pytest.fixture
+def shop(served, tmp_path):
+    source, dead = tmp_path.name, f"{tmp_path.name}.dead"
+
+    def run(*line, code=0):
+        result = CliRunner().invoke(tautolog, [*map(str, line), "--bootstrap", served.bootstrap])
+        assert result.exit_code == code, (result.output, result.exception)
+        return result.output
+
+    def put(key, value):
+        offset = client.end_offset(source)
+        write(client, source, [Record(0, 1, key, value, [])])
+        return offset
+
+    def bury(key, value, offset):
+        about = {"topic": source, "partition": 0, "offset": offset, "group": "g"}
+        headers = [(f"__dlq.errors.{name}", str(text).encode()) for name, text in about.items()]
+        write(client, dead, [Record(0, 1, key, value, headers)])
+
+    with RawClient(served.address) as client:
+        client.create(source)
+        client.create(dead)
+        yield SimpleNamespace(
+            source=source,
+            dead=dead,
+            client=client,
+            run=run,
+            put=put,
+            bury=bury,
+            fail=lambda key, value: bury(key, value, put(key, value)),
+            compact=lambda: run("topic", "alter", source, "--config", "cleanup.policy=compact"),
+            letters=lambda verb, *more, code=0: run("dead-letters", verb, dead, *more, code=code),
+            states=lambda: [line.split("\t")[-1] for line in run("dead-letters", "list", dead).splitlines()],
+            values=lambda: [json.loads(line)["value"] for line in run("consume", source, "--json").splitlines()],
+        )
+
+
+@pytest.mark.quick
+def test_redrive_takes_only_open_letters(shop):
+    for name in (b"a", b"b", b"c"):
+        shop.fail(name, name)
+    shop.letters("redrive", "--all", "--dry-run")
+    shop.letters("discard", "--all", "--dry-run")
+    assert shop.states() == ["open"] * 3
+    shop.letters("discard", "--offset", 1)
+    shop.letters("redrive", "--filter", "key=[ab]")
+    assert shop.states() == ["redriven", "discarded", "open"]
+    assert json.loads(shop.letters("list", "--state", "open", "--json"))["key"] == "c"
+    shop.letters("redrive", "--all")
+    assert "--state redriven selects 2" in shop.letters("redrive", "--all")
+    assert shop.values()[3:] == ["a", "c"]
+    shop.letters("redrive", "--state", "discarded")
+    assert (shop.values()[5:], shop.states()) == (["b"], ["redriven"] * 3)
+
+
+def test_states_are_kept_for_ever_but_not_for_a_new_topic_of_that_name(shop):
+    shop.fail(b"a", b"a")
+    shop.letters("discard", "--all")
+    (described,) = json.loads(shop.run("topic", "describe", f"{shop.dead}.state", "--json"))
+    assert described["configs"]["retention.ms"] == {"value": "-1", "source": "DYNAMIC_TOPIC_CONFIG"}
+    shop.run("topic", "delete", shop.dead)
+    wait_for(lambda: shop.client.create(shop.dead) == 0)
+    shop.fail(b"a", b"a")
+    assert shop.states() == ["open"]
+
+
+def test_topic_that_would_forget_the_states_is_refused(shop):
+    shop.fail(b"a", b"a")
+    shop.run("topic", "create", f"{shop.dead}.state", "--config", "retention.ms=7d")
+    assert "its retention would delete them" in shop.letters("redrive", "--all", code=1)
+    assert shop.values() == ["a"]
+
+
+def test_letter_that_its_source_refuses_stays_open(shop):
+    shop.fail(b"a", b"a")
+    shop.run("topic", "alter", shop.source, "--config", "max.message.bytes=70")
+    shop.letters("redrive", "--all", code=1)
+    assert shop.states() == ["open"]
+
+
+def test_later_record_is_named_and_the_letter_is_sent(shop):
+    shop.fail(b"order", b"placed")
+    shop.fail(b"other", b"alone")
+    shop.put(b"order", b"cancelled")
+    assert shop.letters("redrive", "--all", "--dry-run").count("is superseded") == 1
+    shop.letters("redrive", "--all", "--superseded", "skip")
+    assert shop.states() == ["open", "redriven"]
+    assert f"{shop.dead}:0:0 is superseded: {shop.source}:0:2 is a later" in shop.letters("redrive", "--all")
+    assert shop.values()[3:] == ["alone", "placed"]
+
+
+@pytest.mark.quick
+def test_compacted_topic_keeps_its_newer_value(shop):
+    shop.compact()
+    shop.fail(b"tea", b"4")
+    shop.fail(b"tea", b"5")
+    shop.fail(b"milk", b"1")
+    shop.put(b"milk", None)
+    assert "skipped 2 dead letters" in shop.letters("redrive", "--all", code=1)
+    assert (shop.values()[4:], shop.states()) == (["5"], ["open", "redriven", "open"])
+    shop.letters("redrive", "--offset", 1)  # its own copy does not supersede it
+    shop.letters("redrive", "--offset", 0, "--superseded", "send")
+    assert shop.values()[5:] == ["5", "4"]
+
+
+def test_key_whose_tombstone_is_gone_stays_deleted(shop):
+    shop.compact()
+    shop.bury(b"tea", b"4", shop.put(b"in place of the compacted records", b""))
+    assert "tombstone" in shop.letters("redrive", "--all", code=1)
+
+
+def test_open_transaction_hides_no_later_record(shop, served):
+    shop.compact()
+    shop.fail(b"tea", b"4")
+    with Cluster(served.bootstrap, {}).producer(transactional_id=shop.source) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send(shop.source, b"5", key=b"tea").get()
+        shop.letters("redrive", "--all", code=1)
+        producer.abort_transaction()
+    wait_for(lambda: "would go" in shop.letters("redrive", "--all", "--dry-run", "--superseded", "skip"))
+
+
+@pytest.mark.parametrize(("fresh_seconds", "finding"), [(0, "is skipped"), (math.inf, "has overtaken")])
+def test_record_that_arrives_during_the_redrive_is_noticed(shop, monkeypatch, fresh_seconds, finding):
+    shop.compact()
+    shop.fail(b"tea", b"4")
+    catch_up, later = superseding.LaterRecords.catch_up, [b"5"]
+
+    def catch_up_and_write(*arguments):
+        catch_up(*arguments)
+        if later:
+            shop.put(b"tea", later.pop())
+
+    monkeypatch.setattr(superseding.LaterRecords, "catch_up", catch_up_and_write)
+    monkeypatch.setattr(sending_back, "FRESH_SECONDS", fresh_seconds)
+    assert finding in shop.letters("redrive", "--all", code=1)
+
+
+def test_console_shows_changes_and_counts_the_states(shop, served):
+    url = console_url(served)
+
+    def gauge():
+        return scrape(url.rstrip("/"))["tautolog_dead_letters_open", shop.dead]
+
+    def change(method, offset, **more):
+        return ask(url, method, topic=shop.dead, places=[[0, offset]], **more)
+
+    for name in (b"a", b"b", b"c"):
+        shop.fail(name, name)
+    shop.put(b"a", b"later")
+    write(shop.client, shop.dead, [Record(0, 1, None, b"no letter", [])])
+    assert gauge() == 3
+    assert "is superseded" in change("redrive", 0, dry_run=True)[1]["notes"][0]
+    assert (change("discard", 0)[0], change("redrive", 1)[0], gauge()) == (200, 200, 1)
+    assert "is already discarded" in change("redrive", 0)[1]["error"]
+    listed = ask(url, "records", topic=shop.dead, start="earliest")[1]["records"]
+    assert [record.get("state") for record in listed] == ["discarded", "redriven", "open", None]
+    assert [record["key"] for record in ask(url, "records", topic=shop.dead, state="open")[1]["records"]] == ["c"]
+    rows = {row["topic"]: row["open"] for row in ask(url, "dead-letters")[1]["topics"]}
+    assert (rows[shop.dead], f"{shop.dead}.state" in rows) == (1, False)
+    shop.compact()
+    assert "an old value could replace" in change("redrive", 0, again=True)[1]["error"]
+    shop.run("topic", "delete-records", shop.dead, "--before", "latest")
+    assert gauge() == 0
+
+
+def test_redrive_without_the_right_to_store_states_sends_nothing(serve, tmp_path):
+    for user in ("admin", "operator"):
+        text = f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username={user}\nsasl.password=secret"
+        (tmp_path / user).write_text(text, "utf-8")
+    settings = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.jaas.config": 'PlainLoginModule required user_admin="secret" user_operator="secret";',
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:admin",
+    }
+    broker = serve(settings, arguments=("--console=127.0.0.1:0", f"--console-config={tmp_path / 'operator'}"))
+
+    def run(user, line, stdin="", code=0):
+        environment = {"TAUTOLOG_BOOTSTRAP": broker.bootstrap, "TAUTOLOG_COMMAND_CONFIG": str(tmp_path / user)}
+        result = CliRunner(env=environment).invoke(tautolog, line, input=stdin)
+        assert result.exit_code == code, (result.output, result.exception)
+        return result.output
+
+    about = {"__dlq.errors.topic": "t", "__dlq.errors.partition": "0", "__dlq.errors.offset": "0"}
+    run("admin", "topic create t")
+    run("admin", "produce t.dead --json", json.dumps({"value": "v", "headers": about}))
+    run("admin", "acl add operator --operation read --operation write --topic t --topic t.dead")
+    assert "\tunknown" in run("operator", "dead-letters list t.dead")
+    url, _, token = console_url(broker).partition("#token=")
+    assert get(f"{url}metrics")[0] == 401
+    assert (
+        'tautolog_dead_letters_open{topic="t.dead"} NaN'
+        in get(f"{url}metrics", {"Authorization": f"Bearer {token}"})[1]
+    )
+    advice = "acl add USER --topic t.dead.state --operation read --operation write --operation create"
+    for operation in ("read", "create", "write"):
+        assert advice in run("operator", "dead-letters redrive t.dead --all", code=1)
+        assert run("admin", "consume t") == ""
+        run("admin", f"acl add operator --operation {operation} --topic t.dead.state")
+    run("operator", "dead-letters redrive t.dead --all")
+    assert run("admin", "consume t") == "v\n"
