@@ -55,20 +55,30 @@ def test_remote_size_is_shown_only_for_tiered_topics(tab, url, serve, tmp_path):
     assert "Remote size" not in tab.run("document.body.innerText")
 
 
-def test_keyboard_alone_searches_and_redrives(tab, url):
+def test_keyboard_alone_searches_and_redrives(tab, served, url):
+    with RawClient(served.address) as client:  # other tests change the state of the letter in returned.dead
+        for name in ("keyboard", "keyboard.dead"):
+            client.create(name)
+        write(client, "keyboard.dead", [Record(0, 7, b"k", b"v", [("__dlq.errors.topic", b"keyboard"), *DEAD[1:]])])
     tab.visit(f"{url}#cluster", "Brokers up")
     tab.press("4")
     tab.shows("Dead-letter topics")
-    tab.press("/", *"returned", "Escape", "j", "Enter")
+    tab.press("/", *"keyboard", "Escape", "j", "Enter")
     tab.shows("1 record found")
     tab.press("/", "k", "Enter")
     tab.shows("1 record found")
     assert "key=k" in tab.run("location.hash")
     tab.press(*["Tab"] * 9, "Enter")
-    tab.shows("This writes to returned")
+    tab.shows("This writes to keyboard")
     tab.press("Tab", "Enter")
-    tab.shows("Redrove 1 message to returned")
-    tab.shows("redriven")
+    tab.shows("Redrove 1 message to keyboard")
+    assert tab.run("document.querySelector('summary .badge').textContent") == "redriven"
+    tab.run("document.querySelector('summary').click()")
+    tab.shows("Attempts")
+    click(tab, "Discard")
+    tab.shows("Nothing is deleted")
+    click(tab, "Discard")
+    tab.shows("Discarded 1 dead letter")
 
 
 def click(tab, text):

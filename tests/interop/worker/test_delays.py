@@ -127,7 +127,8 @@ def test_redriven_message_runs_once_unless_it_has_expired(bootstrap, run, tmp_pa
         return worker
 
     async def redrive():
-        command = ["dead-letters", "redrive", f"{env.topic}.dead", "--all", "--bootstrap", bootstrap]
+        command = ["dead-letters", "redrive", f"{env.topic}.dead", "--bootstrap", bootstrap]
+        command += ["--state=open", "--state=redriven"]
         result = await asyncio.to_thread(CliRunner().invoke, tautolog, command)
         assert result.exit_code == 0, result.output
 

@@ -13,12 +13,14 @@ from support.workers import Environment, running, until
 from tautolog.cli.main import tautolog
 from tautolog.worker import Reject, once
 
+ANY_STATE = ("--state=open", "--state=redriven")
+
 
 def test_message_redriven_twice_is_processed_once(broker, tmp_path):
     env = Environment(broker.bootstrap)
 
     async def redrive():
-        command = ["dead-letters", "redrive", f"{env.topic}.dead", "--all", "--bootstrap", env.bootstrap]
+        command = ["dead-letters", "redrive", f"{env.topic}.dead", *ANY_STATE, "--bootstrap", env.bootstrap]
         return (await asyncio.to_thread(CliRunner().invoke, tautolog, command)).output
 
     async def scenario():
@@ -92,7 +94,7 @@ def test_redrive_reaches_only_the_group_of_its_dead_letter(broker, batch):
     billing.on(copies)(passed_on.append)
 
     async def redrive(end, *options):
-        command = ["dead-letters", "redrive", f"{env.topic}.dead", "--all", "--bootstrap", env.bootstrap, *options]
+        command = ["dead-letters", "redrive", f"{env.topic}.dead", *ANY_STATE, "--bootstrap", env.bootstrap, *options]
         await asyncio.to_thread(CliRunner().invoke, tautolog, command)
         await until(lambda: reached(env, end))
         await until(lambda: reached(other, end))
