@@ -12,6 +12,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from json.decoder import scanstring  # type: ignore[attr-defined]  # the stubs lack it
 from typing import IO, Any, Final, NamedTuple
 
 import attrs
@@ -26,6 +27,14 @@ VERSION: Final = 2
 """Version 1 had no `inherited` configs."""
 _CUT_OFF: Final = "copy the file again, or make a new backup"
 _END: Final = re.compile(r'\s*\{\s*"records"\s*:\s*([0-9]{1,20})\s*\}\s*')
+_USUAL: Final = re.compile(
+    r'\{"topic": "[\w.-]+", "partition": (?P<partition>0|[1-9]\d{0,8}), "offset": (?:0|[1-9]\d*), '
+    r'"timestamp": (?P<timestamp>[1-9]\d{0,17}), "key": (?:null|(?P<quote>"))',
+    re.ASCII,
+)
+_VALUE: Final = ', "value": "'
+_HEADERS: Final = ', "headers": {'
+_HEADER: Final = re.compile(r'(?:(?<=\{)|(?<="), )"(?P<name>[\w.-]+)": "', re.ASCII)
 _COMPRESSION: Final = 3
 _CONFIGS: Final = deep_mapping(instance_of(str), instance_of(str), instance_of(dict))
 
@@ -99,14 +108,51 @@ def read(file: IO[bytes], name: str) -> Iterator[records.NewRecord]:
 def _records(file: IO[bytes], name: str) -> Iterator[tuple[int, records.NewRecord]]:
     rest = islice(_lines(file, name), 1, None)
     for count, (number, line) in enumerate(rest):
-        if end := _END.fullmatch(line):
+        if record := read_usual_line(line):
+            yield number, record
+        elif end := _END.fullmatch(line):
             if int(end[1]) != count or next(rest, None) is not None:
                 raise InvalidInput(
                     f"{name} is damaged: its last line does not match the number of records, {count}; {_CUT_OFF}"
                 )
             return
-        yield number, records.from_json(line, f"{name} is damaged: line {number}")
+        else:
+            yield number, records.from_json(line, f"{name} is damaged: line {number}")
     raise InvalidInput(f"{name} is incomplete: its end is missing; {_CUT_OFF}")
+
+
+def read_usual_line(line: str) -> records.NewRecord | None:
+    r"""Read a record of text exactly as `write` has written it, or return None.
+
+    A restore reads each line twice, and this takes a third of the time of `records.from_json`.
+
+    >>> read_usual_line('{"topic": "t", "partition": 2, "offset": 9, "timestamp": 5, "key": null, "value": "a\\nb", '
+    ...                 '"headers": {"id": "7"}}')
+    NewRecord(key=None, value=b'a\nb', headers=[('id', b'7')], partition=2, timestamp=5)
+    """
+    start = _USUAL.match(line)
+    if start is None:
+        return None
+    try:
+        key, at = None, start.end()
+        if start["quote"]:
+            text, at = scanstring(line, at)
+            key = text.encode()
+        if not line.startswith(_VALUE, at):
+            return None
+        value, at = scanstring(line, at + len(_VALUE))
+        if not line.startswith(_HEADERS, at):
+            return None
+        at += len(_HEADERS)
+        headers: list[tuple[str, bytes | None]] = []
+        while header := _HEADER.match(line, at):
+            text, at = scanstring(line, header.end())
+            headers.append((header["name"], text.encode()))
+        if line[at:] != "}}":
+            return None
+        return records.NewRecord(key, value.encode(), headers, int(start["partition"]), int(start["timestamp"]))
+    except ValueError:  # a wrong escape, or half of a surrogate pair
+        return None
 
 
 def _lines(file: IO[bytes], name: str) -> Iterator[tuple[int, str]]:

@@ -6,6 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tautolog.client import records
+from tautolog.client.backup_file import read_usual_line
+from tautolog.client.reading.fetching import Fetched
 
 DATA = st.none() | st.binary(max_size=20) | st.text(max_size=20).map(str.encode)
 
@@ -38,3 +40,23 @@ def test_any_format_is_compiled_or_refused(text):
     except records.InvalidInput:
         return
     assert isinstance(printer(record), bytes)
+
+
+_texts = st.text(max_size=5).map(str.encode)
+
+
+@given(
+    key=st.none() | _texts,
+    value=_texts,
+    headers=st.dictionaries(st.sampled_from(["id", "a.b", "base64"]), _texts),
+    timestamp=st.integers(1, 10**17),
+    edit=st.tuples(st.integers(0, 200), st.integers(0, 2), st.sampled_from(["", *'"\\,{}0 \n', "\\ud800", "null"])),
+)
+def test_short_path_of_a_backup_reads_what_the_plain_one_reads(key, value, headers, timestamp, edit):
+    line = records.to_json(Fetched("t", 3, 7, timestamp, key, value, list(headers.items()))).decode().removesuffix("\n")
+    assert read_usual_line(line) == records.from_json(line, "line 1")
+    at, length, text = edit
+    at %= len(line)
+    edited = line[:at] + text + line[at + length :]
+    if (record := read_usual_line(edited)) is not None:
+        assert record == records.from_json(edited, "line 1")
