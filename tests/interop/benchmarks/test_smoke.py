@@ -17,6 +17,7 @@ ROOT = Path(__file__).parents[3]
 TABLES = {  # the arguments, and the number of lines
     "benchmarks": ("--seconds 0.02 --alone --only single delay consume-1kb tls queues-read three-1mb", 6),
     "benchmarks.checkers": ("--scale 0.002 --only cas-worst queue log-memory log-file kafka-memory edn", 6),
+    "benchmarks.commands": (f"--environment {sys.prefix} --sizes 40", 10),
     "benchmarks.delay": ("--seconds 0.01 --longest 0.1 --only transactional", 1),
     "benchmarks.metrics": ("--starts 1 --only small pipelined", 2),
     "benchmarks.sending": ("--messages 200 --only loop-0 worker-20 faststream-20", 3),
