@@ -28,6 +28,8 @@ from tautolog.cli.evidence.models import (
     write,
 )
 from tautolog.cli.printing import count, show, show_json
+from tautolog.cli.saved_files import TRACE
+from tautolog_files.outputs import MARKUP
 
 if TYPE_CHECKING:
     from tautolog_modelcheck.explore.search import Exploration
@@ -55,11 +57,9 @@ STEPS = 100
 @click.option("--walk", metavar="SEED", type=int, help="Print a random trace instead of searching.")
 @click.option("--steps", type=click.IntRange(1), metavar="N", help="Length of the random trace. Default: 100.")
 @click.option(
-    "--html", "page", metavar="OUT", type=option_types.Path(path_type=Path), help="Write the result as an HTML page."
+    "--html", "page", metavar="OUT", type=option_types.Output(MARKUP), help="Write the result as an HTML page."
 )
-@click.option(
-    "--trace", "out", metavar="OUT", type=option_types.Path(path_type=Path), help="Write the trace for `conform`."
-)
+@click.option("--trace", "out", metavar="OUT", type=option_types.Output(TRACE), help="Write the trace for `conform`.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @strict_option
 def explore(
