@@ -8,7 +8,8 @@ matter, because the model cannot tell the elements of such a sort apart.
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Set as AbstractSet
+from typing import Any, TypeGuard
 
 import attrs
 
@@ -102,8 +103,9 @@ def _sorts_in(relations: Iterable[Relation]) -> set[Sort]:
     return {sort for relation in relations for sort in relation.sorts}
 
 
-def _is_row(value: object) -> bool:
-    return isinstance(value, Sequence) and not isinstance(value, str | bytes)
+def _is_row(value: object) -> TypeGuard[Collection[Any]]:
+    """The rows of some drivers, such as asyncpg, are no `Sequence`."""
+    return isinstance(value, Collection) and not isinstance(value, str | bytes | Mapping | AbstractSet)
 
 
 class Ids:
@@ -152,7 +154,7 @@ class Ids:
             rows = self._read.get((relation.name, listed))
         except TypeError:  # a row is a list
             rows = None
-            listed = tuple(tuple(_row_of(relation, row)) for row in listed)
+            listed = tuple(_row_of(relation, row) for row in listed)
         if rows is None:
             rows = self._read[relation.name, listed] = self._numbered(relation, listed)
         return rows
@@ -214,10 +216,10 @@ class Ids:
         return number
 
 
-def _row_of(relation: Relation, row: object) -> Sequence[Hashable]:
+def _row_of(relation: Relation, row: object) -> tuple[Hashable, ...]:
     """A row with one column may be the id itself."""
     columns = len(relation.sorts)
-    ids = row if isinstance(row, Sequence) and _is_row(row) and len(row) == columns else (row,)
+    ids = tuple(row) if _is_row(row) and len(row) == columns else (row,)
     if len(ids) != columns or not all(isinstance(id_, Hashable) for id_ in ids):
         raise DifferenceError(
             f"state() shows the row {row!r} for {relation}: expected a tuple with an id of each sort."

@@ -253,9 +253,10 @@ def test_malformed_rows_are_named(change, message):
     assert message in failure(showing(change))
 
 
-def test_rows_may_be_lists():
-    as_lists = showing(lambda state: {**state, "holds": map(list, state["holds"])})
-    assert drive(JOBS, {"Job": 1, "Worker": 2}, as_lists, walks=0).states == 8
+@pytest.mark.parametrize("kind", [list, lambda row: dict(enumerate(row)).values()], ids=["list", "no sequence"])
+def test_rows_need_not_be_tuples(kind):
+    system = showing(lambda state: {**state, "holds": map(kind, state["holds"])})
+    assert drive(JOBS, {"Job": 1, "Worker": 2}, system, walks=0).states == 8
 
 
 def test_hidden_relations_are_checked_through_their_effects():
