@@ -81,12 +81,11 @@ SQL = {
 }
 BUGS = [
     ("submit", "id = :job", "id = :job AND state != 'done'"),
-    ("submit", "id = :job", "id = :job AND state != 'waiting'"),  # it only repeats a row
+    ("submit", "id = :job", "id = :job AND state != 'waiting'"),
     ("submit", " WHERE id = :job", ""),
     ("claim", "state = 'waiting'", "state != 'done'"),
     ("claim", "owner = :worker", "owner = :job"),
     ("claim", ", owner = :worker", ""),
-    ("claim", "owner IS NULL", "tries < 3"),  # only a walk gets there
     ("expire", " AND state = 'held'", ""),
     ("expire", "SET state = 'waiting'", "SET state = 'cancelled'"),
     ("expire", ", owner = NULL", ""),  # it shows only on a second way into a state
@@ -171,8 +170,16 @@ def test_the_right_code_passes_after_each_call_in_each_state():
 def test_each_planted_bug_is_found_in_few_calls_and_can_be_repeated(bug):
     message = failure(lambda: Jobs(*bug))
     replay = ast.literal_eval(message.partition("replay=")[2])
-    assert len(replay) <= (8 if "tries < 3" in bug else 5)
+    assert len(replay) <= 5
     assert failure(lambda: Jobs(*bug), replay=replay, max_calls=len(replay)) == message
+
+
+def test_walks_find_a_counter_that_the_model_lacks():
+    def counting():
+        return Jobs("claim", "owner IS NULL", "tries < 6")
+
+    drive(JOBS, SIZES, counting, walks=0)
+    assert len(ast.literal_eval(failure(counting).partition("replay=")[2])) == 1 + 6 * 2 + 1
 
 
 def test_a_failure_shows_the_calls_the_broken_rule_and_the_rows():
@@ -244,6 +251,7 @@ def test_a_system_that_does_not_fit_is_refused_before_the_first_call(monkeypatch
     ("change", "message"),
     [
         (lambda state: {**state, "holds": dict(state["holds"])}, "shows the row 'job0' for holds(Job, Worker)"),
+        (lambda state: {**state, "done": state["done"] * 2}, "done: the code has 'job0' twice"),
         (lambda state: {**state, "done": None}, "shows None for done(Job)"),
         (lambda state: {**state, "done": [job.encode() for job in state["done"]]}, "b'job0', which is no Job"),
         (lambda state: {**state, **({"known": []} if state["done"] else {})}, "it must always show"),
