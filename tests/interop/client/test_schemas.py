@@ -106,6 +106,7 @@ AMOUNT = {"logicalType": "decimal", "precision": 6, "scale": 2}
         ({"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2}, b"\x04\x07\xc6", '"19.90"'),
         ({"type": "bytes", **AMOUNT}, b"\x06\x12\xd6\x87", '"12345.67"'),
         ({"type": "fixed", "name": "Money", "size": 3, **AMOUNT}, b"\x12\xd6\x87", '"12345.67"'),
+        ({"type": "bytes", **AMOUNT}, b"\x28" + (1 - 10**40).to_bytes(20, signed=True), f'"-{"9" * 38}.99"'),
         ({"type": "int", "logicalType": "time-millis"}, b"\x09", "-5"),
         ({"type": "array", "items": "null"}, b"\x04\0", "[null, null]"),
         ({"type": "enum", "name": "Colour", "symbols": ["ROT", "GRÜN"]}, b"\x02", '"GRÜN"'),

@@ -289,6 +289,7 @@ def json_number(hint, schema_type, numbers):
 JSON_SCALARS = [
     json_number(int, "integer", st.integers(-(10**30), 10**30)),
     json_number(float, "number", st.floats(allow_nan=False, allow_infinity=False)),
+    json_number(Decimal, "number", INT64.map(lambda number: Decimal(f"{number}.123456789012345678901"))),
     json_number(Decimal, "number", st.decimals(allow_nan=False, allow_infinity=False)),
     json_number(Decimal, "number", st.builds("{}e{}".format, INT32, st.integers(-400, 400)).map(Decimal)),
     Kind({"type": "string"}, str, TEXTS.map(lambda text: Value(json.dumps(text, ensure_ascii=False), text, None))),
