@@ -232,9 +232,9 @@ class Store:
         return self.of_subject(subject) if any(not version.deleted for version in versions) else []
 
     def incompatibilities(self, subject: str, content: Content, number: int | None = None) -> list[str]:
-        """Say why a schema is not compatible with this version, or with those that the level names. Raises `CannotCheck`.
+        """Say why a schema is not compatible with this version, or with those that the level names.
 
-        A script that asks wants a check, so JSON Schema is called compatible only if somebody has chosen NONE.
+        Raises `CannotCheck`, also for JSON Schema at its default level, because a script that asks wants a check.
         """
         level = self.levels.chosen_for(subject) or DEFAULT
         earlier = self._live(subject)

@@ -22,7 +22,7 @@ from pydantic.alias_generators import to_camel
 
 from support.classes import FAMILIES, as_attrs
 from support.sizes import size
-from tautolog.client.schemas.values import Content
+from tautolog.client.schemas.values import DecodedContent
 from tautolog.worker import Reject
 from tautolog.worker.handling import pool
 from tautolog.worker.values.encoding import encode
@@ -142,7 +142,9 @@ def assert_rules_for_a_registry_agree(validator, value):
         value,
         pydantic_core.to_jsonable_python(value, fallback=lambda part: attrs.asdict(part, recurse=False)),
     ):
-        assert result(validator.from_registry, Content(given_value)) == result(validator.from_python, given_value)
+        assert result(validator.from_registry, DecodedContent(given_value)) == result(
+            validator.from_python, given_value
+        )
 
 
 class Created(pydantic.BaseModel):
@@ -238,7 +240,8 @@ def unions(draw):
         fields = {name: (draw(st.sampled_from([int, float, str])), draw(st.booleans())) for name in names}
         members.append((drawn_class(draw, f"Event{number}", fields), fields))
     cls, fields = draw(st.sampled_from(members))
-    return Union[tuple(member for member, _ in members)], cls(**{name: kind(1) for name, (kind, _) in fields.items()})  # noqa: UP007  # `|` takes no tuple
+    value = cls(**{name: kind(1) for name, (kind, _) in fields.items()})
+    return Union[tuple(member for member, _ in members)], value  # noqa: UP007  # `|` takes no tuple
 
 
 def drawn_class(draw, name, fields):

@@ -17,7 +17,7 @@ import fastavro
 
 from tautolog.client.schemas.avro_logical_types import OWN, register
 from tautolog.client.schemas.registry import Schema
-from tautolog.client.schemas.values import Content, NamedRecord, Read, RecordType, named_record, short_name
+from tautolog.client.schemas.values import DecodedContent, NamedRecord, Read, RecordType, named_record, short_name
 from tautolog.common.text import count
 
 MOST_LEVELS: Final = 100
@@ -61,7 +61,7 @@ _ANY_SYMBOLS: Final = register("enum", "any-symbols", lambda symbol, schema, _: 
 def reader(schema: Schema) -> Read:
     """Return the function that reads a value of this schema."""
     if _is_plain_bytes(json.loads(schema.text)):
-        return lambda _prefix, content: Content(content.read())
+        return lambda _prefix, content: DecodedContent(content.read())
     named = _named_types(schema)
     branches = _record_branches(named)
     has_ambiguous_types = any(branch.is_ambiguous for branch in branches.values())
@@ -70,7 +70,7 @@ def reader(schema: Schema) -> Read:
     parsed = fastavro.parse_schema(_unrolled(named, branches))
     read_root: Any = fastavro.schemaless_reader
 
-    def read(_prefix: BytesIO, content: BytesIO) -> Content:
+    def read(_prefix: BytesIO, content: BytesIO) -> DecodedContent:
         _EMPTY_VALUES.set(0)
         try:
             value = read_root(content, parsed)["value"]
@@ -79,7 +79,7 @@ def reader(schema: Schema) -> Read:
         if rest := content.read():
             raise ValueError(f"it has {count(len(rest), 'trailing byte')}")
         kind = value.type if type(value) is NamedRecord else root_type
-        return Content(value, kind, None, has_ambiguous_types)
+        return DecodedContent(value, kind, None, has_ambiguous_types)
 
     return read
 
@@ -92,7 +92,7 @@ def _is_plain_bytes(kind: Any) -> bool:
 
 
 def _named_types(schema: Schema) -> dict[str, Any]:
-    """Return the types by full name. `_ROOT` has the value as its field: fastavro keeps references only for a record."""
+    """The types by full name. `_ROOT` has the value as its field: fastavro keeps references only for a record."""
 
     def adapted(part: dict[str, Any]) -> dict[str, Any]:
         # Only the schema of a reader needs defaults, and registries accept some that fastavro refuses.

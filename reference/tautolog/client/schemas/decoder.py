@@ -23,7 +23,7 @@ from uuid import UUID
 
 from tautolog.client.errors import InvalidInput
 from tautolog.client.schemas.registry import Registry, RegistryFailed, Schema, Undecodable, UnknownSchema
-from tautolog.client.schemas.values import Content, Read, as_json
+from tautolog.client.schemas.values import DecodedContent, Read, as_json
 from tautolog.common.extras import how_to_install
 
 MOST_SCHEMAS: Final = 1000
@@ -43,7 +43,7 @@ class Decoded(NamedTuple):
 
     schema_id: int | str
     format: str
-    content: Content
+    content: DecodedContent
 
     @property
     def value(self) -> Any:

@@ -15,7 +15,7 @@ from referencing.jsonschema import DRAFT7, specification_with
 
 from tautolog.client.schemas.json_keywords import tolerant
 from tautolog.client.schemas.registry import Schema
-from tautolog.client.schemas.values import Content, Read
+from tautolog.client.schemas.values import DecodedContent, Read
 
 
 def reader(schema: Schema) -> Read:
@@ -29,12 +29,12 @@ def reader(schema: Schema) -> Read:
     resources = [(urljoin(base, name), one) for base in bases for name, one in others.items()]
     validator = tolerant(dialect)(own.contents, registry=Registry().with_resources(resources).crawl())
 
-    def read(_prefix: BytesIO, content: BytesIO) -> Content:
+    def read(_prefix: BytesIO, content: BytesIO) -> DecodedContent:
         text = content.read().decode()
         value = json.loads(text, parse_constant=_refuse)
         if (error := best_match(validator.iter_errors(value))) is not None:
             raise ValueError(f"at {error.json_path}, {error.message}")
-        return Content(value, text=text)
+        return DecodedContent(value, text=text)
 
     return read
 

@@ -40,7 +40,7 @@ from google.type import date_pb2
 
 from tautolog.client.schemas.protobuf_json import has_bytes, require_utf8, to_dict, with_marked_bytes
 from tautolog.client.schemas.registry import Schema
-from tautolog.client.schemas.values import Content, Read, RecordType, short_name
+from tautolog.client.schemas.values import DecodedContent, Read, RecordType, short_name
 
 COMPILE_SECONDS: Final = 60.0
 PRINTED: Final = "// Printed from a descriptor."
@@ -83,7 +83,7 @@ def reader(schema: Schema) -> Read:
         kind = pool.FindMessageTypeByName(name)
         return message_factory.GetMessageClass(kind), RecordType(name, whole_values - {kind.name}), has_bytes(kind)
 
-    def read(prefix: BytesIO, content: BytesIO) -> Content:
+    def read(prefix: BytesIO, content: BytesIO) -> DecodedContent:
         indexes = [_varint(prefix) for _ in range(_varint(prefix))] or [0]
         name = _name(root, indexes, entries=count_entries) or _name(root, indexes, entries=not count_entries)
         if name is None:
@@ -97,7 +97,7 @@ def reader(schema: Schema) -> Read:
         value = to_dict(message, pool)
         if may_have_bytes:
             value = with_marked_bytes(value, message.DESCRIPTOR, pool)
-        return Content(value, record_type)
+        return DecodedContent(value, record_type)
 
     return read
 

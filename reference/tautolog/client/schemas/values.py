@@ -49,7 +49,7 @@ class Base64Text(str):
     __slots__ = ()
 
 
-class Content(NamedTuple):
+class DecodedContent(NamedTuple):
     """A decoded key or value.
 
     Attributes:
@@ -66,7 +66,7 @@ class Content(NamedTuple):
     has_ambiguous_types: bool = False
 
 
-Read = Callable[[BytesIO, BytesIO], Content]
+Read = Callable[[BytesIO, BytesIO], DecodedContent]
 """Gets the rest of the prefix and the content, which may be one stream."""
 
 
@@ -82,10 +82,10 @@ def short_name(name: str) -> str:
     return name.rpartition(".")[2]
 
 
-def as_json(content: Content) -> str:
+def as_json(content: DecodedContent) -> str:
     """Return one line of JSON. Bytes are Base64, times are ISO-8601, and decimals are strings.
 
-    >>> as_json(Content([Decimal("19.90"), b"tea", math.inf]))
+    >>> as_json(DecodedContent([Decimal("19.90"), b"tea", math.inf]))
     '["19.90", "dGVh", "Infinity"]'
     """
     if content.text is not None:  # a float would change 19.90, and lose digits

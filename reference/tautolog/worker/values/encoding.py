@@ -41,7 +41,7 @@ def encode(value: object) -> bytes | None:
 
 
 def _refuse_masked_secrets(value: object) -> None:
-    """The receiver would take the stars for the secret. Sending the secret instead could leak it, so the user decides."""
+    """The receiver would take the stars for the secret. Sending the secret could leak it, so the user decides."""
     from pydantic import Secret, SecretBytes, SecretStr  # noqa: PLC0415  # bytes need no pydantic
     from pydantic_core import SchemaSerializer, core_schema  # noqa: PLC0415  # same
 

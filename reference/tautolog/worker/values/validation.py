@@ -13,7 +13,7 @@ import attrs
 from pydantic import BaseModel, GetCoreSchemaHandler, PydanticSchemaGenerationError, TypeAdapter, ValidationError
 from pydantic_core import core_schema
 
-from tautolog.client.schemas.values import Content, named_record
+from tautolog.client.schemas.values import DecodedContent, named_record
 from tautolog.worker.errors import Reject
 from tautolog.worker.values.core_schemas import ATTRS_CLASS, Schema, validator_of
 from tautolog.worker.values.hints import name_of
@@ -100,7 +100,7 @@ class Validator:
         except ValidationError as error:
             raise self._mismatch(error) from None
 
-    def from_registry(self, content: Content) -> Any:
+    def from_registry(self, content: DecodedContent) -> Any:
         """Convert a value of a schema registry. Raises `Reject`."""
         if content.text is not None:  # a float would change 19.90
             return self.from_json(content.text)
