@@ -119,7 +119,7 @@ def test_plan_that_cannot_be_shrunk_matches_its_replay(project):
         raise AssertionError
 
     with mock.patch("tautolog.testing.simulation.exploring.shrink", lambda plan, _: plan):
-        project.failure(test, faults=("kill",))
+        project.failure(test, faults=("kill",), most_faults=1, fault_seconds=100)
     assert "The replay matches" in Explorer(test, Settings(), "test", project.root).replay(saved_plan(project)).failure
 
 
