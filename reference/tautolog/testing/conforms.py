@@ -9,7 +9,7 @@ from datetime import datetime  # noqa: TID251  # only the type
 from typing import Any, Final
 from uuid import UUID  # noqa: TID251  # same
 
-from tautolog_modelcheck.conform.judging import judge
+from tautolog_modelcheck.conform.checking import check_log
 from tautolog_modelcheck.conform.order import in_order
 from tautolog_modelcheck.conform.trace_file import TraceError, recording_of_events
 from tautolog_modelcheck.model_files import load_file
@@ -51,14 +51,14 @@ def assert_conforms(
         recording = recording_of_events(model.name, bounds or {}, lines)
         if not ignore_times:
             recording = in_order(recording)
-        judgement = judge(recording, model, doubts.append, is_complete=complete)
+        checked = check_log(recording, model, doubts.append, is_complete=complete)
     except (TraceError, LanguageError) as error:
         raise ValueError(str(error).replace("--ignore-times", "ignore_times=True")) from None
-    conformance = judgement.conformance
+    conformance = checked.conformance
     if conformance.verdict == "violated":
         last = list(enumerate(lines[: conformance.line], 1))[-SHOWN_LINES:]
         log = [f"{number:>6}  {line}" for number, line in last]
-        raise AssertionError("\n".join([*judgement.explanation, "The log up to there ends with:", *log]))
+        raise AssertionError("\n".join([*checked.explanation, "The log up to there ends with:", *log]))
     if conformance.verdict == "unknown":
         doubts.append(conformance.reason)
     if doubts:

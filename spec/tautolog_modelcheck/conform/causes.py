@@ -84,7 +84,7 @@ def _without_exists(formula: Formula) -> tuple[dict[Variable, None], list[Formul
 def _atoms(
     formula: Formula, *, is_positive: bool, neighbours: tuple[Holds, ...]
 ) -> Iterator[tuple[Holds, bool, tuple[Holds, ...]]]:
-    """Each use of a relation, whether more rows favour the formula, and the atoms that the quantifiers around it need."""
+    """Each use of a relation, whether more rows favour the formula, and the atoms that its quantifiers need."""
     parts: list[tuple[Formula, bool]] = []
     match formula:
         case Holds():

@@ -1,6 +1,6 @@
 """Checks the end of a log that is declared complete: nothing more will happen, so no step may still be owed.
 
-A last state owes a step if a liveness guarantee has its trigger there, and lacks its goal. The quantifiers of both range
+A last state owes a step if a liveness guarantee has its trigger there, and lacks its goal. Their quantifiers range
 only over the ids that the log names, because "each order is shipped" does not concern an order that nobody has placed.
 """
 
@@ -83,7 +83,7 @@ def _named(model: Model, events: Sequence[Logged]) -> tuple[dict[str, set[int]],
 
 
 def _changed_elements(transitions: Transitions, state: Stored, sorts: set[str]) -> Iterator[tuple[str, int]]:
-    """The elements that have taken part in a step. If a log never names the worker of a job, some worker still did it."""
+    """The elements that have taken part in a step. A log may not name the worker of a job, but there was one."""
     for relation in transitions.model.relations:
         if relation.kind in {Kind.STATE, Kind.GHOST} and any(sort.name in sorts for sort in relation.sorts):
             for row in transitions.rows(state, relation.name) ^ transitions.rows(transitions.initial, relation.name):

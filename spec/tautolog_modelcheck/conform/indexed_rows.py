@@ -70,7 +70,7 @@ def _count(index: _Index, column: int | None, key_columns: tuple[int, ...], row:
 
 
 class IndexedRows(AbstractSet[Row]):
-    """One version of a relation. Its hash differs from that of an equal `frozenset`, so an instance has only one kind."""
+    """One version of a relation. An equal `frozenset` has another hash, so an instance never mixes the two."""
 
     __slots__ = ("_difference", "_hash_code", "_size", "_source")
 

@@ -44,7 +44,7 @@ def conform(
     Exit codes: 0 the trace conforms, 1 it does not, 2 the trace ends early, there are too many possible states,
     or there is a warning.
     """
-    from tautolog_modelcheck.conform.judging import judge
+    from tautolog_modelcheck.conform.checking import check_log
     from tautolog_modelcheck.conform.order import in_order
     from tautolog_modelcheck.conform.trace_file import TraceError, read_trace
     from tautolog_modelcheck.model_files import names_a_file
@@ -71,7 +71,7 @@ def conform(
     is_shipped = not names_a_file(model or "")
     is_proved = is_shipped and whole.proved and not without  # then no step breaks a guarantee
     try:
-        judgement = judge(
+        checked = check_log(
             recording,
             whole,
             lambda problem: warnings.warn(f"{trace}: warning: {problem}"),
@@ -87,9 +87,9 @@ def conform(
         printing.line(
             f"{trace}: ordered by time, which contradicts the lines; --ignore-times keeps their order", err=True
         )
-    conformance = judgement.conformance
+    conformance = checked.conformance
     if conformance.verdict == "violated":
-        first, *rest = judgement.explanation
+        first, *rest = checked.explanation
         for line in (f"{trace}: {first}", *rest):
             printing.line(line)
         return VIOLATED

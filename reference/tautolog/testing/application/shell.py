@@ -1,4 +1,4 @@
-"""Runs the user's lines for the shell: the reset, the load command, the invariants, and the commands that print results and dead letters.
+"""Runs the user's lines for the shell: the reset, the load command, the invariants, and those that print results.
 
 A test touches only what is its own. The user's shell may name a real cluster, and a reset that deletes a topic would delete it there.
 So a line has the environment of the program, with the address of the test's broker. But it gets the real address of each dependency,

@@ -36,7 +36,8 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
     """Run a test in the simulator, as a plain function or as an `async def`. Its argument `world` starts Kafka, Redis and programs.
 
     Each of the `seeds`, a number or a range, draws different faults, delays and event orderings. See `tautolog.testing.run.Settings`
-    for all settings. Fixtures, options and `parametrize` work as usual. For Hypothesis, write `inputs=` instead of `@given`.
+    for all settings. Fixtures, options and `parametrize` work as usual.
+    For Hypothesis, write `inputs=` instead of `@given`.
 
     The test also fails if it [could have missed a bug](simulated-python.md#doubts), as when no seed has had a fault.
     """

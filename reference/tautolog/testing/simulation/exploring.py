@@ -30,7 +30,7 @@ from tautolog.testing.simulation import measuring
 from tautolog.testing.simulation.forks import RunDied, run_all
 from tautolog.testing.simulation.imports import ImportLog
 from tautolog.testing.simulation.programs import notes_of_crash, prepare
-from tautolog.testing.simulation.run import Case, Result, Settings, Test, processors_of, run
+from tautolog.testing.simulation.run import Conditions, Result, Settings, Test, processors_of, run
 from tautolog.testing.simulation.runtime.loading import preload
 from tautolog.testing.simulation.runtime.unsupported import CannotSimulate, MissingExtra, load_compiled
 
@@ -112,8 +112,8 @@ class Explorer:
         """Run all seeds up to the first that fails."""
         report, settings = Report(), self._settings
         seeds = settings.seeds if isinstance(settings.seeds, range) else range(settings.seeds)
-        cases = (Case(seed, None, self._examples.of_seed(seed) if self._examples else {}) for seed in seeds)
-        if failed := self._first_failure(cases, report):
+        wanted = (Conditions(seed, None, self._examples.of_seed(seed) if self._examples else {}) for seed in seeds)
+        if failed := self._first_failure(wanted, report):
             report.failure = self._failed(*failed)
         elif settings.faults and settings.fault_seconds and not report.faults:
             report.doubts.append(NO_FAULTS)
@@ -128,10 +128,10 @@ class Explorer:
             self._settings, processors=plan.settings.get("processors", self._settings.processors)
         )
         report = Report()
-        saved, wanted = sorted(_case_of(plan).inputs or ()), sorted(self._settings.inputs)
+        saved, wanted = sorted(_conditions_of(plan).inputs or ()), sorted(self._settings.inputs)
         if saved != wanted:
             report.failure = f"The plan has the inputs {saved}, but the test has {wanted}. Run it without --sim-plan."
-        elif failed := self._first_failure([_case_of(plan)], report):
+        elif failed := self._first_failure([_conditions_of(plan)], report):
             report.failure = _failed_again(plan, *failed)
         elif report.digests[str(plan.seed)] != plan.digest and report.skipped is None:
             self._try_again(plan, tries, report)
@@ -140,7 +140,7 @@ class Explorer:
     def _try_again(self, plan: Plan, tries: int, report: Report) -> None:
         """Almost any change of the code shifts the timing, so the faults may only have missed the bug."""
         differs = "The replay passes, but differs from the saved run"
-        varied = map(_case_of, islice(variations(plan), tries))
+        varied = map(_conditions_of, islice(variations(plan), tries))
         if failed := self._first_failure(varied, report):
             report.failure = f"{differs}. It fails with another seed or slightly moved faults.\n{self._failed(*failed)}"
         elif plan.faults and not report.faults:
@@ -148,7 +148,7 @@ class Explorer:
         else:
             report.output += f"{differs}. The failure was not reproduced in {tries} tries.\n"
 
-    def _first_failure(self, wanted: Iterable[Case], report: Report) -> tuple[Result, str] | None:
+    def _first_failure(self, wanted: Iterable[Conditions], report: Report) -> tuple[Result, str] | None:
         """Add runs to the report until one fails, and return its result and its output."""
         with closing(self.runs(wanted)) as runs:
             for result, output in runs:
@@ -158,38 +158,38 @@ class Explorer:
         return None
 
     def runs(
-        self, wanted: Iterable[Case | tuple[int, Sequence[Fault] | None]], *, drawn: bool = False
+        self, wanted: Iterable[Conditions | tuple[int, Sequence[Fault] | None]], *, drawn: bool = False
     ) -> Generator[tuple[Result, str], None, None]:
-        """Run these cases. Yield each result and output, in the same order."""
-        started: list[tuple[Case, Path]] = []
+        """Make a run under each of these conditions. Yield each result and output, in the same order."""
+        started: list[tuple[Conditions, Path]] = []
 
-        def job(case: Case, place: Path) -> Any:
-            result = run(self._test, self._settings, case, place, drawn=drawn)
+        def job(conditions: Conditions, place: Path) -> Any:
+            result = run(self._test, self._settings, conditions, place, drawn=drawn)
             measuring.save()
             return attrs.asdict(result)
 
         def jobs() -> Iterable[Callable[[], Any]]:
-            for case in wanted:
-                started.append((Case(*case), Path(tempfile.mkdtemp(prefix="tautolog-seed-"))))
+            for conditions in wanted:
+                started.append((Conditions(*conditions), Path(tempfile.mkdtemp(prefix="tautolog-seed-"))))
                 yield partial(job, *started[-1])
 
         try:
             with closing(run_all(jobs(), cores())) as results:  # type: ignore[type-var]  # it is a generator
                 for answer, output in results:
-                    case, place = started.pop(0)
+                    conditions, place = started.pop(0)
                     shutil.rmtree(place, ignore_errors=True)
-                    result = attrs.evolve(Result(**answer), inputs=case.inputs or {})
+                    result = attrs.evolve(Result(**answer), inputs=conditions.inputs or {})
                     compile_all(result.codecs)
                     preload(result.files)
                     yield result, output
         except RunDied as death:
-            case, place = started[0]
+            conditions, place = started[0]
             lines = [
                 "The process of the run ended early:",
                 str(death),
                 *(f"Note: {note}" for note in notes_of_crash(place)),
             ]
-            yield Result(case.seed, "", 0, [], "died", "\n".join(lines), inputs=case.inputs or {}), ""
+            yield Result(conditions.seed, "", 0, [], "died", "\n".join(lines), inputs=conditions.inputs or {}), ""
         finally:
             for _, place in started:
                 shutil.rmtree(place, ignore_errors=True)
@@ -226,7 +226,7 @@ class Explorer:
         failures = {plan.text(): failure}
 
         def first_failing(plans: Sequence[Plan]) -> int | None:
-            with closing(self.runs(map(_case_of, plans))) as runs:
+            with closing(self.runs(map(_conditions_of, plans))) as runs:
                 for number, (result, output) in enumerate(runs):
                     if result.error == first.error:
                         failures[plans[number].text()] = result, output
@@ -248,7 +248,7 @@ class Explorer:
         """Write the picture of a failure, and return the line that names it. A run that died or was refused has none."""
         if error.startswith(("died", CannotSimulate.__name__)):
             return ""
-        [(result, _)] = self.runs([_case_of(plan)], drawn=True)
+        [(result, _)] = self.runs([_conditions_of(plan)], drawn=True)
         if result.error != error:
             return "Picture:       none, because the run ended differently when it was repeated for the picture\n"
         path.write_text(result.picture, encoding="utf-8")
@@ -273,8 +273,8 @@ def _examples_of(settings: Settings) -> Examples | None:
     return Examples(settings.inputs)
 
 
-def _case_of(plan: Plan) -> Case:
-    return Case(plan.seed, plan.faults, plan.workload.get("inputs", {}))
+def _conditions_of(plan: Plan) -> Conditions:
+    return Conditions(plan.seed, plan.faults, plan.workload.get("inputs", {}))
 
 
 def _with_inputs(plan: Plan, inputs: dict[str, Any]) -> Plan:
@@ -307,7 +307,7 @@ def _failed_again(plan: Plan, result: Result, output: str) -> str:
 def _causes(plan: Plan) -> str:
     """The inputs and the faults as tables."""
     lines = []
-    if inputs := _case_of(plan).inputs:
+    if inputs := _conditions_of(plan).inputs:
         lines += ["Inputs:", *(f"  {name} = {value!r}" for name, value in inputs.items())]
     if plan.faults:
         lines += ["Faults:", *(f"  {fault}" for fault in plan.faults)]

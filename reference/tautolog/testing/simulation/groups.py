@@ -1,7 +1,7 @@
 """Knows from the requests of the clients which consumer groups there are, and whether each has caught up.
 
 Each group counts by itself, because a quick group must not hide a slow one on the same topic. A tool that only asks
-for the offsets of a group is no member, and a group that only the test's own consumers have does not count beside others.
+for the offsets of a group is no member. The groups of the test's own consumers count only if no host has one.
 """
 
 from __future__ import annotations

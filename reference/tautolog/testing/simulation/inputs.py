@@ -86,8 +86,9 @@ class Examples:
                 _require_json(name, value)
             return bool(is_wanted(json.dumps(inputs)))
 
+        chance = Random(block)  # noqa: S311  # no secret
         with suppress(NoSuchExample):
-            return hypothesis.find(self._strategy, condition, settings=settings, random=Random(block))  # noqa: S311  # no secret
+            return hypothesis.find(self._strategy, condition, settings=settings, random=chance)
         return None
 
 

@@ -124,7 +124,7 @@ def _are_strategies(inputs: object) -> bool:
     return isinstance(inputs, Mapping) and all(isinstance(value, SearchStrategy) for value in inputs.values())
 
 
-class Case(NamedTuple):
+class Conditions(NamedTuple):
     """What decides a run. Without `faults`, the seed draws them."""
 
     seed: int
@@ -229,9 +229,9 @@ def _simulate_python(world: World, launcher: Launcher, folder: Folder, log: _Log
     launcher.install()
 
 
-def run(test: Prepared, settings: Settings, case: Case, place: Path, *, drawn: bool = False) -> Result:
+def run(test: Prepared, settings: Settings, conditions: Conditions, place: Path, *, drawn: bool = False) -> Result:
     """Run a test once, in the empty folder `place`. This process cannot be used for anything else afterwards."""
-    seed, plan, inputs = case
+    seed, plan, inputs = conditions
     world = World(Seeded(seed))
     world.observers.add(TEST)
     log = _Log(world, _captures(test))

@@ -260,7 +260,7 @@ class SimulatedWorld:
 
     @blocks_plain_callers
     async def settled(self, timeout: float = 300) -> None:  # noqa: ASYNC109  # it counts from the last progress
-        """Wait as `healed` does, and then until each consumer group has committed all records and has been idle for 15 s.
+        """Wait as `healed` does, and then until each consumer group has committed all records, and is idle for 15 s.
 
         Raises `AssertionError` if a group makes no progress for `timeout` simulated seconds, or if there is no group.
         """

@@ -15,14 +15,14 @@ from tautolog_spec.language import LanguageError, Liveness, Model
 
 
 @attrs.frozen
-class Judgement:
+class CheckedLog:
     """The `conformance` of a log, and for a violation the lines that explain it."""
 
     conformance: Conformance
     explanation: Sequence[str] = ()
 
 
-def judge(
+def check_log(
     recording: Recording,
     whole: Model,
     warn: Callable[[str], None],
@@ -32,7 +32,7 @@ def judge(
     is_shipped: bool = False,
     with_guarantees: bool = True,
     is_complete: bool = False,
-) -> Judgement:
+) -> CheckedLog:
     """Check a log against the model `whole`. `warn` gets each reason why it could conform by mistake.
 
     Raises:
@@ -52,10 +52,10 @@ def judge(
     else:
         conformance = Validator(model, log.recording.bounds, absent).run(log.recording, log.ids)
     if conformance.verdict == "violated":
-        return Judgement(conformance, _explanation(model, log, conformance))
+        return CheckedLog(conformance, _explanation(model, log, conformance))
     if conformance.verdict == "holds" and not any(event.actions for event in recording.events):
         warn("the log has no action, so it conforms to any model")
-    return Judgement(conformance)
+    return CheckedLog(conformance)
 
 
 def _explanation(model: Model, log: Numbered, violation: Conformance) -> list[str]:
