@@ -42,6 +42,8 @@ After a failure:
   `core/log/truncation/tail.py`, `core/log/segments/local.py`
 * a follower's whole compacted log, if it must truncate committed records, because compaction may have removed the values before them. Its
   files are set aside, and it copies the leader's log: `core/log/log.py`, `core/log/truncation/full.py`
+* a follower's records that differ from its leader's after a recovery, although their epochs are the same. They are set
+  aside: `core/repair/comparing.py`
 * corrupt bytes, when another replica has sent the same batches intact: `core/repair/overwriting.py`, `core/log/corruption/repair.py`
 * the segments of a corrupt log, when a repair has copied them from a replica with the same history, and has synced the copy:
   `core/repair/recopying.py`, `core/repair/replacing.py`

@@ -47,6 +47,7 @@ from tautolog.core.remote.place import DirectoryPlace
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tiering import Tiering
+from tautolog.core.repair.comparing import Comparisons
 from tautolog.core.repair.confirming import Confirmations
 from tautolog.core.repair.removed_files import RemovedFiles
 from tautolog.core.repair.repairs import Repairs
@@ -195,6 +196,7 @@ class Services(Runtime):
         self.claims = Claims(self.controller, self.metadata, self.object_store, self.tiering.claim, cluster_id)
         self.repairs = Repairs(self, self.metadata, config, self.replicas.partitions, self.replicas.watch)
         self.repairs.stored_below = self.tiering.evidence.permitted
+        self.comparisons = Comparisons(self, self.metadata, self.replicas)
         self.confirmations = Confirmations(self)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
         self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas, self.tiering)

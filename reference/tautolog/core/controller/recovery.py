@@ -10,6 +10,7 @@ the old state or the new one. In this snapshot:
   empty disk, and the remaining replica would delete its records.
 * Retention and compaction are paused (`confirmed_metadata.py`), because a lost change may have told them to keep more.
 * No upload of a tiered partition counts as garbage, because the lost changes may have published it.
+* Followers compare their old records with those of their leaders (`core/repair/comparing.py`).
 * Offsets, epochs and producer ids jump ahead, because the lost changes may have used the next ones. Brokers and clients may still know those.
 
 A cluster that was restored from a backup has lost changes in the same way, but only its operator knows that. A backup
@@ -233,7 +234,7 @@ class ClusterRecovery:
             image.apply(BrokerRegistrationChangeRecord(broker.node_id, broker.epoch, fenced=1))
         for _, partition in self._partitions():
             self._without_leader(partition)
-        # The lost metadata may have switched tiered storage on for any topic.
+        # The lost metadata may have switched tiered storage on for any topic. Followers read this epoch, too.
         for topic in image.topics.values():
             for partition in topic.partitions:
                 partition.remote.unknown_below_epoch = partition.leader_epoch

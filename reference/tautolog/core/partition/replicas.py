@@ -80,7 +80,7 @@ class Replicas:
         self.long_requests = LongRequests(runtime)
         self.remote_reads = remote_reads
         self.searches = Searches(runtime, remote_reads)
-        self.restarts = Restarts(runtime, remote_reads, self._state_of, self._leave, self._place_again)
+        self.restarts = Restarts(runtime, remote_reads, self._state_of, self._leave, self.place_again)
         self.replication = Replication(
             runtime, channel, metadata, config, self.partitions, self.restarts.begin, node_id=node_id
         )
@@ -187,7 +187,7 @@ class Replicas:
 
         def place() -> None:
             if self._state_of(partition) is not None:
-                self._place_again(partition)
+                self.place_again(partition)
 
         log = partition.log
         try:
@@ -206,8 +206,8 @@ class Replicas:
     def _leave(self, partition: Partition) -> None:
         self.replication.removed(partition)
 
-    def _place_again(self, partition: Partition) -> None:
-        """A log has caught up with the object store. Publish its state again, because the coordinators must hear of a new leader too."""
+    def place_again(self, partition: Partition) -> None:
+        """Give a partition its role after a pause. Its state is published again, because the coordinators need it, too."""
         self._leave(partition)
         self._metadata.repeat(partition.topic_id, partition.index)
 

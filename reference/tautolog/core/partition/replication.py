@@ -47,6 +47,8 @@ class Replication:
         self._guard = TruncationGuard(runtime, metadata, self.reports)
         self.backpressure: Backpressure | None = None
         """The limit on records that wait for their upload. Tiered storage sets this attribute."""
+        self.follows: Callable[[Partition], None] = lambda _partition: None
+        """Called when this broker begins to follow a leader, and again in each leader epoch."""
         self._restart = restart
         self._runtime = runtime
         self._metadata = metadata
@@ -112,6 +114,7 @@ class Replication:
             self._stop_fetching(partition)
             self._sources[partition] = source
             self._fetcher(partition.leader).follow(partition, compares=compares)
+            self.follows(partition)
         elif self._node_id in partition.isr:
             self._fetchers[partition.leader].resume(partition)
 

@@ -19,6 +19,7 @@ own evidence:
     `may_be_committed`, and `why_leader_wins`  it sets the records aside in files for an operator, and then truncates
     `may_be_committed`, and no such reason     it keeps them and disputes the leader: the controller compares the logs, and elects again
 
+If restored nodes have given one epoch a second leader, only the records can show it (`core/repair/comparing.py`).
 A replica that a move brings back sets its old records aside in the first case, too (`core/partition/losses/truncation_guard.py`).
 """
 

@@ -35,6 +35,8 @@ SEVERITIES: Final = {
     "segment-removed": "warning",
     "records-set-aside": "error",
     "unacknowledged-set-aside": "warning",
+    "replicas-differ": "error",
+    "replicas-not-compared": "warning",
     "replica-lost": "error",
     "records-lost": "error",
     "records-maybe-lost": "warning",

@@ -114,6 +114,11 @@ class LogReports:
             self._lost_in_epoch[partition] = state.leader_epoch
         return partition in self._lost_in_epoch
 
+    def expect_loss(self, partition: Partition) -> None:
+        """A follower that may be in sync is about to give up committed records, and its manifest says so."""
+        self._lost_in_epoch[partition] = partition.leader_epoch
+        partition.was_in_sync = False
+
     def forget_loss(self, partition: Partition) -> None:
         """The loss that `opened` has found no longer bars this replica from leading, or the partition is closed."""
         self._lost_in_epoch.pop(partition, None)

@@ -1,0 +1,303 @@
+"""Two of three nodes are restored and take writes, so two leaders write in one epoch. Then the third is recovered."""
+
+from functools import partial
+
+import pytest
+
+from support.broker.stepper import WALL_MS
+from support.clusters.missing_files import errors
+from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
+from support.sizes import seeds, size
+from support.storage.logs import compact_some
+from tautolog.core.controller.recovery import ClusterRecovery
+from tautolog.core.log.corruption import aside
+from tautolog.core.partition.follower import fetcher
+from tautolog.core.repair import comparing, copies
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
+from tautolog.protocol.records.control import ControlType
+from tautolog.protocol.records.record import batch_records, build
+from tautolog.sim import requests
+
+COMPACTED = {"log_cleanup_policy": "compact", "log_cleaner_enable": "false", "log_cleaner_min_cleanable_ratio": 0}
+
+
+class Histories(ModelledCluster):
+    def __init__(self, seed=1, **settings):
+        self.requests_for_copies = 0
+        self.slow_follower = None
+        """Each fetch of this node takes a second to leave."""
+        super().__init__(seed, **settings)
+
+    def carry(self, sender, call):
+        self.requests_for_copies += call.channel == copies.CHANNEL
+        if call.channel == fetcher.CHANNEL and sender.node_id == self.slow_follower:
+            sender.later(1000, partial(super().carry, sender, call))
+        else:
+            super().carry(sender, call)
+
+    def kinds(self, node_id):
+        return super().kinds(node_id) - {"removals-paused"}  # as after each recovery
+
+    def write_all(self, *batches):
+        """Each text is a batch with a record `key=value` for each word. Equal texts give equal bytes."""
+        for words in batches:
+            pairs = [tuple(word.encode().split(b"=")) for word in words.split()]
+            self.send_batch(build(pairs, timestamp=WALL_MS))
+        self.run(600)
+
+    def stop_all(self):
+        for process in list(self.up.values()):
+            process.stop()
+
+    def start_only(self, *node_ids):
+        for node_id in node_ids:
+            self.processes[node_id].start()
+        assert self.run(60_000, lambda: self.partition is not None and len(self.partition.isr) == len(self.up))
+
+    def split(self, forgotten, restored):
+        """Node 3 gets the batches `forgotten`, and the others get `restored` at the same offsets, in the same epoch."""
+        self.write_all("a=0 b=0", "c=0")
+        self.stop_all()
+        backup = {node_id: self.processes[node_id].disk.directory() for node_id in (1, 2)}
+        self.start_only(1, 2)
+        self.start_only(3)
+        self.write_all(*forgotten)
+        epoch = self.partition.leader_epoch
+        for _ in range(100):  # the order of the stops and starts can add an election
+            self.stop_all()
+            for node_id, directory in backup.items():
+                self.processes[node_id].disk.exchange(directory)
+            self.start_only(1, 2)
+            if self.partition.leader_epoch == epoch:
+                break
+        self.write_all(*restored)
+        assert self.partition.leader_epoch == epoch
+        return self
+
+    def recover(self, survivor=3):
+        self.stop_all()
+        process = self.processes[survivor]
+        runtime = Runtime(process.disk, self.stream)
+        runtime.now = self.instant()
+        ClusterRecovery(runtime, survivor, process.directory_id, [], kept_data=True, restored=True).write()
+        process.disk.close()
+        for process in self.processes.values():
+            process.start()
+        assert self.run(60_000, lambda: self.partition is not None and all(map(self.has_log, self.processes)))
+        return self
+
+    def has_log(self, node_id):
+        return self.processes[node_id].broker.replicas.get("t", 0) is not None
+
+    def compact(self, node_id):
+        self.roll(node_id)
+        log = self.log(node_id)
+        for _ in range(40):
+            self.act(node_id, lambda broker: compact_some(log, broker.now))
+            self.run(5)
+        assert log.local.cleaned_to
+
+    def words(self, node_id):
+        log = self.log(node_id)
+        return [_word(record) for record in log.reader.records(log.start_offset)]
+
+    def set_aside(self, node_id):
+        disk = self.processes[node_id].disk
+        stored = (found for entry in aside.entries(disk) for found in aside.batches(disk, entry))
+        return [_word(record) for batch, chunk in stored for record in batch_records(chunk, batch)]
+
+    def check_agreement(self, written):
+        """All replicas have the same records, and health names each other one as set aside."""
+        self.run(5000)
+        assert len(self.partition.isr) == 3
+        assert self.words(1) == self.words(2) == self.words(3)
+        kept = {word for node_id in self.processes for word in (*self.words(node_id), *self.set_aside(node_id))}
+        assert kept >= {word for words in written for word in words.split()}
+        assert set().union(*map(self.kinds, self.processes)) == {"records-set-aside"}
+
+
+def _word(record):
+    return f"{record.key.decode()}={record.value.decode()}"
+
+
+SAME = [f"s={number}" for number in range(6)]
+SPLITS = {
+    "same length": (["d=1", "e=1"], ["d=2", "e=2"]),
+    "restored log is longer": (["d=1"], ["d=2", "e=2"]),
+    "restored log is shorter": (["d=1", "e=1"], ["d=2"]),
+    "other borders": (["d=1", "e=1"], ["d=2 e=2 f=2"]),
+    "one batch amid equal ones": ([*SAME, "d=1", *SAME], [*SAME, "d=2", *SAME]),
+}
+
+
+@pytest.mark.parametrize("seed", seeds(1, 20))
+@pytest.mark.parametrize("split", SPLITS)
+def test_replicas_agree_again_and_the_losing_records_are_set_aside(split, seed, monkeypatch):
+    monkeypatch.setattr(comparing, "MOST_BYTES", 200)
+    forgotten, restored = SPLITS[split]
+    world = Histories(seed).split(forgotten, restored).recover()
+    world.write_all("n=1")
+    world.check_agreement([*forgotten, *restored, "n=1"])
+    assert world.words(1)[:3] + world.words(1)[-1:] == ["a=0", "b=0", "c=0", "n=1"]
+    assert not any("c=0" in world.set_aside(node_id) for node_id in world.processes)
+
+
+@pytest.mark.parametrize("compacted", [(1, 2), (3,), (1, 2, 3)], ids=str)
+def test_difference_is_found_in_what_compaction_has_left(compacted):
+    world = Histories(**COMPACTED).split(["x=0 d=1", "x=1"], ["x=0 d=2", "x=1"])
+    world.holds_repairs = True
+    world.recover().write_all("n=1")
+    for node_id in compacted:
+        world.compact(node_id)
+    world.holds_repairs = False
+    world.run(20_000)
+    assert len({next(word for word in world.words(node_id) if word[0] == "d") for node_id in world.processes}) == 1
+    assert {"d=1", "d=2"} <= {*world.words(1), *world.set_aside(1), *world.set_aside(3)}
+    assert errors(world)
+
+
+def test_replicas_that_differ_only_by_their_compaction_raise_no_alarm():
+    world = Histories(**COMPACTED)
+    world.transaction(ControlType.ABORT)
+    world.transaction(ControlType.COMMIT)
+    world.write((b"k", b"old"), (b"gone", b"old"), (b"stays", b"old"))
+    world.write((b"k", b"new"), (b"gone", None))
+    world.run(1000)
+    world.compact(world.first)
+    world.write_all("stays=new")
+    world.compact(world.second)
+    assert len({world.stored(node_id) for node_id in world.processes}) == 3
+    world.recover()
+    for node_id in world.processes:
+        world.elect(node_id)
+        world.run(comparing.WARN_AFTER_MS)
+        assert not set().union(*map(world.kinds, world.processes))
+    assert world.requests_for_copies
+
+
+@pytest.mark.parametrize("how", ["deleted", "tiered"])
+def test_replicas_that_begin_at_other_offsets_are_compared_where_both_have_records(how):
+    world = Histories(**WITH_STORE)
+    world.write_all("old=0", "old=1")
+    world.roll(*world.processes)
+    if how == "tiered":
+        world.upload()
+        assert world.run(60_000, lambda: world.partition.remote.end_offset == 2)
+        world.upload(enabled=False)
+        world.act(3, lambda _: world.log(3).retention.delete_before(2))
+    else:
+        world.delete_before(1)
+    world.split(["d=1"], ["d=2"]).recover().run(5000)
+    assert world.words(1)[-4:] == world.words(2)[-4:] == world.words(3)[-4:]
+    assert {"d=1", "d=2"} == {world.words(1)[-1], *world.set_aside(1), *world.set_aside(3)}
+
+
+def test_uncommitted_tail_of_a_former_leader_is_no_difference():
+    world = Histories()
+    world.write_all("a=0")
+    world.write_all("b=0")
+    deposed = world.partition
+    world.separate(deposed.node_id)
+    world.act(deposed.node_id, lambda broker: deposed.append(bytearray(build([(b"c", b"1")], timestamp=0)), broker.now))
+    assert world.run(30_000, lambda: world.partition not in {None, deposed})
+    world.write_all("c=2")
+    world.stop_all()
+    world.cut.clear()
+    world.slow_follower = deposed.node_id  # so its comparison comes before its truncation
+    world.recover(next(node_id for node_id in world.processes if node_id != deposed.node_id))
+    assert world.run(30_000, lambda: not errors(world))
+    assert [world.words(node_id) for node_id in world.processes] == [["a=0", "b=0", "c=2"]] * 3
+    assert not world.said("has other records")
+
+
+def test_all_records_are_compared_once_for_each_leader_and_never_without_a_recovery(monkeypatch):
+    monkeypatch.setattr(comparing, "MOST_BYTES", 1)
+    world = Histories()
+    world.write_all(*["a=0"] * 30)
+    world.restart(world.second)
+    world.run(1000)
+    assert world.requests_for_copies == 0
+    world.recover().run(1000)
+    assert world.requests_for_copies >= 2 * 30
+    world.requests_for_copies = 0
+    world.restart(next(node_id for node_id in world.processes if node_id != world.partition.node_id))
+    world.run(1000)
+    assert world.requests_for_copies == 1  # the sample
+
+
+def test_health_warns_while_the_comparison_cannot_end():
+    world = Histories()
+    world.write_all("a=0")
+    world.holds_repairs = True
+    world.recover().run(2 * comparing.WARN_AFTER_MS)
+    follower = next(node_id for node_id in world.processes if node_id != world.partition.node_id)
+    assert "replicas-not-compared" in world.kinds(follower)
+    world.holds_repairs = False
+    assert world.run(2 * comparing.MAX_PAUSE_MS, lambda: "replicas-not-compared" not in world.kinds(follower))
+
+
+def with_undiscovered_difference(seed=1):
+    """Node 1 leads, all are in sync and have a new record, and node 3 has not compared its log yet."""
+    world = Histories(seed).split(["d=1"], ["d=2"])
+    world.holds_repairs = True
+    world.recover().elect(1)
+    world.write_all("n=1")
+    assert world.run(5000, lambda: len(world.partition.isr) == 3)
+    world.holds_repairs = False
+    return world
+
+
+def test_health_fails_and_nothing_is_truncated_while_the_records_cannot_be_set_aside(monkeypatch):
+    world = with_undiscovered_difference()
+
+    def refusing(*_):
+        raise StorageError("No space left on device")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(aside, "describe", refusing)
+        assert world.run(20_000, lambda: "replicas-differ" in world.kinds(3))
+        assert not world.run(20_000, lambda: "replicas-differ" not in world.kinds(3))
+        assert "d=1" in world.words(3)
+    world.run(5000)
+    world.check_agreement(["d=1", "d=2", "n=1"])
+
+
+@pytest.mark.parametrize("fault", ["leader is killed", "follower loses power"])
+@pytest.mark.parametrize("steps", size(range(0, 16, 3), range(20)))
+def test_fault_while_an_in_sync_replica_gives_up_its_records_loses_no_newer_one(fault, steps):
+    world = with_undiscovered_difference()
+    assert world.run(20_000, lambda: "replicas-differ" in world.kinds(3))
+    world.slow_follower = 3
+    world.run(steps)
+    if fault == "leader is killed":
+        world.processes[1].kill()
+        victim = 1
+    else:
+        world.processes[3].power_off()
+        victim = 3
+    world.write_all("n=2")
+    world.slow_follower = None
+    world.start_only(victim)
+    world.check_agreement(["d=1", "d=2"])
+    assert world.words(3)[-2:] == ["n=1", "n=2"]
+
+
+@pytest.mark.parametrize("steps", size(range(0, 16, 3), range(20)))
+def test_replica_that_gives_up_its_records_does_not_lead_without_the_newer_ones(steps):
+    world = with_undiscovered_difference()
+    world.ask(1, requests.reassign("t", 0, [3, 1, 2]), 0)
+    assert world.run(20_000, lambda: "replicas-differ" in world.kinds(3))
+    world.slow_follower = 3
+    replica, led_with = world.processes[3].broker.replicas.get("t", 0), set()
+    world.on_step = lambda _: replica.leads and led_with.add(replica.log.end_offset)
+    world.act(3, lambda broker: broker.metadata.repeat(replica.topic_id, 0))  # as for any change of the partition
+    world.run(steps)
+    assert not world.ask(3, ElectLeadersRequest(0, None), 2).replica_election_results[0].partition_result[0].error_code
+    world.slow_follower = None
+    world.run(1000)
+    assert led_with <= {world.partition.log_end_offset}
+    world.write_all("n=2")
+    world.check_agreement(["d=1", "d=2"])
+    assert world.words(3)[-2:] == ["n=1", "n=2"]
